@@ -86,8 +86,8 @@ export default defineConfig({
   categories: { correctness: 'error' },
   ignorePatterns: [
     'site',
-    'src/feed/codec/gen/**',
-    'src/lib/ambient.d.ts',
+    'src/cluster/feed/codec/gen/**',
+    'src/base/lib/ambient.d.ts',
     'test/e2e/clients/ponder/**',
     'crates/**',
     'node_modules/**',

@@ -1,8 +1,8 @@
 /** Runs the contract tests of the real I/O implementations against their simulated counterparts. */
-import { keyValueContract } from '#io/storage/key-value.contract.ts'
-import { transportContract } from '#io/net/transport.contract.ts'
-import { recordLogContract } from '#io/record-log/record-log.contract.ts'
-import { createPrng } from '#lib/prng.ts'
+import { keyValueContract } from '#base/io/storage/key-value.contract.ts'
+import { transportContract } from '#base/io/net/transport.contract.ts'
+import { recordLogContract } from '#base/io/record-log/record-log.contract.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import '#test/support/wasm.ts'
 import { FEED } from './cluster/addresses.ts'
 import { createFeedMonitor } from './cluster/feed-monitor.ts'

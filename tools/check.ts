@@ -1,7 +1,7 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
-import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
+import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
 import { checkClientNames } from './client-names.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkDocstrings } from './docstrings.ts'

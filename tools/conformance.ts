@@ -22,7 +22,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { methodOf } from '#rpc/method-table.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { addon, withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, type Suite, testData } from '#test/support/prerequisites.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'

@@ -1,9 +1,9 @@
 /** `node tools/deploy.ts` generates the files in deploy/ that follow from the code: monitoring, the schema and the chart's version. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { renderSchema, SCHEMA_FILE } from '#cluster-file/schema.ts'
+import { renderSchema, SCHEMA_FILE } from '#service/cluster-file/schema.ts'
 import { monitoringFiles } from '#tools/monitoring/files.ts'
-import { ownRelease } from '#runtime/release.ts'
+import { ownRelease } from '#service/runtime/release.ts'
 import { renderYaml } from '#tools/yaml.ts'
 
 const MACHINES = ['node1', 'node2', 'node3']

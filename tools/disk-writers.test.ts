@@ -1,4 +1,4 @@
-/** Finds every writer in the sources, so that a new one cannot skip the disk floor (src/io/storage/disk-floor.ts). */
+/** Finds every writer in the sources, so that a new one cannot skip the disk floor (src/base/io/storage/disk-floor.ts). */
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,11 +12,11 @@ const sources = globSync('**/*.ts', { cwd: SRC })
 /** The files that use the file system directly in a way that could write, by the reason why they may. */
 const DIRECT = {
   'they enforce the floor of their caller': [
-    'io/node/disk/disk.ts',
-    'io/node/disk/spools.ts',
-    'snapshot/storage/directory.ts',
+    'base/io/node/disk/disk.ts',
+    'base/io/node/disk/spools.ts',
+    'cluster/snapshot/storage/directory.ts',
     'store/lmdb/reserve.ts',
-    'telemetry/node/line-file.ts',
+    'base/telemetry/node/line-file.ts',
   ],
   'they write a marker or a hint, which may be lost': [
     'service/repair/scrub.ts',
@@ -25,25 +25,25 @@ const DIRECT = {
     'store/lmdb/set-aside.ts',
   ],
   'they replace a small file': [
-    'cluster-file/create.ts',
-    'io/node/disk/small-file.ts',
-    'io/node/disk/directory-lock.ts',
+    'service/cluster-file/create.ts',
+    'base/io/node/disk/small-file.ts',
+    'base/io/node/disk/directory-lock.ts',
     'store/lmdb/checkpoints.ts',
   ],
   'it only creates symbolic links': ['service/snapshot/base-volume.ts'],
-  "it writes the files of the demo's own anvil": ['dev/watchdog.ts'],
+  "it writes the files of the demo's own anvil": ['cli/dev/watchdog.ts'],
   'they write to a socket, to stderr or to /proc': [
-    'runtime/process-title.ts',
-    'io/node/net/direct/direct-write.ts',
-    'io/node/net/preamble.ts',
-    'telemetry/node/logger.ts',
+    'service/runtime/process-title.ts',
+    'base/io/node/net/direct/direct-write.ts',
+    'base/io/node/net/preamble.ts',
+    'base/telemetry/node/logger.ts',
   ],
   'they only read, sync or chmod what they open': [
-    'io/node/disk/liveness-socket.ts',
-    'io/node/disk/make-directory.ts',
-    'io/node/disk/permissions.ts',
-    'io/node/disk/read-uncached.ts',
-    'io/node/disk/readable-file.ts',
+    'base/io/node/disk/liveness-socket.ts',
+    'base/io/node/disk/make-directory.ts',
+    'base/io/node/disk/permissions.ts',
+    'base/io/node/disk/read-uncached.ts',
+    'base/io/node/disk/readable-file.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
     'store/lmdb/page-loader.ts',

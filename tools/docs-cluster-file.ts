@@ -1,7 +1,7 @@
 /** Renders the tables of the cluster file's keys and of the ports, from the tables that the code uses. */
-import { type Keys, MACHINE_KEYS, PROCESS_OPTIONS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
-import { ADMIN_PORT, METRICS_PORT_OFFSETS } from '#cluster-file/processes.ts'
-import { USUAL_PORTS } from '#net/options.ts'
+import { type Keys, MACHINE_KEYS, PROCESS_OPTIONS, SECTIONS, TOP_KEYS } from '#service/cluster-file/layout.ts'
+import { ADMIN_PORT, METRICS_PORT_OFFSETS } from '#service/cluster-file/processes.ts'
+import { USUAL_PORTS } from '#cluster/net/options.ts'
 
 export function renderKeys(): string {
   const sections = Object.entries(SECTIONS).map(([name, keys]) => `### ${name}\n\n${keyTable(keys)}`)

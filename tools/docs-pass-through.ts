@@ -5,9 +5,9 @@ import {
   CLIENT_SUBSCRIPTIONS,
   CLIENT_TRACERS,
   PASS_THROUGH,
-} from '#rpc/pass-through/table.ts'
-import { effectsOf, principalOf, SUBSCRIPTIONS } from '#rpc/effects.ts'
-import { METHODS } from '#rpc/method-table.ts'
+} from '#ethereum/rpc/pass-through/table.ts'
+import { effectsOf, principalOf, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
 export function renderForwardedMethods(): string {
   const costs = parseCosts([])

@@ -3,11 +3,11 @@ import test from 'node:test'
 import { registry } from '#cli/commands.ts'
 import { listLimits } from '#cli/config.ts'
 import { loadCommands } from '#cli/command.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { formatQuantity } from '#options/format.ts'
+import { formatQuantity } from '#service/options/format.ts'
 import { renderLimits, renderMetrics } from './docs.ts'
 
 test('renderMetrics lists every metric that a process serves', () => {

@@ -4,14 +4,14 @@ import { docstringViolations } from './docstrings.ts'
 
 const check = (declaration: string, importer = 'src/gateway/user.ts'): string =>
   docstringViolations([
-    { path: 'src/lib/sum.ts', text: `/** Arithmetic. */\n${declaration}\n` },
-    { path: importer, text: "/** A user. */\nimport { other, sum as add } from '#lib/sum.ts'\n" },
+    { path: 'src/base/lib/sum.ts', text: `/** Arithmetic. */\n${declaration}\n` },
+    { path: importer, text: "/** A user. */\nimport { other, sum as add } from '#base/lib/sum.ts'\n" },
   ]).join('\n')
 
 test('docstringViolations requires a header in every file except tests', () => {
   const text = 'export const ONE = 1\n'
-  assert.match(docstringViolations([{ path: 'src/lib/one.ts', text }]).join(), /one\.ts has no header/)
-  assert.deepEqual(docstringViolations([{ path: 'src/lib/one.test.ts', text }]), [])
+  assert.match(docstringViolations([{ path: 'src/base/lib/one.ts', text }]).join(), /one\.ts has no header/)
+  assert.deepEqual(docstringViolations([{ path: 'src/base/lib/one.test.ts', text }]), [])
 })
 
 test('docstringViolations requires a docstring only for what another top-level folder imports', () => {
@@ -22,7 +22,7 @@ test('docstringViolations requires a docstring only for what another top-level f
   ]) {
     assert.match(check(code), /sum: another folder imports it/)
     assert.equal(check(`/** Adds numbers. */\n${code}`), '')
-    assert.equal(check(code, 'src/lib/fairness/user.ts'), '')
+    assert.equal(check(code, 'src/base/lib/fairness/user.ts'), '')
   }
 })
 

@@ -3,7 +3,7 @@
  * that shows its usage.
  */
 import { parseArgs, type ParseArgsConfig, type ParseArgsOptionsConfig } from 'node:util'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 
 /** `--flag value` pairs by name. */
 export type Flags = Readonly<Record<string, string | boolean | undefined>>

@@ -37,10 +37,10 @@ test('folderCycles treats a file in the parent folder as a folder of its own', (
 
 test('folderCycles ignores one-way imports, imports within a folder, and imports from outside the parent', () => {
   const sources = [
-    file('soup/stock.ts', './bowl.ts', '#cook/knife/sharpen.ts', '#lib/assert.ts'),
+    file('soup/stock.ts', './bowl.ts', '#cook/knife/sharpen.ts', '#base/lib/assert.ts'),
     file('soup/bowl.ts', './stock.ts'),
     file('knife/sharpen.ts', '#cook/limits.ts'),
-    file('limits.ts', '#lib/limit.ts'),
+    file('limits.ts', '#base/lib/limit.ts'),
   ]
   assert.deepEqual(folderCycles('src/cook', sources), [])
 })

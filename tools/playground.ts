@@ -2,7 +2,7 @@
  * `node tools/playground.ts`: an interactive view of the gossip network and its broadcast trees in a browser
  * (docs/internals/gossip.md).
  */
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import { readFlags, exitWithError, integerFlag } from './flags.ts'
 import { servePlayground } from './gossip/playground-server.ts'
 

@@ -1,5 +1,5 @@
 /**
- * `node tools/proto.ts`: generates src/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
+ * `node tools/proto.ts`: generates src/cluster/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
  * --check it changes nothing, and fails if the committed files are stale, or if `buf breaking` finds a change that
  * breaks readers of the last release. --release saves the current schema as that of the last release.
  */
@@ -8,7 +8,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-const OUT = 'src/feed/codec/gen'
+const OUT = 'src/cluster/feed/codec/gen'
 /** A compiled schema rather than a git revision, so that the check works in a shallow clone or a tarball. */
 const RELEASED = 'test/formats/released-schema.binpb'
 

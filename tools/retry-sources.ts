@@ -1,11 +1,11 @@
 /**
- * Checks that a caller's request gets -32005 or HTTP 503 only with a reason from src/rpc/retry-reasons.ts, and that
+ * Checks that a caller's request gets -32005 or HTTP 503 only with a reason from src/ethereum/rpc/server/retry-reasons.ts, and that
  * each retry reason and each forward reason has a source.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
-import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
+import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
+import { RETRY_REASONS } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { Source } from './folder-cycles.ts'
 
 const NOT_PRODUCT = /\.(test|contract)\.ts$|\/testing\//
@@ -14,27 +14,27 @@ const COMMENT_OR_HELP = /^\s*(\/\/|\/?\*|(over|help):)/
 
 /** Each way to produce the code or the status, with the files that may use it. */
 const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[] = [
-  [/-32_?005\b/, ['src/rpc/errors.ts']],
+  [/-32_?005\b/, ['src/ethereum/rpc/server/errors.ts']],
   [
     /code: CODE\.limit|failed\(\s*'limit'|[^=!]= CODE\.limit$/,
     [
-      'src/rpc/dialect/client-errors.ts', // a node's own error, on which masters and gateways fail over
+      'src/ethereum/rpc/dialect/client-errors.ts', // a node's own error, on which masters and gateways fail over
       'src/replica/rpc/methods/logs.ts', // a refusal of a size, in the form that indexers parse
     ],
   ],
   [
     /\b503\b/,
     [
-      'src/rpc/http.ts', // `/ready`, and responses whose errors are from the table
-      'src/io/node/http/exchange.ts', // the gate supplies the body
+      'src/ethereum/rpc/server/http.ts', // `/ready`, and responses whose errors are from the table
+      'src/base/io/node/http/exchange.ts', // the gate supplies the body
       // These serve operators and other members, not JSON-RPC callers.
       'src/cli/',
-      'src/dev/',
-      'src/doctor/',
-      'src/runtime/',
+      'src/cli/dev/',
+      'src/cli/doctor/',
+      'src/service/runtime/',
       'src/service/',
-      'src/control/',
-      'src/dashboard/',
+      'src/cluster/control/',
+      'src/cluster/status/',
       'src/master/maintenance/',
     ],
   ],
@@ -70,6 +70,6 @@ function violationsIn({ path, text }: Source): string[] {
     .flatMap((line, at) =>
       COMMENT_OR_HELP.test(line) || !rules.some(([pattern]) => pattern.test(line.replace(/ \/\/ .*/, '')))
         ? []
-        : `${path}:${at + 1} makes a retryable error without a reason: use retryError (src/rpc/retry-reasons.ts)`,
+        : `${path}:${at + 1} makes a retryable error without a reason: use retryError (src/ethereum/rpc/server/retry-reasons.ts)`,
     )
 }

@@ -28,6 +28,6 @@ export function checkRuleSetBoundaries(): readonly string[] {
 export function boundaryViolations({ path, text }: Source): string[] {
   if (EXEMPT.test(path)) return []
   return FORBIDDEN.filter(([pattern]) => pattern.test(text)).map(
-    ([, what]) => `${path} ${what}: use the block's rule set instead (src/chain/fork/rule-set.ts)`,
+    ([, what]) => `${path} ${what}: use the block's rule set instead (src/ethereum/chain/fork/rule-set.ts)`,
   )
 }

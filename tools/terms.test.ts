@@ -29,6 +29,6 @@ test('termViolations accepts names, the software and other kinds of client', () 
 })
 
 test('termViolations accepts the client of a protocol, but not the old term beside it', () => {
-  assert.equal(count('the client disconnects', 'src/io/net/http.ts'), 0)
-  assert.equal(count('the execution client disconnects', 'src/io/net/http.ts'), 1)
+  assert.equal(count('the client disconnects', 'src/base/io/net/http.ts'), 0)
+  assert.equal(count('the execution client disconnects', 'src/base/io/net/http.ts'), 1)
 })

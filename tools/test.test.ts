@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 
-/** Runs the runner in a temporary project whose files, all in src/lib, share a process. */
+/** Runs the runner in a temporary project whose files, all in src/base/lib, share a process. */
 function runTests(files: Readonly<Record<string, string>>, env: NodeJS.ProcessEnv = {}) {
   using project = mkdtempDisposableSync(join(tmpdir(), 'drover-runner-'))
   const dir = join(project.path, 'src', 'lib')
@@ -29,22 +29,22 @@ test('the runner prints a line per file, a cause at once, and a summary, and sur
     d: "test('exits', () => process.exit(0))",
     e: "test('runs after the crash', () => {})",
   })
-  const carry = 'FAILED src/lib/a.test.ts: carry\n    Error: log\n    caused by Error: 5 is not 7'
-  const load = 'FAILED src/lib/c.test.ts: the file loads\n    Error: bad import'
-  const crash = 'FAILED src/lib/d.test.ts: the test process\n    exited with code 0 before the last test'
+  const carry = 'FAILED src/base/lib/a.test.ts: carry\n    Error: log\n    caused by Error: 5 is not 7'
+  const load = 'FAILED src/base/lib/c.test.ts: the file loads\n    Error: bad import'
+  const crash = 'FAILED src/base/lib/d.test.ts: the test process\n    exited with code 0 before the last test'
   assert.equal(
     stdout,
     `${carry}
-FAIL [1/5] src/lib/a.test.ts (1 failed
-ok   [2/5] src/lib/b.test.ts (1 passed, 1 skipped
+FAIL [1/5] src/base/lib/a.test.ts (1 failed
+ok   [2/5] src/base/lib/b.test.ts (1 passed, 1 skipped
 ${load}
-FAIL [3/5] src/lib/c.test.ts (1 failed
+FAIL [3/5] src/base/lib/c.test.ts (1 failed
 ${crash}
-FAIL [4/5] src/lib/d.test.ts (1 failed
-ok   [5/5] src/lib/e.test.ts (1 passed
+FAIL [4/5] src/base/lib/d.test.ts (1 failed
+ok   [5/5] src/base/lib/e.test.ts (1 passed
 
 Skipped (needs root):
-  src/lib/b.test.ts: mounts
+  src/base/lib/b.test.ts: mounts
 
 Failures:
 ${carry}

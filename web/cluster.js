@@ -2,7 +2,7 @@
 import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
 import { formatCount, formatDuration } from './format.js'
 
-/** @import { ClusterStatus, Endpoint, Gateway, Level } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus, Endpoint, Gateway, Level } from '../src/cluster/status/contract.ts' */
 
 const ROUND_TRIPS_MAX = 3
 

@@ -2,7 +2,7 @@
 import { byId, escapeHtml, setHtml } from './dom.js'
 import { pluralize } from './format.js'
 
-/** @import { ClusterStatus } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus } from '../src/cluster/status/contract.ts' */
 
 /** How long the copy button shows its confirmation. */
 const COPIED_MS = 1_500

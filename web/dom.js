@@ -1,6 +1,6 @@
 /** DOM helpers of the dashboard: element lookup, HTML escaping, status icons and updates that skip unchanged HTML. */
 
-/** @import { Level } from '../src/dashboard/contract.ts' */
+/** @import { Level } from '../src/cluster/status/contract.ts' */
 
 /**
  * Returns the element with this id.

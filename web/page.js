@@ -11,7 +11,7 @@ import { renderReads, renderStats, renderVerdict } from './summary.js'
 import { clientName } from './timeline-labels.js'
 import { renderTimeline } from './timeline.js'
 
-/** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus, Verdict } from '../src/cluster/status/contract.ts' */
 
 /** The server sends an update at least once a second. */
 const STREAM_TIMEOUT_MS = 3_000

@@ -2,7 +2,7 @@
 import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
 import { formatApproxDuration, formatBytes, formatDuration, formatTime, UNKNOWN } from './format.js'
 
-/** @import { ClusterStatus, ResourceUsage, Member, Traffic } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus, ResourceUsage, Member, Traffic } from '../src/cluster/status/contract.ts' */
 
 const WINDOW_SECONDS = 60
 const BAR_WIDTH = 10

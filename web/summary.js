@@ -2,7 +2,7 @@
 import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
 import { formatCount, formatDuration, formatShare, formatTime, pluralize, UNKNOWN } from './format.js'
 
-/** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus, Verdict } from '../src/cluster/status/contract.ts' */
 
 const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream']
 

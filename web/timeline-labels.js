@@ -2,7 +2,7 @@
 import { escapeHtml, setHtml, statusIcon } from './dom.js'
 import { formatBytes, formatCount, formatDuration, pluralize } from './format.js'
 
-/** @import { BlockTimeline, Level, Member } from '../src/dashboard/contract.ts' */
+/** @import { BlockTimeline, Level, Member } from '../src/cluster/status/contract.ts' */
 
 /** Returns the index of the last row above the feed line. @param {readonly Member[]} members */
 export const lastRowAboveFeed = (members) =>

@@ -8,7 +8,7 @@ import { byId, invalidate, setHtml } from './dom.js'
 import { formatCount } from './format.js'
 import { lastRowAboveFeed, renderBlockDetails, renderMemberLabels } from './timeline-labels.js'
 
-/** @import { BlockTimeline, ClusterStatus, Member } from '../src/dashboard/contract.ts' */
+/** @import { BlockTimeline, ClusterStatus, Member } from '../src/cluster/status/contract.ts' */
 
 // Heights in pixels. They must match those of #members and #delays in style.css.
 const HEADER_HEIGHT = 22

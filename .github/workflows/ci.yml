@@ -33,5 +33,5 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: .peers
-          key: peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/rpc/dialect/geth-version.ts') }}
+          key: peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/ethereum/rpc/dialect/geth-version.ts') }}
       - run: .ci/run

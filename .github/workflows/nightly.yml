@@ -38,6 +38,6 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: .peers
-          key: all-peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/rpc/dialect/geth-version.ts') }}
+          key: all-peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/ethereum/rpc/dialect/geth-version.ts') }}
       - run: npm ci
       - run: npm run test:nightly

@@ -2,14 +2,14 @@
  * Interface of an invariant checker: the hooks that a simulation run calls, and the components that a checker
  * may inspect. Each promise in docs/internals/promises.md has a checker in its own file.
  */
-import type { Frame } from '#chain/block/frame.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import type { Cluster, Master } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { World } from '#sim/world/world.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {

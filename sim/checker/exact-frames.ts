@@ -2,12 +2,12 @@
  * Checker for P2 (proven) on masters that have more than one way to prove a block. Whichever they take, the frame has
  * the block's own bytes, and the delta and the previous values of the reference model.
  */
-import { encodeBlock } from '#chain/block/block-rlp.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
-import { valuesBefore } from '#chain/delta/values-before.ts'
-import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
-import { concatBytes, equalBytes } from '#lib/bytes.ts'
+import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
+import { encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { concatBytes, equalBytes } from '#base/lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 

@@ -4,14 +4,14 @@
  * and logs with the block builder's. The check runs on every commit and response, and at the end of the run for every retained
  * block.
  */
-import { toHex } from '#lib/bytes.ts'
-import { isSameJson } from '#rpc/encode/opaque-json.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { isSameJson } from '#ethereum/rpc/encode/opaque-json.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { resolveSelector, expectedValue } from '#sim/expected/state-query.ts'
 import type { ResponseItem, Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { startBlockOfStore } from './fetched-state.ts'

@@ -6,7 +6,7 @@
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { openReadonlyBaseStore } from '#store/base-state/base.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { baseView } from '#store/testing/base-view.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { stateAvailabilityOf } from '#sim/expected/state-availability.ts'

@@ -4,7 +4,7 @@
  * exception is a request with a minimum block, if a reorg has left the served head below it.
  * Applies only to scenarios whose one fault is the reorg.
  */
-import { retryError } from '#rpc/retry-reasons.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 

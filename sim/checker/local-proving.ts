@@ -3,8 +3,8 @@
  * - P5: a master whose proven store has the end of the feed never skips the feed ahead.
  * - A store is deleted only after a fault has hit it. Refilling one takes days on mainnet.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { type LocalStoreDisk, readLocalStore } from '#sim/cluster/local-store.ts'
 import { inSnapshot } from '#store/store.ts'

@@ -7,7 +7,7 @@ import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import { RETRYABLE_CODES, type ResponseItem, type Query } from '#sim/user/exchange.ts'
 import { paymentOf } from '#gateway/transactions/raw-transaction.ts'
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
 

@@ -4,13 +4,13 @@
  * - Every accepted transaction has reached a node.
  * - Every table of a replica's store equals that of a store rebuilt from the feed in one pass without faults.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import { silent } from '#io/logger.ts'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import { silent } from '#base/io/logger.ts'
+import { createFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
@@ -21,10 +21,10 @@ import { noCompression } from '#sim/storage/no-compression.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot } from '#store/store.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { comparable, type Dump, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 /** Tables whose rows do not depend on the block at which a store has started. */

@@ -7,8 +7,8 @@
  * - a replica moves to a lower head only after a hold period;
  * - a replica's head is always the one that fork choice selects from the feed's records.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
 import type { Query, ResponseItem } from '#sim/user/exchange.ts'

@@ -6,7 +6,7 @@
  * must read the feed before publishing, so it is also expected to know every record that was readable at that
  * moment. Two masters that have not yet read each other's records may both publish a frame.
  */
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 export function createPublishedOnceChecker({ world, cluster }: CheckerDeps): Checker {

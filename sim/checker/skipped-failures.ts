@@ -2,7 +2,7 @@
  * Checker for decision 75 (P2): before a master makes the feed skip a block that it has seen fail, it records that
  * failure on the feed, where it outlasts a restart.
  */
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt, describe } from '#sim/client/consensus.ts'
 import type { ForkPlan } from '#sim/fault/unknown-fork.ts'

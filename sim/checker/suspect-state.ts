@@ -3,8 +3,8 @@
  * a gateway knows that the masters differ, it never serves that account, and no store with a trie ever holds it. When the
  * cluster has healed, every member reports the mismatch, and the gateways serve the true balance.
  */
-import { collectBody } from '#io/net/http.ts'
-import { fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
+import { collectBody } from '#base/io/net/http.ts'
+import { fromUtf8, toHex, utf8 } from '#base/lib/bytes.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import { FORGED_ADDRESS, firstForgedBlock } from '#sim/fault/dishonest-master.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'

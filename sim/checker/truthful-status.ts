@@ -7,13 +7,13 @@
  * - it is healthy once the cluster has recovered;
  * - a master whose node is far behind has a condition that says so.
  */
-import type { Verdict } from '#dashboard/contract.ts'
-import { statusFromReports } from '#dashboard/model/view-model.ts'
-import { collectReports } from '#dashboard/reports/collect.ts'
-import type { MemberAddress, MemberReport } from '#dashboard/reports/member-report.ts'
-import { createReportRequester, createReportServer } from '#dashboard/reports/service.ts'
-import { listenForServices } from '#net/listen.ts'
-import { STATUS_VERSIONS } from '#net/versions.ts'
+import type { Verdict } from '#cluster/status/contract.ts'
+import { statusFromReports } from '#cluster/status/model/view-model.ts'
+import { collectReports } from '#cluster/status/reports/collect.ts'
+import type { MemberAddress, MemberReport } from '#cluster/status/reports/member-report.ts'
+import { createReportRequester, createReportServer } from '#cluster/status/reports/service.ts'
+import { listenForServices } from '#cluster/net/listen.ts'
+import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
 import { linkAddress, masterLinkAddress, SECRET } from '#sim/cluster/addresses.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import type { Exchange } from '#sim/user/exchange.ts'

@@ -2,7 +2,7 @@
  * Checker for responses that name no head, as those of a gateway without a read lease do. Such a response may contain
  * only results about finalized blocks that the call names by number or hash: none for a tag (P3), and no `null` (P4).
  */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
 import type { Exchange, Query, ResponseItem } from '#sim/user/exchange.ts'

@@ -5,30 +5,34 @@
  * Blocks are cached by parent and content across all runs in this process, because building a block costs
  * more than everything that is later done with it.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { Block, Withdrawal } from '#chain/block/frame.ts'
-import type { Delta } from '#chain/delta/delta.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { type Header } from '#chain/header/header.ts'
-import { headerFromFields } from '#chain/header/header-rlp.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
+import type { Delta } from '#ethereum/chain/delta/delta.ts'
+import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { type Header } from '#ethereum/chain/header/header.ts'
+import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import {
   receiptsRootAndBloom,
   ommersHash,
   requestsHash,
   transactionsRoot,
   withdrawalsRoot,
-} from '#chain/block/roots.ts'
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import { decodeTransaction, encodeTransaction, signingHash } from '#chain/transaction/transaction-rlp.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { executeBlock } from '#evm/block/execute-block.ts'
-import { MapState } from '#evm/testing/map-state.ts'
-import { assert } from '#lib/assert.ts'
-import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { StateView } from '#chain/state-view.ts'
+} from '#ethereum/chain/block/roots.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import {
+  decodeTransaction,
+  encodeTransaction,
+  signingHash,
+} from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { executeBlock } from '#ethereum/evm/block/execute-block.ts'
+import { MapState } from '#ethereum/evm/testing/map-state.ts'
+import { assert } from '#base/lib/assert.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
 import { type BlockJson, gasOf, jsonOf } from './block-json.ts'
 import {
   amendContents,

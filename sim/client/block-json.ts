@@ -1,10 +1,10 @@
 /** The JSON in which an honest simulated node returns a block, its transactions and its receipts. */
-import { blockSize } from '#chain/block/block-rlp.ts'
-import type { Block } from '#chain/block/frame.ts'
-import type { JsonObject } from '#chain/codec/json-fields.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import { isOpaque, type Transaction } from '#chain/transaction/transaction.ts'
-import { blockJson, quantityText, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
+import { blockSize } from '#ethereum/chain/block/block-rlp.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { isOpaque, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { blockJson, quantityText, receiptJson, transactionJson } from '#ethereum/rpc/encode/encode.ts'
 import { NEW_FIELD, NEW_TYPE } from './fork.ts'
 
 export interface BlockJson {

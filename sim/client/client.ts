@@ -3,12 +3,12 @@
  * and can be restarted. A restart may lose the most recent blocks until the node imports them again; older
  * blocks survive.
  */
-import { snapDialer } from '#devp2p/testing/snap-node.ts'
-import type { Clock } from '#io/clock.ts'
-import type { PeerDialer } from '#io/net/peer.ts'
-import { toHex } from '#lib/bytes.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import type { Prng } from '#lib/prng.ts'
+import { snapDialer } from '#ethereum/devp2p/testing/snap-node.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PeerDialer } from '#base/io/net/peer.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { ConnectionEnd, Network } from '#sim/net/network.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import {

@@ -5,9 +5,9 @@
  * branch. Nodes may also be split between two branches for a while, until one branch wins. Finalized blocks
  * are on every branch. `settle` ends reorgs and splits, and leaves a single branch that only grows.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
 import type { Fork } from './fork.ts'

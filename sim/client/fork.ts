@@ -2,14 +2,14 @@
  * A fork of the simulated chain for which Drover has no rules. Blocks after it are executed under the old rules
  * and then amended, and the reference model follows the amended block.
  */
-import type { Block } from '#chain/block/frame.ts'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
-import type { Header } from '#chain/header/header.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { concatBytes, toHex } from '#lib/bytes.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpList, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { concatBytes, toHex } from '#base/lib/bytes.ts'
 import { address, CONFIG, CONTRACT_CODE } from './genesis.ts'
 import type { Model, TransactionSpec } from './model.ts'
 

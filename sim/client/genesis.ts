@@ -2,10 +2,10 @@
  * Genesis of the simulated chain: all forks up to Cancun active from block 0, a few funded accounts, and one
  * small storage contract.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { parseGenesis } from '#chain/fork/genesis-file.ts'
-import { code } from '#evm/testing/bytecode.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
+import { code } from '#ethereum/evm/testing/bytecode.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
 
 export const CHAIN_ID = 1_337n
 /** Initial balance of each sending account. */

@@ -1,8 +1,8 @@
 /** The accounts in which two states of the reference model differ, and the delta that a frame must have for them. */
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { Delta } from '#chain/delta/delta.ts'
-import { bigintTo, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
+import type { Delta } from '#ethereum/chain/delta/delta.ts'
+import { bigintTo, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { contractAddress } from './genesis.ts'
 import { type Model, slotOf } from './model.ts'
 

@@ -3,7 +3,7 @@
  * computed from the transactions with plain arithmetic and no production code. Only the gas used comes from
  * the receipts.
  */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { CONTRACT_CODE, FUNDS_WEI, sender, SENDERS } from './genesis.ts'
 
 export interface Model {

@@ -2,11 +2,11 @@
  * JSON-RPC handler of the simulated node. Serves the methods that a master calls, using the
  * blocks from the block builder.
  */
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import { ENODE } from '#devp2p/testing/snap-node.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import { logJson, blockInfoOf } from '#rpc/encode/encode.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { ENODE } from '#ethereum/devp2p/testing/snap-node.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import { logJson, blockInfoOf } from '#ethereum/rpc/encode/encode.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { ancestorAt, type ClientView } from './consensus.ts'
 import { CHAIN_ID, CONFIG } from './genesis.ts'

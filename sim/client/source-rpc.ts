@@ -2,12 +2,12 @@
  * The methods with which a master follows the simulated node without rules: raw blocks, receipts, and the sources
  * of state changes. The node offers some of those sources, and may lie in any of these responses.
  */
-import { encodeBlock } from '#chain/block/block-rlp.ts'
-import type { JsonObject } from '#chain/codec/json-fields.ts'
-import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
-import { toHex } from '#lib/bytes.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { SECRET_ACCOUNT } from './fork.ts'
 import { address } from './genesis.ts'

@@ -3,9 +3,9 @@
  * default flags, a node may retain the state of recent blocks only, and then rejects requests for older
  * state with geth's error messages.
  */
-import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, fromHex, equalBytes, toHex } from '#base/lib/bytes.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
 import { CALLEE, contractAddress } from './genesis.ts'

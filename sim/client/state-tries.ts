@@ -3,16 +3,16 @@
  * state root for headers, and trie nodes for eth_getProof and witnesses. They are built from the reference
  * model, so no expected root is computed by production code.
  */
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import { serveTrie } from '#chain/proof/testing/served-trie.ts'
-import { type NodeAtPath, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { nibblesOf } from '#chain/trie/nibbles.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import type { ServedState } from '#devp2p/testing/snap-node.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import { serveTrie } from '#ethereum/chain/proof/testing/served-trie.ts'
+import { type NodeAtPath, trieNodes } from '#ethereum/chain/proof/testing/trie-nodes.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { nibblesOf } from '#ethereum/chain/trie/nibbles.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import type { ServedState } from '#ethereum/devp2p/testing/snap-node.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#base/lib/bytes.ts'
 import { contractAddress } from './genesis.ts'
 import { type Model, slotOf } from './model.ts'
 

@@ -2,7 +2,7 @@
  * Auditor process: tails the feed from position 0 and passes every record to the feed monitor. After a lost
  * connection it starts again from position 0.
  */
-import { faultCode } from '#lib/fault.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createFeedConnector } from '#sim/net/feed-client.ts'
 import type { Program } from '#sim/world/incarnation.ts'

@@ -6,11 +6,11 @@
  * the safe block as the head, and alters the first digit of quantities in responses at that head. Earlier
  * positions, and heads that are already safe, are unaffected.
  */
-import { concatBytes } from '#lib/bytes.ts'
-import { isHeartbeat } from '#net/heartbeat.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
-import { decodeToCaller, decodeToServer, encodeToCaller } from '#link/codec/link.ts'
-import type { LinkHead } from '#link/codec/head.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { isHeartbeat } from '#cluster/net/heartbeat.ts'
+import type { Connection, Transport } from '#base/io/net/transport.ts'
+import { decodeToCaller, decodeToServer, encodeToCaller } from '#cluster/link/codec/link.ts'
+import type { LinkHead } from '#cluster/link/codec/head.ts'
 
 export interface Corruption {
   /** Once set, corruption starts with the next head. */

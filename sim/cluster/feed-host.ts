@@ -1,10 +1,10 @@
 /** Runs the production feed host on a simulated disk and network. */
-import { startFeedHost } from '#feed/server/host.ts'
-import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
+import { startFeedHost } from '#cluster/feed/server/host.ts'
+import { openSegmentedLog } from '#base/io/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
 import { FEED_SECRETS } from '#sim/net/feed-client.ts'
 import { createTransport } from '#sim/net/transport.ts'
-import { checksum } from '#lib/crc32c.ts'
+import { checksum } from '#base/lib/crc32c.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
 import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/incarnation.ts'

@@ -3,10 +3,10 @@
  * delivers to the auditor. It checks that the record at a position changes only if a fault has removed it (P5), and tracks when each
  * record is fsynced and so becomes readable (for P3).
  */
-import { equalBytes } from '#lib/bytes.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
-import { SUSPENDED_AFTER_MS } from '#feed/fork-choice/publish-queue.ts'
+import { SUSPENDED_AFTER_MS } from '#cluster/feed/fork-choice/publish-queue.ts'
 import type { World } from '#sim/world/world.ts'
 
 /** A master detects any pause longer than this, however slow its clock runs. */

@@ -1,5 +1,5 @@
 /** What a simulated master or replica exposes to the status checker. */
-import type { ReportPart } from '#dashboard/reports/member-report.ts'
+import type { ReportPart } from '#cluster/status/reports/member-report.ts'
 
 export interface MemberHealth {
   readonly describe: ReportPart

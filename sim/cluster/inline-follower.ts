@@ -6,11 +6,11 @@ import { createMaster, type Master } from '#master/master.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
 import { type BlockRejection, type EncodedFrame, createExecutorClient } from '#master/execute/messages.ts'
-import { mailboxPair } from '#io/testing/mailbox-pair.ts'
+import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
-import { type ChainDeps, identifyChain } from '#master/source/chain-source.ts'
+import { type ChainDeps, identifyChain } from '#master/chain/chain-source.ts'
 import { forgingSource } from '#sim/fault/dishonest-master.ts'
-import type { ChannelMessage } from '#io/channel.ts'
+import type { ChannelMessage } from '#base/io/channel.ts'
 
 /** The simulated node serves witnesses, so masters never request access lists. */
 const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }

@@ -2,17 +2,17 @@
  * Hosts a simulated master's local store. The production code follows the feed and builds the trie. Only the
  * download of the state is replaced: it is copied from the reference model, in one step.
  */
-import { keccak256 } from '#wasm/keccak.ts'
-import { NO_ROWS } from '#chain/trie/state-trie.ts'
-import { assert } from '#lib/assert.ts'
-import { bigintTo } from '#lib/bytes.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import { openScope } from '#lib/scope.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { NO_ROWS } from '#ethereum/chain/trie/state-trie.ts'
+import { assert } from '#base/lib/assert.ts'
+import { bigintTo } from '#base/lib/bytes.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { openScope } from '#base/lib/scope.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import type { ExecutorDeps } from '#master/execute/executor.ts'
-import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
+import type { LocalStoreHost, RunningStore } from '#master/prove/local-store.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { runApplier } from '#replica/replica.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
@@ -28,13 +28,13 @@ import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-s
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { FEED } from './addresses.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 
 /** A master's local store as it survives restarts, and its current faults. */
 export interface LocalStoreDisk {

@@ -2,11 +2,11 @@
  * Runs a production master as a simulated process: follower, executor and link server on a single event loop,
  * with a data directory that survives restarts.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
-import { openScope } from '#lib/scope.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'

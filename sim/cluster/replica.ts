@@ -2,9 +2,9 @@
  * Runs a production replica as a simulated process: the applier and the RPC threads, connected by message
  * ports, with a store that survives restarts.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
-import type { Prng } from '#lib/prng.ts'
-import { openScope } from '#lib/scope.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import {
@@ -25,11 +25,11 @@ import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
-import { threadAddress } from '#io/net/transport.ts'
-import type { ChannelMessage } from '#io/channel.ts'
+import { threadAddress } from '#base/io/net/transport.ts'
+import type { ChannelMessage } from '#base/io/channel.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
-import { aborted } from '#lib/abort.ts'
+import { aborted } from '#base/lib/abort.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { type Corruption, corruptingTransport } from './faulty-replica.ts'
 import type { MemberHealth } from './health.ts'

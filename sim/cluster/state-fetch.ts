@@ -2,11 +2,11 @@
  * On-demand state fetching for a simulated replica on an attached feed. The main thread fetches the keys that
  * the other threads report as missing, and is the only writer of the base store.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import type { Prng } from '#lib/prng.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'

@@ -1,8 +1,14 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { addApiKey, changeApiKey, watchApiKeys, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
-import { openEtcdControl } from '#control/etcd/client.ts'
-import type { EtcdGateway } from '#control/etcd-gateway.ts'
+import {
+  addApiKey,
+  changeApiKey,
+  watchApiKeys,
+  listApiKeys,
+  removeApiKey,
+} from '#cluster/control/client/api-keys.ts'
+import { openEtcdControl } from '#cluster/control/etcd/client.ts'
+import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
 import { EtcdModel } from './etcd-model.ts'
 import { createSimFixture } from './testing/fixture.ts'
 

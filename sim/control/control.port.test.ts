@@ -1,6 +1,6 @@
 import { test } from 'node:test'
-import { openEtcdControl } from '#control/etcd/client.ts'
-import { controlContract } from '#control/control.contract.ts'
+import { openEtcdControl } from '#cluster/control/etcd/client.ts'
+import { controlContract } from '#cluster/control/control.contract.ts'
 import { ControlCluster } from './cluster.ts'
 import { EtcdModel } from './etcd-model.ts'
 import { createSimFixture } from './testing/fixture.ts'

@@ -3,10 +3,10 @@
  * requests and responses, executes requests after the caller has timed out, and serves stale reads. The
  * contract test keeps it consistent with real etcd.
  */
-import { type EtcdResponse, type EtcdKeyValue, NOT_FOUND, UNAVAILABLE } from '#control/etcd/api.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { EtcdGateway } from '#control/etcd-gateway.ts'
+import { type EtcdResponse, type EtcdKeyValue, NOT_FOUND, UNAVAILABLE } from '#cluster/control/etcd/api.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
 import type { World } from '#sim/world/world.ts'
 
 type Range = { readonly key: string; readonly range_end?: string }

@@ -2,9 +2,9 @@
  * Inspects Raft state machines and checks the safety properties of Raft (paper, figure 3) and of its leader
  * leases.
  */
-import type { Entry } from '#control/raft/messages.ts'
-import { leasedIndex } from '#control/raft/reads.ts'
-import type { Raft } from '#control/raft/state.ts'
+import type { Entry } from '#cluster/control/raft/messages.ts'
+import { leasedIndex } from '#cluster/control/raft/reads.ts'
+import type { Raft } from '#cluster/control/raft/state.ts'
 import type { World } from '#sim/world/world.ts'
 
 export class RaftChecker {

@@ -3,14 +3,19 @@
  * real network: any message may be delayed, duplicated or dropped, and a disk write may stay pending for many
  * terms. Steps are cheap, so rare interleavings do occur.
  */
-import type { Prng } from '#lib/prng.ts'
-import { type Effects, takeEffects } from '#control/raft/effects.ts'
-import { type Membership, membersOf, NO_MEMBERS, type RoleAssignment } from '#control/raft/membership.ts'
-import type { EntryId, Message } from '#control/raft/messages.ts'
-import { propose } from '#control/raft/proposals.ts'
-import { type RaftEvent, step } from '#control/raft/raft.ts'
-import { createRaft, type Raft, type RaftOptions, type PersistedState } from '#control/raft/state.ts'
-import { raftOptionsOf, defaultSettings } from '#control/server/settings.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { type Effects, takeEffects } from '#cluster/control/raft/effects.ts'
+import {
+  type Membership,
+  membersOf,
+  NO_MEMBERS,
+  type RoleAssignment,
+} from '#cluster/control/raft/membership.ts'
+import type { EntryId, Message } from '#cluster/control/raft/messages.ts'
+import { propose } from '#cluster/control/raft/proposals.ts'
+import { type RaftEvent, step } from '#cluster/control/raft/raft.ts'
+import { createRaft, type Raft, type RaftOptions, type PersistedState } from '#cluster/control/raft/state.ts'
+import { raftOptionsOf, defaultSettings } from '#cluster/control/server/settings.ts'
 import type { World } from '#sim/world/world.ts'
 import { RaftChecker } from './raft-checker.ts'
 

@@ -3,9 +3,9 @@
  * complete members with their clients, and the etcd client against a model of etcd. Each has a fault phase
  * and must recover after it.
  */
-import { openEtcdControl } from '#control/etcd/client.ts'
-import { faultCode } from '#lib/fault.ts'
-import type { Control } from '#control/control.ts'
+import { openEtcdControl } from '#cluster/control/etcd/client.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Control } from '#cluster/control/control.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'

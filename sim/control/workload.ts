@@ -3,10 +3,10 @@
  * simulation and against real processes, on both Raft and etcd. Every written value is unique, so a value
  * identifies its write.
  */
-import { faultCode } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Change, Control, Item, ReadConsistency } from '#control/control.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Change, Control, Item, ReadConsistency } from '#cluster/control/control.ts'
 import { checkHistory, type Operation } from './linearizability.ts'
 
 export interface User {

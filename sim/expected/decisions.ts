@@ -3,14 +3,14 @@
  * but takes the chain from the block builder instead of from frames. It is independent of the production fork
  * choice, so it detects any change in that code's behaviour.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#cluster/feed/records/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
-import { isHealFrame } from '#chain/block/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import { isHealFrame } from '#ethereum/chain/block/frame.ts'
 
 export interface Decision {
   readonly head: BuiltBlock

@@ -6,8 +6,8 @@ import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { RETAINED_STATES } from '#sim/client/state-rpc.ts'
 import type { CheckerDeps } from '#sim/checker/checker.ts'
 import { startBlockOfFeed } from './decisions.ts'
-import type { Level } from '#chain/block/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { Level } from '#ethereum/chain/block/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 export interface StateAvailability {
   /** Returns the start block of an attached cluster's feed, once it is known. */

@@ -1,6 +1,6 @@
 /** Compares a state view with the reference model, key by key. */
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintFrom, fromHex } from '#lib/bytes.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { bigintFrom, fromHex } from '#base/lib/bytes.ts'
 import { contractAddress } from '#sim/client/genesis.ts'
 import { type Model, slotOf } from '#sim/client/model.ts'
 

@@ -1,19 +1,19 @@
 /**
  * Dishonest master for the `dishonest-master` scenario: it adds a forged account to its deltas.
  */
-import type { Frame } from '#chain/block/frame.ts'
-import { row } from '#chain/delta/delta-builder.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, compareBytes, concatBytes, fromHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { row } from '#ethereum/chain/delta/delta-builder.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, compareBytes, concatBytes, fromHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { toEncodedFrame } from '#master/execute/shared.ts'
-import type { ChainSource } from '#master/source/chain-source.ts'
+import type { ChainSource } from '#master/chain/chain-source.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import type { Prover } from '#master/source/prover.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import type { Prover } from '#master/prove/prover.ts'
 
 /** Address of the forged account. No block touches it. */
 export const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)

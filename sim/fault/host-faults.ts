@@ -2,7 +2,7 @@
  * The faults of the `hosts` scenario, each with what callers may still expect of the cluster while it lasts. A run
  * has one of them. `random` draws its own, and promises no more than every fault does.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import { type Packet, reversed } from '#sim/net/topology.ts'

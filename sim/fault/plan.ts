@@ -3,7 +3,7 @@
  * restart and partitions heal after a delay, or when `heal` ends the run's fault phase. Each fault has its
  * own random generator.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { LIES } from '#sim/client/offer.ts'
 import type { Cluster, Replica } from '#sim/cluster/cluster.ts'

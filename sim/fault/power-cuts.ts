@@ -3,7 +3,7 @@
  * writes, stores fall back to a checkpoint, and nodes forget their newest blocks. The feed usually loses acknowledged
  * records too, like a broker that does not sync, and sometimes all of them.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import { framesOfLevel } from '#sim/expected/state-availability.ts'
 import type { SimProcess } from '#sim/world/process.ts'

@@ -2,8 +2,8 @@
  * The `unknown-forks` scenario: the chain's fork, what each node offers, and what the operator does about
  * the fork. The operator changes one master or node at a time, and may leave some of them as they are.
  */
-import { decodeRecord } from '#feed/codec/record.ts'
-import type { Prng } from '#lib/prng.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { configNaming, type Fork, FORK_CHANGES, hasReachedFork } from '#sim/client/fork.ts'
 import { CONFIG, GENESIS_TIMESTAMP } from '#sim/client/genesis.ts'

@@ -3,8 +3,8 @@
  * attempts one sync per minute. The timings are those of Aether, a peer-to-peer forum whose scans exhausted
  * its slots at about 500 nodes. The figure of 60 shared slots is a calibration.
  */
-import type { Prng } from '#lib/prng.ts'
-import { Admission, type AdmissionOptions } from '#gossip/admission/admission.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { Admission, type AdmissionOptions } from '#cluster/gossip/admission/admission.ts'
 
 const MINUTE_MS = 60_000
 /** Length of a run. Nodes join during the first third, and the last third is measured. */

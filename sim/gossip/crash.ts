@@ -2,8 +2,8 @@
  * Mass failure study: kills many nodes at once, and measures how many survivors a broadcast reaches, both
  * immediately and after repair cycles.
  */
-import type { Prng } from '#lib/prng.ts'
-import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'
 import { nodeWith } from './grow.ts'
 import { World } from './world.ts'
 

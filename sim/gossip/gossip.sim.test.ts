@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { POLICIES, runAdmission } from './collapse.ts'
 import { crash } from './crash.ts'
 import { clustering, meanPath, symmetry } from './graph.ts'

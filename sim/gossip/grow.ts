@@ -2,14 +2,14 @@
  * Builds an overlay as the HyParView paper does: nodes join one at a time through the first node, and then
  * run membership cycles.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import {
   PEER_OPTIONS,
   type PeerEffect,
   type PeerEvent,
   type PeerOptions,
-} from '#gossip/hyparview/messages.ts'
-import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+} from '#cluster/gossip/hyparview/messages.ts'
+import { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'
 
 /** Number of nodes that run their cycle in one batch, which lets the CPU overlap their cache misses. */
 const BATCH_SIZE = 32

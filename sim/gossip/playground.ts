@@ -3,8 +3,8 @@
  * states ("moments") that is identical in every JavaScript engine, so the UI steps back simply by rendering
  * an earlier moment.
  */
-import { createPrng, type Prng } from '#lib/prng.ts'
-import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
+import { PEER_OPTIONS } from '#cluster/gossip/hyparview/messages.ts'
 import { nodeWith } from './grow.ts'
 import { type Message, World } from './world.ts'
 

@@ -2,9 +2,9 @@
  * Compares strategies for sharing broadcast trees between origins, measured on the same overlay
  * (docs/decisions/0020).
  */
-import type { Prng } from '#lib/prng.ts'
-import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
-import type { TreeOptions } from '#gossip/plumtree/messages.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'
+import type { TreeOptions } from '#cluster/gossip/plumtree/messages.ts'
 import { mean } from './graph.ts'
 import { World } from './world.ts'
 

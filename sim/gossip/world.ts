@@ -2,12 +2,12 @@
  * Discrete-event simulator for a gossip network, running the production HyParView and Plumtree state machines
  * in virtual time. Shared by the studies, the tests and the playground.
  */
-import { assert } from '#lib/assert.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
-import { TREE_OPTIONS, type TreeOptions } from '#gossip/plumtree/messages.ts'
-import { Trees } from '#gossip/plumtree/trees.ts'
-import { type NodeEvent, type NodeMessage, type GossipNode, stepNode } from '#gossip/net/node.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'
+import { TREE_OPTIONS, type TreeOptions } from '#cluster/gossip/plumtree/messages.ts'
+import { Trees } from '#cluster/gossip/plumtree/trees.ts'
+import { type NodeEvent, type NodeMessage, type GossipNode, stepNode } from '#cluster/gossip/net/node.ts'
 import type { Graph } from './graph.ts'
 
 const RUN_TIME_MAX_MS = 600_000

@@ -2,10 +2,10 @@
  * Lightweight chain for the head switch simulation: empty blocks with reorgs, and feeds that follow the
  * chain, each with its own positions and delays.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Part } from '#chain/part.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { DecidedHead, Rollbacks } from '#chain/block/decided-head.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Part } from '#ethereum/chain/part.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { DecidedHead, Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 
 const FINAL_DEPTH = 6
 const SAFE_DEPTH = 2

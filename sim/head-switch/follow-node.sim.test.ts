@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isNodeHead } from '#chain/block/decided-head.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
 import { GroupHarness, type HarnessGateway } from './harness.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NO_ROLLBACKS } from '#chain/block/decided-head.ts'
+import { NO_ROLLBACKS } from '#ethereum/chain/block/decided-head.ts'
 import { SWITCHED } from '#gateway/group/store.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
 import { indexOf } from '#gateway/head/leases/messages.ts'

@@ -14,7 +14,7 @@
  * time, and notifies its subscribers of its head. It is a violation to serve a head older than one that was
  * served before the request arrived, or to lease a head above the ceiling of a voter.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import {
   type Coordinator,
   type CoordinatorInput,

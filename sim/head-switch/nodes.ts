@@ -1,7 +1,7 @@
 /** The nodes of the head switch simulation, as their masters report them to a gateway. */
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Node } from '#gateway/head/machine/follow-node.ts'
-import { RECENT_BLOCKS } from '#chain/block/client-chain.ts'
+import { RECENT_BLOCKS } from '#ethereum/chain/block/client-chain.ts'
 import type { SimChain } from './chain.ts'
 
 export const CALLS_MAX = 32

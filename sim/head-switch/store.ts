@@ -4,9 +4,9 @@
  * timed out.
  */
 import type { GroupStore } from '#gateway/group/store.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { Item } from '#control/control.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { Item } from '#cluster/control/control.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { World } from '#sim/world/world.ts'
 

@@ -2,7 +2,7 @@
  * The setups ("worlds") of the head switch simulation: random walks over the bare state machines, and a
  * group of two to four gateways that must recover from injected faults.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
 import { walkAuthority, walkHeadSwitch } from './explore.ts'

@@ -1,7 +1,7 @@
 /** Client side of the simulated feed host: the cluster's feed secrets, and a connector for each process. */
-import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
-import type { Role } from '#net/handshake-machine.ts'
-import type { TrimmableLog } from '#io/record-log/record-log.ts'
+import { openRemoteRecordLog } from '#cluster/feed/client/remote-record-log.ts'
+import type { Role } from '#cluster/net/handshake-machine.ts'
+import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SECRET } from '#sim/cluster/addresses.ts'
 import type { Network } from './network.ts'

@@ -1,5 +1,5 @@
 /** Wire messages of simulated HTTP, and the client's reader for a response. */
-import type { HttpExchange } from '#io/testing/exchange.ts'
+import type { HttpExchange } from '#base/io/testing/exchange.ts'
 import type { ConnectionEnd } from './network.ts'
 
 export interface ResponseHead {

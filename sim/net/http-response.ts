@@ -2,8 +2,8 @@
  * Server side of a simulated HTTP connection: sends the handler's response as a single message, as a stream,
  * or as a protocol upgrade.
  */
-import type { ByteStream } from '#lib/byte-stream.ts'
-import { joinParts } from '#lib/bytes.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { joinParts } from '#base/lib/bytes.ts'
 import {
   type HttpHead,
   type HttpResponse,
@@ -11,9 +11,9 @@ import {
   isStream,
   offersUpgrade,
   bodyToBytes,
-} from '#io/net/http.ts'
-import { StreamPump } from '#io/net/stream-pump.ts'
-import { UpgradedConnection } from '#io/net/upgraded-connection.ts'
+} from '#base/io/net/http.ts'
+import { StreamPump } from '#base/io/net/stream-pump.ts'
+import { UpgradedConnection } from '#base/io/net/upgraded-connection.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { HEAD_BYTES, type Message } from './http-message.ts'
 import type { ConnectionEnd } from './network.ts'

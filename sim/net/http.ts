@@ -3,10 +3,10 @@
  * fail like any other. A buffered response is a single message; streams and upgraded connections apply
  * backpressure as TCP does.
  */
-import { concatBytes, utf8 } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { HttpClient, HttpServer } from '#io/net/http.ts'
-import type { ExchangeRequest, HttpExchange } from '#io/testing/exchange.ts'
+import { concatBytes, utf8 } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { HttpClient, HttpServer } from '#base/io/net/http.ts'
+import type { ExchangeRequest, HttpExchange } from '#base/io/testing/exchange.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { sendResponse, type ActiveResponse } from './http-response.ts'
 import { type ResponseReader, HEAD_BYTES, type Message, readResponse } from './http-message.ts'

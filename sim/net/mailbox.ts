@@ -2,7 +2,7 @@
  * Simulated message port between two threads of one process. Messages arrive in order after a short delay,
  * each in its own turn.
  */
-import type { Mailbox } from '#io/mailbox.ts'
+import type { Mailbox } from '#base/io/mailbox.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 
 const HOP_MS_MAX = 0.2

@@ -3,8 +3,8 @@
  * latency. A lost connection drops all messages in flight. A partitioned path delivers nothing until it is
  * healed, but its connections stay open.
  */
-import { Fault } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { World } from '#sim/world/world.ts'
 import { type Impairment, type Packet, reversed, Topology } from './topology.ts'

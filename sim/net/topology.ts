@@ -6,7 +6,7 @@
  * TCP hides packet loss, so a lost packet is a late one here. The model is pessimistic: every loss costs a
  * retransmission timeout, although fast retransmit is often quicker on a busy connection.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 
 export interface Host {
   readonly name: string

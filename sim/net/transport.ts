@@ -1,14 +1,14 @@
 /** `Transport` over the simulated network. It delivers whole messages, and copies them as a socket would. */
-import { concatBytes } from '#lib/bytes.ts'
-import type { Fault } from '#lib/fault.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import type { Fault } from '#base/lib/fault.ts'
 import {
   type Connection,
   guardHandler,
   MESSAGE_BYTES_MAX,
   messageTooLong,
   type Transport,
-} from '#io/net/transport.ts'
-import { poisonAfterUse } from '#io/testing/poison.ts'
+} from '#base/io/net/transport.ts'
+import { poisonAfterUse } from '#base/io/testing/poison.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { ConnectionEnd, Network } from './network.ts'
 

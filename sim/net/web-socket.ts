@@ -2,9 +2,9 @@
  * `WebSocketClient` and `WebSocketServer` over the simulated network, which preserves message boundaries, so
  * no framing is needed.
  */
-import { joinParts } from '#lib/bytes.ts'
-import { collectBody, offersUpgrade } from '#io/net/http.ts'
-import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
+import { joinParts } from '#base/lib/bytes.ts'
+import { collectBody, offersUpgrade } from '#base/io/net/http.ts'
+import type { WebSocketClient, WebSocketServer } from '#base/io/net/web-socket.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { Network } from './network.ts'
 

@@ -2,8 +2,8 @@
  * Combines all checkers of a run: dispatches each event to them, and resolves the block named in a response's
  * headers.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { createExactFramesChecker } from '#sim/checker/exact-frames.ts'
 import { createHeadMovesChecker } from '#sim/checker/head-moves.ts'
 import { createSkippedFailuresChecker } from '#sim/checker/skipped-failures.ts'
@@ -25,7 +25,7 @@ import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { createSuspectStateChecker } from '#sim/checker/suspect-state.ts'
 import { checkWithoutLease } from '#sim/checker/without-lease.ts'
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { contractAddress, sender } from '#sim/client/genesis.ts'
 import { createStateSubscriptionChecker } from '#sim/user/state-subscriber.ts'
 import { createSubscriptionChecker } from '#sim/user/subscriber.ts'

@@ -3,7 +3,7 @@
  * has a caller and a subscriber. A run waits until the cluster is whole, injects the fault, heals it, and waits until
  * the cluster is whole again.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 import { AvailabilityChecker, type OutageCost } from '#sim/checker/availability.ts'
 import type { CheckerDeps } from '#sim/checker/checker.ts'
 import { HOST_FAULTS, type Stage } from '#sim/fault/host-faults.ts'

@@ -2,7 +2,7 @@
  * Options of a simulation run: the size of the cluster and the duration of its faults. Unspecified options
  * are drawn from the seed, so that the seed alone replays a run exactly.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
 
 export interface ScenarioOptions {

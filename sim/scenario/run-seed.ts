@@ -6,7 +6,7 @@
  * must then reach the nodes' head within a bounded time. Finally, all data that should be
  * identical is compared. The first violation ends the run.
  */
-import { CALLER_SILENCE_MS_MAX } from '#net/heartbeat.ts'
+import { CALLER_SILENCE_MS_MAX } from '#cluster/net/heartbeat.ts'
 import { type BlockBuilder, createBlockBuilder } from '#sim/client/block-builder.ts'
 import {
   Consensus,

@@ -3,8 +3,8 @@
  * Once the faults have lasted 30 s, and again 30 s after they are healed, an observer on one of the hosts or outside
  * them runs `drover status`, and `checker/truthful-status.ts` judges the verdict.
  */
-import { aborted } from '#lib/abort.ts'
-import { assert } from '#lib/assert.ts'
+import { aborted } from '#base/lib/abort.ts'
+import { assert } from '#base/lib/assert.ts'
 import type { CheckerDeps } from '#sim/checker/checker.ts'
 import { StatusChecker } from '#sim/checker/truthful-status.ts'
 import { STATUS_FAULTS } from '#sim/fault/status-faults.ts'
@@ -14,7 +14,7 @@ import { SimProcess } from '#sim/world/process.ts'
 import type { Runner } from './hosts.ts'
 import type { ScenarioOptions } from './options.ts'
 import { placeInZones } from './zones.ts'
-import { COLLECT_TIMEOUT_MS } from '#dashboard/reports/collect.ts'
+import { COLLECT_TIMEOUT_MS } from '#cluster/status/reports/collect.ts'
 
 const START_MS = 10_000
 const SETTLE_MS = 30_000

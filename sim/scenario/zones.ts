@@ -6,7 +6,7 @@
  * The callers are open-loop: they send reads to their zone's gateway at a fixed mean rate, however slow the
  * responses are, and never retry.
  */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { sender, SENDERS } from '#sim/client/genesis.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { pump } from '#sim/testing/pump.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'

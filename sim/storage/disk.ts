@@ -3,10 +3,10 @@
  * the rest; the last write may be torn or contain a zeroed range. File creations and removals that were not
  * fsynced may be undone. Writes and fsyncs may be slow, fail, or hit a full disk.
  */
-import { concatBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { Disk, DiskFile } from '#io/storage/disk.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { Disk, DiskFile } from '#base/io/storage/disk.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 
 export interface DiskFaults {

@@ -4,9 +4,9 @@
  * even between two commits in the same turn. A power cut takes the store back to its last checkpoint.
  */
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { Killed, type Incarnation } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { noCompression } from './no-compression.ts'

@@ -1,6 +1,6 @@
 /** Pass-through `Compressor` for the simulation: frames are stored uncompressed. */
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
 
 export const noCompression: Compressor = {
   codec: 'stored',

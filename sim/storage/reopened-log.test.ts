@@ -4,16 +4,16 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { concatBytes } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
-import { silent } from '#io/logger.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { silent } from '#base/io/logger.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { openSegmentedLog } from '#base/io/record-log/segmented-log.ts'
 import { pump } from '#sim/testing/pump.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
-import { checksum } from '#lib/crc32c.ts'
+import { checksum } from '#base/lib/crc32c.ts'
 import { createSimDisk } from './disk.ts'
 
 test('a log reopened after a kill fsyncs unsynced records before serving them', async () => {

@@ -2,8 +2,8 @@
  * An open-loop caller of one gateway, for the `hosts` scenario. It never retries, and waits longer than the gateway
  * does, so it sees every request that is held or rejected.
  */
-import { toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestor, type Consensus } from '#sim/client/consensus.ts'
 import { sender, SENDERS } from '#sim/client/genesis.ts'

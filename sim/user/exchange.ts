@@ -1,5 +1,5 @@
 /** Request and response pairs of simulated users, which the checkers inspect, and their JSON-RPC encoding. */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { CALLEE, contractAddress } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
 

@@ -2,9 +2,9 @@
  * Simulated operators. A maintenance operator requests a lease from one master as `drover maintain` does,
  * stalls its node for a while, and releases the lease, retrying if a response is lost.
  */
-import { signRequest } from '#net/admin-auth.ts'
-import { messageOf } from '#lib/fault.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { signRequest } from '#cluster/net/admin-auth.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { MaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
 import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'

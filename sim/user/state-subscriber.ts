@@ -3,14 +3,14 @@
  * state of the block that the event names (P1), get an event for every block (P5), and get none before its block is
  * served (P3). It resumes from its cursor at whichever gateway runs, and sometimes stays away for a while.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Gateway } from '#gateway/gateway.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
-import type { StateFilter } from '#rpc/decode/state-filter.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import type { Cursor } from '#rpc/subscriptions/resume/cursor.ts'
-import type { StateChange } from '#rpc/subscriptions/state-changes/change.ts'
-import { StateMirror } from '#rpc/subscriptions/testing/state-mirror.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import type { Cursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import type { StateChange } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
+import { StateMirror } from '#ethereum/rpc/subscriptions/testing/state-mirror.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'

@@ -4,8 +4,8 @@
  * block is served (P3). A block may join the chain without a notification as a head only if a subscriber of some
  * node would have got none either. The checker resubscribes after each gateway restart.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { fromHex, fromUtf8 } from '#lib/bytes.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { fromHex, fromUtf8 } from '#base/lib/bytes.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'

@@ -2,9 +2,9 @@
  * Simulated user of the gateway. It sends random JSON-RPC batches in a loop, remembers the blocks in the
  * responses, and queries those blocks too.
  */
-import { messageOf } from '#lib/fault.ts'
-import { fromUtf8, toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { fromUtf8, toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { address, contractAddress, sender, SENDERS } from '#sim/client/genesis.ts'
 import { gatewayUrl } from '#sim/cluster/addresses.ts'

@@ -2,7 +2,7 @@
  * Simulated `Clock` of one process incarnation. Its rate and its wall time may deviate from the simulation's
  * global time.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { Incarnation } from './incarnation.ts'
 import type { World } from './world.ts'
 

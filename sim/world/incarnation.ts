@@ -2,9 +2,9 @@
  * An incarnation is one run of a simulated process, from start to exit. It gives the program its clock,
  * logger, randomness and timers. Once the process is killed, no code of that incarnation runs again.
  */
-import type { Prng } from '#lib/prng.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
 import type { Owner, Scheduled } from './scheduler.ts'
 
 export interface Incarnation extends Owner {

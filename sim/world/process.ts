@@ -6,10 +6,10 @@
  * while its stack unwinds have no effect. Disks and stores outlive the process and are owned by whoever
  * created the program.
  */
-import { assert } from '#lib/assert.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
-import type { Fields, Logger } from '#io/logger.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import type { Fields, Logger } from '#base/io/logger.ts'
 import { createSimClock } from './clock.ts'
 import type { ClockSkew, Incarnation, Program } from './incarnation.ts'
 import type { SchedulerEvent } from './scheduler.ts'

@@ -5,7 +5,7 @@
  * The driver runs each turn in its own macrotask, so all promises settle before the next turn. A chain of
  * awaits of any length therefore takes no simulated time, just as between two turns of a real event loop.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 
 export interface Scheduled {
   cancel(): void

@@ -2,7 +2,7 @@
  * Shared context of one simulation run: the scheduler, the seeded random generator, the trace, and the first
  * violation.
  */
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { Scheduler } from './scheduler.ts'
 import { type Invariant, Violation } from './violation.ts'
 

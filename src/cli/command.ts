@@ -1,9 +1,9 @@
 /** A subcommand of `drover`: its help, its option table, and the function that runs it. */
 import { existsSync } from 'node:fs'
-import type { Invocation } from '#cluster-file/machine.ts'
-import { parseCommandLine, readsDefaultFile } from '#options/flags.ts'
+import type { Invocation } from '#service/cluster-file/machine.ts'
+import { parseCommandLine, readsDefaultFile } from '#service/options/flags.ts'
 import type { CommandHelp } from './help.ts'
-import { nearest } from '#options/nearest.ts'
+import { nearest } from '#service/options/nearest.ts'
 import {
   type Environment,
   environmentName,
@@ -11,14 +11,14 @@ import {
   type ParsedOptions,
   parseOptions,
   type OptionSources,
-} from '#options/parse.ts'
-import { Fault } from '#lib/fault.ts'
-import type { LimitTable } from '#lib/limit.ts'
-import type { OptionTable } from '#lib/options.ts'
-import { setMapSize } from '#io/node/memory/address-space.ts'
-import { checkAddresses } from '#options/check-addresses.ts'
-import { loggerFor } from '#runtime/logging.ts'
-import { requireOwner } from '#runtime/owner.ts'
+} from '#service/options/parse.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import type { OptionTable } from '#base/lib/options.ts'
+import { setMapSize } from '#base/io/node/memory/address-space.ts'
+import { checkAddresses } from '#service/options/check-addresses.ts'
+import { loggerFor } from '#service/runtime/logging.ts'
+import { requireOwner } from '#service/runtime/owner.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 
@@ -109,9 +109,9 @@ export async function readSources(
       throw new Fault('options/invalid', '--machine requires a cluster file: add --config')
     return { args, environment }
   }
-  const { optionsFor } = await import('#cluster-file/machine.ts')
-  const { findForeignAddress, withoutOverridden } = await import('#cluster-file/overrides.ts')
-  const { openClusterFor } = await import('#cluster-file/accepted.ts')
+  const { optionsFor } = await import('#service/cluster-file/machine.ts')
+  const { findForeignAddress, withoutOverridden } = await import('#service/cluster-file/overrides.ts')
+  const { openClusterFor } = await import('#service/cluster-file/accepted.ts')
   const cluster = await openClusterFor(command.name, { path, flags }, environment)
   const file = optionsFor(command.name, cluster)
   // Commands can share an environment, so a variable counts only if this one has its option.

@@ -1,9 +1,9 @@
 /** `drover completion`: generates shell completion scripts from the command registry and the option tables. */
-import { Fault } from '#lib/fault.ts'
-import type { OptionSpec } from '#lib/options.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionSpec } from '#base/lib/options.ts'
 import { createProgram } from './program.ts'
 import { type Command, loadCommands, type Registry } from './command.ts'
-import { configOption, machineOption, parseCommandLine } from '#options/flags.ts'
+import { configOption, machineOption, parseCommandLine } from '#service/options/flags.ts'
 
 /** What may follow one command path. */
 interface Context {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { registry } from './commands.ts'
-import { Fault } from '#lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type Command, loadCommands } from './command.ts'
 import { showConfig } from './config.ts'
 

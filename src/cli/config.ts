@@ -2,14 +2,14 @@
  * `drover config show [COMMAND]` prints the effective configuration: each option with its value and source, and each
  * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
-import { ROLES } from '#cluster-file/layout.ts'
-import { optionsFor, requireMachine } from '#cluster-file/machine.ts'
-import { withoutOverridden } from '#cluster-file/overrides.ts'
+import { ROLES } from '#service/cluster-file/layout.ts'
+import { optionsFor, requireMachine } from '#service/cluster-file/machine.ts'
+import { withoutOverridden } from '#service/cluster-file/overrides.ts'
 import { formatEntry } from './help.ts'
-import { environmentName, type Origin, resolveOptions, type OptionSources } from '#options/parse.ts'
-import { formatColumns, formatQuantity, formatValue } from '#options/format.ts'
-import type { LimitUnit } from '#lib/limit.ts'
-import type { OptionSpec, OptionTable } from '#lib/options.ts'
+import { environmentName, type Origin, resolveOptions, type OptionSources } from '#service/options/parse.ts'
+import { formatColumns, formatQuantity, formatValue } from '#service/options/format.ts'
+import type { LimitUnit } from '#base/lib/limit.ts'
+import type { OptionSpec, OptionTable } from '#base/lib/options.ts'
 import { requireCommand } from './program.ts'
 import { type Command, loadCommands, readSources, type Registry } from './command.ts'
 

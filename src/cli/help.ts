@@ -1,8 +1,8 @@
 /** Renders a command's help with commander: description, examples, and the options under their group headings. */
 import { Command, Help, Option } from 'commander'
-import { OPTION_GROUPS, type OptionSpec, type OptionTable } from '#lib/options.ts'
-import { configOption, flagUsage, machineOption, readsClusterFile } from '#options/flags.ts'
-import { environmentName } from '#options/parse.ts'
+import { OPTION_GROUPS, type OptionSpec, type OptionTable } from '#base/lib/options.ts'
+import { configOption, flagUsage, machineOption, readsClusterFile } from '#service/options/flags.ts'
+import { environmentName } from '#service/options/parse.ts'
 
 export interface CommandHelp {
   readonly name: string

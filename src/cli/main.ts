@@ -5,9 +5,9 @@
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
-import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { setProcessTitle } from '#runtime/process-title.ts'
-import { resetYoungGenerationFlag } from '#runtime/young-generation.ts'
+import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
+import { setProcessTitle } from '#service/runtime/process-title.ts'
+import { resetYoungGenerationFlag } from '#service/runtime/young-generation.ts'
 
 if (isMainThread) {
   setProcessTitle(process.argv.slice(2))

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { OptionSpec } from '#lib/options.ts'
-import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from '#cluster-file/layout.ts'
+import type { OptionSpec } from '#base/lib/options.ts'
+import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from '#service/cluster-file/layout.ts'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './command.ts'
-import { configOption, machineOption, readsDefaultFile } from '#options/flags.ts'
-import { parseOptions, resolveOptions } from '#options/parse.ts'
-import { describeCommit, ownBuild } from '#runtime/release.ts'
-import { defaultsOf } from '#lib/testing/option-defaults.ts'
+import { configOption, machineOption, readsDefaultFile } from '#service/options/flags.ts'
+import { parseOptions, resolveOptions } from '#service/options/parse.ts'
+import { describeCommit, ownBuild } from '#service/runtime/release.ts'
+import { defaultsOf } from '#base/lib/testing/option-defaults.ts'
 
 const commands = await loadCommands(registry)
 const output = async (line: string, from = registry): Promise<string> =>

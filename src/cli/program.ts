@@ -1,11 +1,11 @@
 /** The top level of `drover`: dispatches to a command, and handles help, the version and unknown commands. */
 import type { Command as Program } from 'commander'
 import { flushCompileCache } from 'node:module'
-import { Fault } from '#lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type CommandEntry, findCommand, type Registry } from './command.ts'
-import { createParser, withFaults } from '#options/flags.ts'
+import { createParser, withFaults } from '#service/options/flags.ts'
 import { helpLayout, renderHelp, wrap } from './help.ts'
-import { describeCommit, ownBuild } from '#runtime/release.ts'
+import { describeCommit, ownBuild } from '#service/runtime/release.ts'
 
 /** The commands that `drover --help` describes. It lists the others only by name. */
 const SECTIONS = {

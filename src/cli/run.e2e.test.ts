@@ -4,7 +4,7 @@ import { existsSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { devGenesis } from '#dev/genesis.ts'
+import { devGenesis } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 
 test('snapshot prune fails on a directory that does not exist, and does not create it', async () => {

@@ -1,9 +1,9 @@
 /** Runs `drover` and reports a failure in one line. Exit codes: 0 success, 1 failure, 2 invalid options, 75 retry later. */
-import { Fault } from '#lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from '#runtime/exit.ts'
-import { reportFatal } from '#runtime/fatal.ts'
+import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from '#service/runtime/exit.ts'
+import { reportFatal } from '#service/runtime/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */
 const PARENT_GRACE_MS = 1_500

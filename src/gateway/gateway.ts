@@ -7,8 +7,8 @@
  * One request: `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A read goes to a
  * replica that has the served head (`routing/router.ts`), and any other call to a master (`forward/forward.ts`).
  */
-import { isNodeHead } from '#chain/block/decided-head.ts'
-import type { Scope } from '#lib/scope.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { GatewayDeps, GatewaySettings } from './deps.ts'
 import { createFilters } from './filters/create-filters.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'

@@ -1,7 +1,7 @@
 /** Limits of a gateway. Those that an operator chooses are options. */
-import type { LimitTable } from '#lib/limit.ts'
-import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
-import { filterLimits } from '#link/filter-records.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
+import { filterLimits } from '#cluster/link/filter-records.ts'
 import { STAND_IN_DELAY_MS } from '#gateway/head/feed-view.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'

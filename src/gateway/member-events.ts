@@ -1,6 +1,6 @@
 /** Passes whatever the members report, above all their heads, to the parts of the gateway that need it. */
-import type { Clock } from '#io/clock.ts'
-import type { Link, Status } from '#link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link, Status } from '#cluster/link/client.ts'
 import type { Responses } from './cache/responses.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import type { FeedInput } from './head/feed-view.ts'

@@ -1,8 +1,8 @@
 /** A gateway's links to the replicas and masters, and what it learns of them. `member-events.ts` keeps it current. */
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import type { Scope } from '#lib/scope.ts'
-import { CHUNK_BYTES } from '#link/codec/response.ts'
-import { createPublicCondition } from '#telemetry/condition-table.ts'
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
+import { createPublicCondition } from '#base/telemetry/condition-table.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { MasterSelector } from './forward/master-selector.ts'
 import { StandIn } from './forward/stand-in.ts'

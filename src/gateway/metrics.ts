@@ -1,11 +1,11 @@
 /** Metrics and health conditions of a gateway. */
-import type { ConditionCode } from '#telemetry/condition-table.ts'
-import { type Conditions, createConditions } from '#telemetry/conditions.ts'
-import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
-import type { Logger } from '#io/logger.ts'
-import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { Meter } from '#io/meter.ts'
-import { createRetryCounter } from '#rpc/retry-metrics.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
+import { LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { MemoryGuard } from '#base/io/memory-guard.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { createRetryCounter } from '#ethereum/rpc/server/retry-metrics.ts'
 
 /** Labels of `drover_gateway_attempts_failed_total`, by the outcome of the attempt. */
 export const FAILED_ATTEMPT_LABELS = {

@@ -1,7 +1,7 @@
 /** Options of `drover gateway`. */
-import { memoryOptions } from '#io/memory-guard.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { gateOptions } from '#rpc/gate.ts'
+import { memoryOptions } from '#base/io/memory-guard.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { gateOptions } from '#ethereum/rpc/server/gate.ts'
 import { FOLLOW_POLICIES } from './head/machine/follow-node.ts'
 
 export const gatewayOptions = {

@@ -1,8 +1,8 @@
 /** Connects the served head to the members. A standalone gateway chooses it (`head/`), and a group agrees on it (`group/`). */
-import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
-import type { HeadMove } from '#chain/block/head-move.ts'
-import { Listeners } from '#lib/listeners.ts'
-import type { Scope } from '#lib/scope.ts'
+import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import { Listeners } from '#base/lib/listeners.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { nodeReports } from './forward/node-reports.ts'
 import { GatewayGroup } from './group/gateway-group.ts'

@@ -2,11 +2,11 @@
  * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance`
  * is for operators, who must prove that they know the cluster secret, if there is one.
  */
-import { createRequestGuard } from '#net/admin-auth.ts'
-import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
-import type { Random } from '#io/random.ts'
-import type { RenderMetrics } from '#io/meter.ts'
-import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
+import { createRequestGuard } from '#cluster/net/admin-auth.ts'
+import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#base/io/net/http.ts'
+import type { Random } from '#base/io/random.ts'
+import type { RenderMetrics } from '#base/io/meter.ts'
+import { metricsResponse } from '#base/telemetry/metrics/endpoints.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
 import { handleMaintenanceRequest, handleReadyRequest } from './maintenance/maintenance-endpoint.ts'
 

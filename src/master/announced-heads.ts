@@ -6,7 +6,7 @@
  * time before it connected, or about a node that it polls.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 /** Announcements that are kept for a busy master. The blocks before a forgotten one all count as heads. */
 const ANNOUNCED_MAX = 256

@@ -3,7 +3,7 @@
  * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
  * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
-import { isPlausibleBlockTime, medianMs } from '#chain/header/timestamps.ts'
+import { isPlausibleBlockTime, medianMs } from '#ethereum/chain/header/timestamps.ts'
 
 export interface BlockTime {
   /** Records the arrival of a head. Its `timestamp` is in seconds, if known. */

@@ -6,7 +6,7 @@ export const CALLS_IN_FLIGHT_MAX = 32
 export const FORWARDED_CALL_MS_MAX = 300_000
 /** Queued calls. More are rejected, so that a stalled node cannot exhaust memory. */
 export const CALLS_QUEUED_MAX = 1_024
-/** Size of a message or HTTP response that is buffered whole. See rpc/large-responses.ts for longer ones. */
+/** Size of a message or HTTP response that is buffered whole. See ethereum/rpc/client/large-responses.ts for longer ones. */
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 /** Timeout of one connection attempt. */
 export const CONNECT_TIMEOUT_MS = 5_000

@@ -1,5 +1,5 @@
 /** Attributes decoding errors to the node, in whichever thread a block is decoded. */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 
 /** Runs a decoder on the node's response for a block. @throws Fault master/client-bad-response */
 export function decodeResponse<T>(block: string, decoder: () => T): T {

@@ -2,18 +2,18 @@
  * The path of a block through a master. For each new head of the node (`loops.ts`), the walker fetches the branch, the
  * prover proves each block, and the publisher appends it to the feed. Blocks that no source proves are a gap.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { Scope } from '#lib/scope.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { BlockTime } from './block-time.ts'
-import { ChainWalker } from './client/chain-walker.ts'
+import { ChainWalker } from './chain-walker.ts'
 import type { StatusTracker } from './forwarding/status-tracker.ts'
 import { followHeads } from './loops.ts'
-import { crossGaps } from './publish/cross-gap.ts'
-import { Healer } from './publish/healer.ts'
+import { crossGaps } from './gaps/cross-gap.ts'
+import { Healer } from './gaps/healer.ts'
 import type { JoinedFeed } from './publish/join-cluster.ts'
 import type { Session } from './session/session.ts'
-import type { ChainSource } from './source/chain-source.ts'
-import type { Backlog } from './source/witness-prefetcher.ts'
+import type { ChainSource } from './chain/chain-source.ts'
+import type { Backlog } from './prove/witness-prefetcher.ts'
 import type { WatchedNode } from './watch-node.ts'
 
 interface Parts extends WatchedNode, JoinedFeed {

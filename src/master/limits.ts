@@ -1,10 +1,10 @@
 /** Limits of a master. Those that an operator chooses are options. */
-import type { LimitTable } from '#lib/limit.ts'
-import { linkServerLimits } from '#link/limits.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import { linkServerLimits } from '#cluster/link/limits.ts'
 import * as client from './client-limits.ts'
-import { nodeLimits } from '#rpc/node-load/limits.ts'
-import { spoolLimits } from '#io/storage/spools.ts'
-import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
+import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
+import { spoolLimits } from '#base/io/storage/spools.ts'
+import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
 export const masterLimits = {
   clientCallsQueuedMax: {

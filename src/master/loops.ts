@@ -5,12 +5,12 @@
  * - `pollClient` reads the safe and finalized blocks, which have no subscription. It also reads the head,
  *   because nodes do not announce every one (anvil after a reorg, a broken subscription).
  */
-import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { createProblemLog } from '#io/logger.ts'
-import type { Heartbeat } from '#feed/records/records.ts'
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { createProblemLog } from '#base/io/logger.ts'
+import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
 import type { ExecutionClient } from './client/client.ts'
@@ -22,10 +22,10 @@ import type { SafeReports } from './session/safe-reports.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isTransientClientError } from './client/transient-errors.ts'
 import { isRefusal, type Session, setPhase } from './session/session.ts'
-import { isBeyondRevertDepth } from './source/dev-node.ts'
-import type { Walker } from './client/chain-walker.ts'
+import { isBeyondRevertDepth } from './chain/dev-node.ts'
+import type { Walker } from './chain-walker.ts'
 import { reportStopped } from './session/stopped.ts'
-import { traceFormatField } from '#chain/trace-format.ts'
+import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50

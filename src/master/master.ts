@@ -3,17 +3,17 @@
  * threads, so that a heavy block never delays its heartbeats. The follower owns the node, the feed, the heartbeats
  * and the link. The executor (`execute/executor.ts`) runs the EVM. Further threads may keep a local store.
  *
- * One block: `loops.ts` takes the node's new head, `client/chain-walker.ts` fetches its branch,
+ * One block: `loops.ts` takes the node's new head, `chain-walker.ts` fetches its branch,
  * `prove/block-prover.ts` has the executor prove each block, and `publish/publisher.ts` appends the frame to the feed.
  * `follower.ts` connects them.
  *
  * One request: a gateway forwards it over the link (`forwarding/master-link.ts`), and `forwarding/forwarder.ts`
  * passes it to the node.
  */
-import type { Phase } from '#feed/records/records.ts'
-import { aborted, orAborted } from '#lib/abort.ts'
-import { assert } from '#lib/assert.ts'
-import { openScope, type Scope } from '#lib/scope.ts'
+import type { Phase } from '#cluster/feed/records/records.ts'
+import { aborted, orAborted } from '#base/lib/abort.ts'
+import { assert } from '#base/lib/assert.ts'
+import { openScope, type Scope } from '#base/lib/scope.ts'
 import { createBlockTime } from './block-time.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { controlFlushes } from './client-care/flush-control.ts'

@@ -1,10 +1,10 @@
 /** Metrics and health conditions of a master. */
-import { SOURCES } from '#chain/block/frame.ts'
-import type { ConditionCode } from '#telemetry/condition-table.ts'
-import { type Conditions, createConditions } from '#telemetry/conditions.ts'
-import type { Logger } from '#io/logger.ts'
-import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
-import type { Meter } from '#io/meter.ts'
+import { SOURCES } from '#ethereum/chain/block/frame.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
+import type { Meter } from '#base/io/meter.ts'
 
 /** The health conditions that a master can enter. `/ready` reports the first active one. */
 export const MASTER_CONDITIONS = [

@@ -1,7 +1,7 @@
 /** Options of `drover master`. */
-import { vhostOptions } from '#io/net/ports.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { responseSizeOptions } from '#io/storage/spools.ts'
+import { vhostOptions } from '#base/io/net/ports.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { responseSizeOptions } from '#base/io/storage/spools.ts'
 
 /** A master applies a change of these in the cluster file without a restart. */
 export const liveMasterOptions = {

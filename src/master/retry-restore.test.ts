@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Fault } from '#lib/fault.ts'
-import { silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { silent } from '#base/io/logger.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createMasterConditions, createMasterMetrics } from './metrics.ts'
 import { retryRestore } from './retry-restore.ts'
 

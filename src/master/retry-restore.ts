@@ -1,7 +1,7 @@
 /** Retries a master's restore from a snapshot while the disk is full. */
-import { messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { isDiskShortage } from '#io/storage/disk-floor.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { isDiskShortage } from '#base/io/storage/disk-floor.ts'
 import type { MasterConditions } from './metrics.ts'
 
 /** Long, because each attempt lists the snapshot storage. */

@@ -1,5 +1,5 @@
 /** A master's first step: identifies its node, chooses how to prove its blocks, and keeps watching what it serves. */
-import type { Scope } from '#lib/scope.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { requireMethods } from './client/required-methods.ts'
 import { retryingClient } from './client/retrying-client.ts'
@@ -11,7 +11,7 @@ import { retryForever } from './session/retry-forever.ts'
 import { isTransientClientError } from './client/transient-errors.ts'
 import { type FollowerDeps, isRefusal, type Session } from './session/session.ts'
 import { reportStopped } from './session/stopped.ts'
-import type { ChainSource } from './source/chain-source.ts'
+import type { ChainSource } from './chain/chain-source.ts'
 
 export type WatchedNode = Awaited<ReturnType<typeof watchNode>>
 

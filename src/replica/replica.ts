@@ -10,10 +10,10 @@
  *
  * `src/service/replica/replica.ts` starts these threads, and those for heavy calls and for `state-sync/`.
  */
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { inSnapshot } from '#store/store.ts'
-import { createConditions } from '#telemetry/conditions.ts'
+import { createConditions } from '#base/telemetry/conditions.ts'
 import type { ForkTracker } from './sync/commit/fork-schedule.ts'
 import type { Applier, ApplierDeps } from './sync/follow/applier.ts'
 import { readChainPace } from './sync/follow/chain-watch.ts'

@@ -3,9 +3,9 @@
  * process stays up even if it cannot open them, so that the cluster's status can name the cause.
  */
 import { resolve } from 'node:path'
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { ProcessPort } from '#runtime/port.ts'
-import type { Runtime } from '#runtime/runtime.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { ProcessPort } from '#service/runtime/port.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
 import { pauseAfterPass } from '#service/repair/scrub-schedule.ts'
 
 /** The pause after each read of a scrub, which limits it to about 1 MiB/s. */

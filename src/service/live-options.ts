@@ -1,8 +1,8 @@
 /** Follows options in the cluster file whose change needs no restart, such as `--prefer-node`. */
-import { openCluster, optionsFor } from '#cluster-file/machine.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { type LiveSource, parseOptions } from '#options/parse.ts'
-import type { Runtime } from '#runtime/runtime.ts'
+import { openCluster, optionsFor } from '#service/cluster-file/machine.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { type LiveSource, parseOptions } from '#service/options/parse.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
 import { reload, watchChanges } from './watch-files.ts'
 
 /** Returns the current values of the options in `table`. One that was set by a flag or a variable never changes. */

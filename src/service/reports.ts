@@ -1,11 +1,11 @@
 /** Serves this process's report for the cluster's status at its internal port (dashboard/reports/). */
 import { resolve } from 'node:path'
-import type { ClusterContext } from '#cluster-file/machine.ts'
-import { describeSelf } from '#runtime/about.ts'
-import { ownBuild } from '#runtime/release.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import type { ProcessPort } from '#runtime/port.ts'
-import { collectReports } from '#dashboard/reports/collect.ts'
+import type { ClusterContext } from '#service/cluster-file/machine.ts'
+import { describeSelf } from '#service/runtime/about.ts'
+import { ownBuild } from '#service/runtime/release.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import type { ProcessPort } from '#service/runtime/port.ts'
+import { collectReports } from '#cluster/status/reports/collect.ts'
 import {
   type MemberAddress,
   type MemberReport,
@@ -14,18 +14,18 @@ import {
   type PeerReport,
   type ReportPart,
   REPORTING_ROLES,
-} from '#dashboard/reports/member-report.ts'
-import { createReportRequester, createReportServer } from '#dashboard/reports/service.ts'
-import { splitThread } from '#io/net/transport.ts'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
-import { listenForServices } from '#net/listen.ts'
-import type { PeerStatus } from '#net/peers.ts'
-import { STATUS_VERSIONS } from '#net/versions.ts'
-import { countersOf } from '#dashboard/model/traffic.ts'
-import { standardSnapshot } from '#telemetry/node/prometheus.ts'
-import { type MetricsSnapshot, samplesOf } from '#telemetry/metrics/meter-registry.ts'
-import { waitForTick } from '#io/ticks.ts'
+} from '#cluster/status/reports/member-report.ts'
+import { createReportRequester, createReportServer } from '#cluster/status/reports/service.ts'
+import { splitThread } from '#base/io/net/transport.ts'
+import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
+import { floorOf, type FloorOptions } from '#base/io/storage/disk-floor.ts'
+import { listenForServices } from '#cluster/net/listen.ts'
+import type { PeerStatus } from '#cluster/net/peers.ts'
+import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
+import { countersOf } from '#cluster/status/model/traffic.ts'
+import { standardSnapshot } from '#base/telemetry/node/prometheus.ts'
+import { type MetricsSnapshot, samplesOf } from '#base/telemetry/metrics/meter-registry.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const MEASURE_EVERY_MS = 2_000
 /** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */

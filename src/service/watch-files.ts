@@ -3,10 +3,10 @@
  * changed file is invalid, the error is logged and the previous contents stay in effect.
  */
 import { statSync } from 'node:fs'
-import type { Runtime } from '#runtime/runtime.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { BackgroundJob } from '#io/logger.ts'
-import { waitForTick } from '#io/ticks.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { BackgroundJob } from '#base/io/logger.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
 

@@ -8,7 +8,7 @@
  *
  * Only undo removes a marker. If the account is created again, all its slots therefore keep their rows.
  */
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from './codec/bytes.ts'
 import type { Status } from './meta.ts'
 import { Tag } from './rows/rows.ts'

@@ -3,7 +3,7 @@
  * lookup nor an insertion allocates. It starts small, because most threads read little, and grows with use up
  * to its limit. Colliding keys only evict each other, so a caller who chooses keys cannot slow it down.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 
 const WORD_BYTES = 4
 const WAYS = 2

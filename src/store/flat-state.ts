@@ -10,12 +10,12 @@
  *
  * All of these have hashed keys, so a read hashes its key once.
  */
-import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { wordKey } from '#chain/codec/map-key.ts'
-import { Lookup, type StateView } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { concatBytes } from '#lib/bytes.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { readBlockHash } from './rows/chain-rows.ts'
 import type { BaseLayers } from './base-state/base-layers.ts'
 import { HASH_BYTES } from './base-state/entries.ts'

@@ -1,9 +1,9 @@
 /** Types that describe a store: its identity, its start block, its position in the feed and its heads. */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Header } from '#chain/header/header.ts'
-import type { Row } from '#io/storage/key-value.ts'
-import type { ScheduledFork } from '#chain/fork/rules.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {

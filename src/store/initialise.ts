@@ -3,14 +3,14 @@
  * so a marker is written first and the identity last. A store that still has the marker is cleared and
  * initialised again, and a store without an identity is never read.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type Block, refOf } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { assert } from '#lib/assert.ts'
-import { bigintTo, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Block, refOf } from '#ethereum/chain/block/frame.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { assert } from '#base/lib/assert.ts'
+import { bigintTo, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { type KeyValue, reading, type WriteTx } from '#base/io/storage/key-value.ts'
 import { REPAIR_KEY } from './base-state/repair-marker.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'

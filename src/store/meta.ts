@@ -2,19 +2,19 @@
  * Store metadata: the identity, stored as readable JSON, and the status. The status is one small row that
  * every commit rewrites, so opening a snapshot takes a single read.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { assert } from '#lib/assert.ts'
-import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { assert } from '#base/lib/assert.ts'
+import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from './codec/bytes.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, partKey, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './history/segments.ts'
-import { configText } from '#chain/fork/later-forks.ts'
-import { traceFormatField } from '#chain/trace-format.ts'
+import { configText } from '#ethereum/chain/fork/later-forks.ts'
+import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
 /** Schema version of the store's row layouts. */
 export const SCHEMA = 3

@@ -2,16 +2,16 @@
  * Implements `Store` on top of any `KeyValue`. Each commit is one transaction that also increments a stored
  * sequence number, so every snapshot identifies the commit that it shows.
  */
-import type { Part } from '#chain/part.ts'
-import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import type { TrieReader } from '#chain/trie/rows.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Pace } from '#lib/pace.ts'
-import type { Compressor } from '#io/compress.ts'
-import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
-import { alwaysWarm, type PageCache } from '#io/storage/page-cache.ts'
+import type { Part } from '#ethereum/chain/part.ts'
+import type { BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import type { TrieReader } from '#ethereum/chain/trie/rows.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { type KeyValue, reading, type ReadTx } from '#base/io/storage/key-value.ts'
+import { alwaysWarm, type PageCache } from '#base/io/storage/page-cache.ts'
 import {
   BlockHashes,
   findTransaction,
@@ -57,7 +57,7 @@ import {
 } from './meta.ts'
 import { getParts } from './parts.ts'
 import { plainSlots } from './preimages.ts'
-import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
+import type { MaintenanceTask, LogContext, Snapshot } from './store-view.ts'
 import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { compareBytes } from '#lib/bytes.ts'
+import { compareBytes } from '#base/lib/bytes.ts'
 import { partKey } from './parts.ts'
 
 test('partKey keeps ascending beyond 65,536 parts and sorts before the next prefix', () => {

@@ -3,9 +3,9 @@
  * fragment the free list and slow down every commit. Keys are `prefix ‖ part 2`. All rows but the last are
  * full, so a shorter row ends the value. The last row may be empty.
  */
-import { assert, assertStored } from '#lib/assert.ts'
-import { concatBytes, shortLived, shortLivedCopy } from '#lib/bytes.ts'
-import type { ReadTx, Table, WriteTx } from '#io/storage/key-value.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { concatBytes, shortLived, shortLivedCopy } from '#base/lib/bytes.ts'
+import type { ReadTx, Table, WriteTx } from '#base/io/storage/key-value.ts'
 import { u32 } from './codec/bytes.ts'
 
 /** 59 hashes of 32 bytes, so no hash in a list crosses two rows. */

@@ -8,11 +8,11 @@
  * A row is written when a slot is created in the `storage` table, and stays until the slot has left the state
  * history. Together with the diff layers, the table therefore has every slot that is non-zero at any retained block.
  */
-import type { Hash32 } from '#chain/block/block-ref.ts'
-import { wordKey } from '#chain/codec/map-key.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { afterAccount, HASH_BYTES, type Range } from './base-state/entries.ts'
 import type { DiffLayers } from './diff-layers/diff-layers.ts'
 import { rowIn } from './history/runs.ts'

@@ -3,11 +3,11 @@
  * are, below `chainFrom`, where no reader looks. When backfill stores the child of the newest one, they all become
  * part of the chain again. A retained block that turns out not to be on the chain is replaced.
  */
-import type { Header } from '#chain/header/header.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import type { Compressor } from '#io/compress.ts'
-import { type KeyValue, type ReadTx, reading, type Table, type WriteTx } from '#io/storage/key-value.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { type KeyValue, type ReadTx, reading, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
 import type { StoreStartBlock } from './identity.ts'
 import { indexBlock, unindexBlock } from './log-index/log-postings.ts'
 import { readRestart, type Status } from './meta.ts'

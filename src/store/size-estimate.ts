@@ -1,5 +1,5 @@
 /** Estimates the size of a copy of the state. No node reports the size of its state, so it goes by the chain. */
-import { presetNameOf } from '#chain/fork/presets.ts'
+import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from './trie/limits.ts'
 
 /** Disk space of synced state and code for each account or slot (docs/reference/benchmarks.md#scale). */

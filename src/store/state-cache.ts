@@ -7,12 +7,12 @@
  * changes one of the two, so views of different snapshots can be read in any order. A missing key is not
  * cached, because fetching it changes neither.
  *
- * In a trial (io/storage/page-cache.ts), a view guesses the accounts and slots that are on cold pages, without caching them.
+ * In a trial (base/io/storage/page-cache.ts), a view guesses the accounts and slots that are on cold pages, without caching them.
  */
-import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
-import { type PageCache, WOULD_BLOCK } from '#io/storage/page-cache.ts'
-import { equalBytes, fromHex } from '#lib/bytes.ts'
+import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { type PageCache, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
+import { equalBytes, fromHex } from '#base/lib/bytes.ts'
 import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker.ts'
 import { FixedCache } from './fixed-cache.ts'
 import type { Status } from './meta.ts'

@@ -3,16 +3,16 @@
  * state, recent state history, the canonical chain, side-chain frames and the fork-choice state. A single
  * writer applies each block in one transaction, and readers use snapshots.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { BlockFrame, Frame } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import type { Row } from '#io/storage/key-value.ts'
-import type { WriteSpace } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import type { WriteSpace } from '#base/io/storage/key-value.ts'
 import type { RepairMarker } from './base-state/repair-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
-import type { Snapshot } from './snapshot.ts'
+import type { Snapshot } from './store-view.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
 

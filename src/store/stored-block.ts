@@ -2,14 +2,14 @@
  * Reassembles blocks, receipts and frames from the stored chain rows.
  */
 
-import type { Block, BlockFrame, Frame } from '#chain/block/frame.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { assertStored } from '#lib/assert.ts'
-import { type Pace, unpaced } from '#lib/pace.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import type { Block, BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { blockSize } from './rows/block-size.ts'
 import { type Provenance, readBody, readBodySummary } from './rows/body-rows.ts'
 import { decodeTransactionAnnex, withRawReceipt } from './codec/annex.ts'
@@ -21,7 +21,7 @@ import {
   readTransactionHashes,
 } from './rows/chain-rows.ts'
 import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
-import type { BlockSummary, RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
+import type { BlockSummary, RawBlock, StoredBlock, StoredReceipt } from './store-view.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 

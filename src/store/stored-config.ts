@@ -3,13 +3,13 @@
  * chain, or the config in the feed's first record, and adds the forks that masters have reported since. The
  * config is loaded lazily, because an RPC thread starts before its store exists.
  */
-import { parseChainConfig, withoutUntestedRules } from '#chain/fork/fork-schedule.ts'
-import { parseConfigText } from '#chain/fork/genesis-file.ts'
-import { presetOf } from '#chain/fork/presets.ts'
-import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
-import { Fault } from '#lib/fault.ts'
+import { parseChainConfig, withoutUntestedRules } from '#ethereum/chain/fork/fork-schedule.ts'
+import { parseConfigText } from '#ethereum/chain/fork/genesis-file.ts'
+import { presetOf } from '#ethereum/chain/fork/presets.ts'
+import type { ChainConfig, ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { StoreIdentity } from './identity.ts'
-import { withForks } from '#chain/fork/later-forks.ts'
+import { withForks } from '#ethereum/chain/fork/later-forks.ts'
 import type { SharedStatus } from './progress/shared-status.ts'
 import type { Store } from './store.ts'
 

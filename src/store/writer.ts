@@ -4,13 +4,13 @@
  * a block also rebuilds its frame from the stored rows. After an undo, reads return the same results as
  * before the apply, except that code is never removed.
  */
-import type { Part } from '#chain/part.ts'
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { isHealFrame, refOf } from '#chain/block/frame.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { concatBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { WriteTx } from '#io/storage/key-value.ts'
+import type { Part } from '#ethereum/chain/part.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { isHealFrame, refOf } from '#ethereum/chain/block/frame.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { WriteTx } from '#base/io/storage/key-value.ts'
 import { updateRepairMarker } from './base-state/repair-marker.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
 import { type OlderRows, olderRows } from './rows/older-rows.ts'

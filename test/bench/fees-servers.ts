@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { privateKeyToAddress } from 'viem/accounts'
-import { encodeTransaction, signingHash } from '#chain/transaction/transaction-rlp.ts'
-import { fromHex, toHex as hexOf } from '#lib/bytes.ts'
+import { encodeTransaction, signingHash } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { fromHex, toHex as hexOf } from '#base/lib/bytes.ts'
 import { DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { callData, fund, Wallet } from '#test/e2e/geth/wallet.ts'

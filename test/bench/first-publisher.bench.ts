@@ -6,9 +6,9 @@
  * Flags: --feed, --blocks (for each case).
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
-import { readRange } from '#io/record-log/read-range.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { createFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/prerequisites.ts'

@@ -4,7 +4,7 @@
  * than the servers that it measures.
  */
 import { connect, type Socket } from 'node:net'
-import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
+import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
 import type { LoadMessage, LoadSpec, LoadReport } from './load.ts'
 
 /** Maximum number of recorded latencies. A longer run keeps only the first ones. */

@@ -1,6 +1,6 @@
 /** Measures a process together with those that it starts. Linux only. */
-import { tryReadText } from '#io/node/memory/cgroup.ts'
-import { processUsage } from '#io/node/process/usage.ts'
+import { tryReadText } from '#base/io/node/memory/cgroup.ts'
+import { processUsage } from '#base/io/node/process/usage.ts'
 import { childrenOf } from '#test/support/drover-process.ts'
 
 /** Adds up a process and its descendants, including those that have exited. */

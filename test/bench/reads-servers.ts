@@ -6,7 +6,7 @@
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { devGenesis } from '#dev/genesis.ts'
+import { devGenesis } from '#cli/dev/genesis.ts'
 import { type Alloc, DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'

@@ -1,7 +1,7 @@
 /** Creates a memory cgroup, v1 or v2, depending on the machine. */
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 
 export interface MemoryCgroup {
   /** Path of `cgroup.procs`. A process joins the cgroup by writing its PID to this file. */

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'

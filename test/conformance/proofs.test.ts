@@ -4,10 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { readLeaf } from '#chain/trie/testing/read-proof.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, fromHex, fromUtf8, joinParts, toHex, trimZeros, utf8 } from '#lib/bytes.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { readLeaf } from '#ethereum/chain/trie/testing/read-proof.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, fromHex, fromUtf8, joinParts, toHex, trimZeros, utf8 } from '#base/lib/bytes.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
-import { blockProbe } from '#evm/portable/probe.ts'
+import { blockProbe } from '#ethereum/evm/portable/probe.ts'
 import { assertRefused, runDoctor } from '#test/e2e/execution-clients/refusal.ts'
 import { RethReplay } from '#test/e2e/execution-clients/replay.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'

@@ -1,7 +1,7 @@
 /** Creates a replica's RPC handler on the chain of the execution-apis suite. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { decodeRlpAt } from '#chain/codec/rlp.ts'
+import { decodeRlpAt } from '#ethereum/chain/codec/rlp.ts'
 import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { testData } from '#test/support/prerequisites.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'

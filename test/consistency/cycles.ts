@@ -8,7 +8,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { keccak256 } from 'viem'
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { type BuiltBlock, Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'

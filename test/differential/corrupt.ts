@@ -1,5 +1,5 @@
 /** Corrupts request parameters in one or two positions, with mistakes that callers typically make. */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { Fields, Raw } from './json-text.ts'
 
 /** One of these may be appended to an object. */

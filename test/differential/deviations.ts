@@ -2,13 +2,13 @@
  * Intended differences between Drover and geth, by name. docs/reference/errors.md describes each. Any other difference
  * is a defect.
  */
-import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { KNOWN_DIFFERENCES, type RpcReply } from '#ethereum/rpc/dialect/known-differences.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { STRAY_KEYS } from './corrupt.ts'
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
-import { OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { OVERRIDE_TOO_LARGE } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 
 export interface ResponsePair {
   readonly request: Request

@@ -2,9 +2,9 @@
  * Generators of random, well-formed JSON-RPC parameters. Some of the values exist on the chain, and others do
  * not.
  */
-import { toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
-import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { CLIENT_TRACERS, REPLICA_TRACERS } from '#ethereum/rpc/pass-through/table.ts'
 import type { Facts } from './facts.ts'
 import { Fields, fields, Raw } from './json-text.ts'
 import { drawTracedPrograms } from './traced-programs.ts'

@@ -1,5 +1,5 @@
 /** Collects the objects of a chain that requests can refer to: blocks, transactions, accounts and topics. */
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
 
 export interface Facts {

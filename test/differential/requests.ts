@@ -1,5 +1,5 @@
 /** Generates random requests. Most have valid parameters; the rest are corrupted in one or two positions. */
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import type { DrawContext, Draw } from './draw.ts'
 import * as draw from './draw.ts'
 import { Fields, jsonText } from './json-text.ts'

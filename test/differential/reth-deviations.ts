@@ -3,8 +3,8 @@
  * Each applies only to a response that reth produced. What a replica serves must still equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { Deviations, ResponsePair, RpcReply } from './deviations.ts'
 import { jsonText } from './json-text.ts'
 

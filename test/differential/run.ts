@@ -2,7 +2,7 @@
  * The differential test: sends random requests to geth and Drover at the same block. It minimises each
  * difference, and reports it with a command that reproduces it.
  */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import {
   createNodePair,
   type By,

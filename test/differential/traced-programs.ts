@@ -2,9 +2,9 @@
  * Generates contracts for the tracers that follow single instructions. What these record depends on the order of
  * instructions, on the one that comes next, and on where a frame fails, so the contracts call each other with little gas.
  */
-import { code, deploying } from '#evm/testing/bytecode.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import { code, deploying } from '#ethereum/evm/testing/bytecode.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Facts } from './facts.ts'
 import { Fields, fields } from './json-text.ts'
 

@@ -6,26 +6,26 @@ import {
   type ClusterReports,
   parseClusterReports,
   parseMemberReport,
-} from '#dashboard/reports/member-report.ts'
-import { gatewayReport } from '#dashboard/testing/reports.ts'
-import type { HttpRequest } from '#io/net/http.ts'
-import { type Destination, readPreamble, sendPreamble } from '#io/node/net/preamble.ts'
-import type { Connection } from '#io/net/transport.ts'
-import { MessageOutbox } from '#io/node/net/message-outbox.ts'
-import { MessageStream } from '#io/node/net/message-stream.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { startHeartbeats } from '#net/heartbeat.ts'
-import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
-import { createRequestGuard, signRequest } from '#net/admin-auth.ts'
-import { decodeHandshake, encodeHandshake } from '#net/handshake-codec.ts'
+} from '#cluster/status/reports/member-report.ts'
+import { gatewayReport } from '#cluster/status/testing/reports.ts'
+import type { HttpRequest } from '#base/io/net/http.ts'
+import { type Destination, readPreamble, sendPreamble } from '#base/io/node/net/preamble.ts'
+import type { Connection } from '#base/io/net/transport.ts'
+import { MessageOutbox } from '#base/io/node/net/message-outbox.ts'
+import { MessageStream } from '#base/io/node/net/message-stream.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { startHeartbeats } from '#cluster/net/heartbeat.ts'
+import { concatBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { createRequestGuard, signRequest } from '#cluster/net/admin-auth.ts'
+import { decodeHandshake, encodeHandshake } from '#cluster/net/handshake-codec.ts'
 import {
   createCallerHandshake,
   createServerHandshake,
   PORT_OF,
   type ServiceName,
-} from '#net/handshake-machine.ts'
-import { HELLO_VERSION, STATUS_VERSIONS } from '#net/versions.ts'
-import { parseAbout } from '#runtime/about.ts'
+} from '#cluster/net/handshake-machine.ts'
+import { HELLO_VERSION, STATUS_VERSIONS } from '#cluster/net/versions.ts'
+import { parseAbout } from '#service/runtime/about.ts'
 import {
   assertSame,
   bytesOf,
@@ -186,7 +186,7 @@ const HANDSHAKE: Format = {
       {
         encode: encodeHandshake,
         decode: decodeHandshake,
-        kinds: membersOf('net/handshake-codec.ts', 'const KINDS = '),
+        kinds: membersOf('cluster/net/handshake-codec.ts', 'const KINDS = '),
       },
       {
         hello: {

@@ -1,27 +1,31 @@
 /** Samples of the control store: its protocol, a member's files, and the values that it or etcd holds. */
 import assert from 'node:assert/strict'
-import { addApiKey, type ApiKey, listApiKeys } from '#control/client/api-keys.ts'
+import { addApiKey, type ApiKey, listApiKeys } from '#cluster/control/client/api-keys.ts'
 import {
   checkRequest,
   type Command,
   type ControlRequest,
   errorReply,
   type Reply,
-} from '#control/client/requests.ts'
-import { decodeControlFrame, encodeControlFrame } from '#control/codec/frame.ts'
-import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '#control/codec/raft-messages.ts'
-import type { Control } from '#control/control.ts'
-import { openEtcdControl } from '#control/etcd/client.ts'
-import type { EtcdGateway } from '#control/etcd-gateway.ts'
-import type { Body } from '#control/raft/messages.ts'
-import { openDataDir } from '#control/server/disk/data-dir.ts'
-import { defaultSettings } from '#control/server/settings.ts'
-import { entryData, type Operation, Store } from '#control/server/store/store.ts'
+} from '#cluster/control/client/requests.ts'
+import { decodeControlFrame, encodeControlFrame } from '#cluster/control/codec/frame.ts'
+import {
+  decodePeerMessage,
+  encodePeerMessage,
+  type PeerMessage,
+} from '#cluster/control/codec/raft-messages.ts'
+import type { Control } from '#cluster/control/control.ts'
+import { openEtcdControl } from '#cluster/control/etcd/client.ts'
+import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
+import type { Body } from '#cluster/control/raft/messages.ts'
+import { openDataDir } from '#cluster/control/server/disk/data-dir.ts'
+import { defaultSettings } from '#cluster/control/server/settings.ts'
+import { entryData, type Operation, Store } from '#cluster/control/server/store/store.ts'
 import { readGroup } from '#gateway/group/store.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
-import { CONTROL_VERSIONS } from '#net/versions.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { CONTROL_VERSIONS } from '#cluster/net/versions.ts'
 import { diskDeps } from './files.ts'
 import { HEAD_RECORD } from './gateway.ts'
 import {
@@ -50,19 +54,22 @@ const RAFT = messages<PeerMessage>(
   {
     encode: (message) => encodeControlFrame(encodePeerMessage(message)),
     decode: (bytes) => decodePeerMessage(decodeControlFrame(bytes), 1),
-    kinds: membersOf('control/codec/raft-messages.ts', "strictVariants<Body['kind']>("),
+    kinds: membersOf('cluster/control/codec/raft-messages.ts', "strictVariants<Body['kind']>("),
   },
   {
-    ...each('append', membersOf('control/codec/raft-messages.ts', 'transition: v.picklist('), (transition) =>
-      raft({
-        kind: 'append',
-        previous: last,
-        entries: [
-          { index: 5, term: 3, data: '[]' },
-          { index: 6, term: 3, data: '', change: { transition, assignments: [{ id: 3, as: 'voter' }] } },
-        ],
-        commit: 4,
-      }),
+    ...each(
+      'append',
+      membersOf('cluster/control/codec/raft-messages.ts', 'transition: v.picklist('),
+      (transition) =>
+        raft({
+          kind: 'append',
+          previous: last,
+          entries: [
+            { index: 5, term: 3, data: '[]' },
+            { index: 6, term: 3, data: '', change: { transition, assignments: [{ id: 3, as: 'voter' }] } },
+          ],
+          commit: 4,
+        }),
     ),
     appended: raft({ kind: 'appended', index: 4 }),
     mismatch: raft({ kind: 'mismatch', index: 5, hint: last }),
@@ -83,7 +90,7 @@ const RAFT = messages<PeerMessage>(
 )
 
 const inRequests = (type: string) =>
-  membersOf('control/client/requests.ts', `strictVariants<${type}['kind']>(`)
+  membersOf('cluster/control/client/requests.ts', `strictVariants<${type}['kind']>(`)
 const encode = (content: unknown) => encodeControlFrame({ id: 258, content })
 const requests = { encode, decode: (bytes: Uint8Array) => checkRequest(decodeControlFrame(bytes).content) }
 const run = (...commands: Command[]) => ({ kind: 'run', commands }) as const
@@ -308,7 +315,7 @@ export const CONTROL_FORMATS: Format[] = [
   CONTROL,
   {
     name: 'controlStore',
-    version: constantOf('control/server/disk/metadata-file.ts', 'FORMAT'),
+    version: constantOf('cluster/control/server/disk/metadata-file.ts', 'FORMAT'),
     samples: [member, values, ...messages('etcd', etcdKeys, { key: 'keys/shop' })],
   },
 ]

@@ -1,28 +1,28 @@
 /** Samples of the feed: records, frames, the feed host's protocol, its log, and the state that readers derive from it. */
 import assert from 'node:assert/strict'
-import { type Frame, LEVELS, refOf, SOURCES } from '#chain/block/frame.ts'
-import { TRACE_FORMATS } from '#chain/trace-format.ts'
+import { type Frame, LEVELS, refOf, SOURCES } from '#ethereum/chain/block/frame.ts'
+import { TRACE_FORMATS } from '#ethereum/chain/trace-format.ts'
 import {
   decodeFromHost,
   decodeToHost,
   encodeFromHost,
   encodeToHost,
-} from '#feed/client/feed-host-protocol.ts'
-import { decodeFrame, encodeFrame } from '#feed/codec/frame.ts'
-import { RecordSchema } from '#feed/codec/gen/drover/feed/v1/feed_pb.js'
-import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
+} from '#cluster/feed/client/feed-host-protocol.ts'
+import { decodeFrame, encodeFrame } from '#cluster/feed/codec/frame.ts'
+import { RecordSchema } from '#cluster/feed/codec/gen/drover/feed/v1/feed_pb.js'
+import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
 import {
   decodeState,
   encodeState,
   type FeedState,
   type ProducerState,
-} from '#feed/fork-choice/machine-state.ts'
-import { verifyChecksum, withChecksum } from '#feed/kafka/checksum-header.ts'
-import { type FeedRecord, PHASES, type RecordBody } from '#feed/records/records.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
-import { toHex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+} from '#cluster/feed/fork-choice/machine-state.ts'
+import { verifyChecksum, withChecksum } from '#cluster/feed/kafka/checksum-header.ts'
+import { type FeedRecord, PHASES, type RecordBody } from '#cluster/feed/records/records.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { openSegmentedLog } from '#base/io/record-log/segmented-log.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import {
   CHECKPOINT_FILE,
@@ -30,11 +30,11 @@ import {
   encodeCheckpoint,
   readCheckpoint,
 } from '#master/publish/checkpoint.ts'
-import { FEED_HOST_VERSIONS, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { FEED_HOST_VERSIONS, RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 import { Feed, headAt, heartbeatAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { stored } from '#store/testing/stored.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { diskDeps } from './files.ts'
 import {
   assertSame,
@@ -177,7 +177,8 @@ const kafkaHeaders: Sample = {
   },
 }
 
-const inProtocol = (table: string) => membersOf('feed/client/feed-host-protocol.ts', `const ${table} = `)
+const inProtocol = (table: string) =>
+  membersOf('cluster/feed/client/feed-host-protocol.ts', `const ${table} = `)
 const position = 2 ** 33 + 2
 const FEED_HOST: Format = {
   name: 'feedHost',
@@ -297,10 +298,10 @@ const checkpoint = files('checkpoint', {
 export const FEED_FORMATS: Format[] = [
   { name: 'feedRecord', version: RECORD_VERSIONS_WRITTEN.to, samples: [...RECORDS, ...FRAMES, kafkaHeaders] },
   FEED_HOST,
-  { name: 'segment', version: constantOf('io/record-log/segment.ts', 'VERSION'), samples: [log] },
+  { name: 'segment', version: constantOf('base/io/record-log/segment.ts', 'VERSION'), samples: [log] },
   {
     name: 'forkChoice',
-    version: constantOf('feed/fork-choice/machine-state.ts', 'VERSION'),
+    version: constantOf('cluster/feed/fork-choice/machine-state.ts', 'VERSION'),
     samples: FORK_CHOICE,
   },
   {

@@ -3,19 +3,19 @@ import assert from 'node:assert/strict'
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as v from 'valibot'
-import { acceptedName, saveAccepted } from '#cluster-file/accepted.ts'
-import type { ClusterFile } from '#cluster-file/cluster-file.ts'
-import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
+import { acceptedName, saveAccepted } from '#service/cluster-file/accepted.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { loadOrCreateNodeKey } from '#ethereum/devp2p/rlpx/node-key.ts'
 import { type HardState, openHardState } from '#gateway/group/hard-state.ts'
 import { DurableHead } from '#gateway/head/durable-head.ts'
-import { silent } from '#io/logger.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
-import { lockFile, lockHolderPid } from '#io/node/disk/directory-lock.ts'
-import { createDisk } from '#io/node/disk/disk.ts'
-import { readCheckedFile } from '#io/node/disk/small-file.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { createPrng } from '#lib/prng.ts'
-import { resolveId } from '#runtime/member-id.ts'
+import { silent } from '#base/io/logger.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import { lockFile, lockHolderPid } from '#base/io/node/disk/directory-lock.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { readCheckedFile } from '#base/io/node/disk/small-file.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { resolveId } from '#service/runtime/member-id.ts'
 import { openControlCache } from '#service/control/open.ts'
 import { type CachedGossip, openMemberCache } from '#service/gossip/member-cache.ts'
 import { holdReplica, readHold } from '#service/snapshot/hold.ts'
@@ -135,7 +135,7 @@ const hold = files('hold', {
 export const FILE_FORMATS: Format[] = [
   {
     name: 'file',
-    version: constantOf('io/storage/checked-file.ts', 'DEFAULT_FORMAT'),
+    version: constantOf('base/io/storage/checked-file.ts', 'DEFAULT_FORMAT'),
     samples: [hardState, servedHead, gossipCache, controlCache, accepted, identity, lock, hold],
   },
 ]

@@ -8,9 +8,9 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import { TABLES } from '#io/storage/key-value.ts'
-import { fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
-import { messageOf } from '#lib/fault.ts'
+import { TABLES } from '#base/io/storage/key-value.ts'
+import { fromUtf8, toHex, utf8 } from '#base/lib/bytes.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import { CONNECTION_FORMATS } from './connections.ts'
 import { CONTROL_FORMATS } from './control.ts'
 import { FEED_FORMATS } from './feed.ts'
@@ -86,7 +86,7 @@ for (const { name: format, version, samples } of FORMATS)
 
 test('every protocol and every recording belongs to a format', () => {
   const needed = [
-    ...membersOf<string>('net/versions.ts', 'const NEWEST = '),
+    ...membersOf<string>('cluster/net/versions.ts', 'const NEWEST = '),
     ...readRecordings(FOLDER).map(({ format }) => format),
   ]
   assert.deepEqual(

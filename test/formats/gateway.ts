@@ -8,9 +8,9 @@ import {
   type HeadRecord,
   type Transfer,
 } from '#gateway/group/codec.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { HEAD_SWITCH_VERSIONS } from '#net/versions.ts'
-import { type Cursor, cursorAt, cursorText, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { HEAD_SWITCH_VERSIONS } from '#cluster/net/versions.ts'
+import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { blockOf, type Format, HEAD, membersOf, messages } from './sample.ts'
 
 export const GROUP_HEAD = { feed: 'c/1', step: 6, ...HEAD }

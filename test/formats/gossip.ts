@@ -1,5 +1,5 @@
 /** Samples of the `gossip` service. */
-import { type Entry, TOPICS } from '#gossip/codec/facts.ts'
+import { type Entry, TOPICS } from '#cluster/gossip/codec/facts.ts'
 import {
   decodeFrame,
   encodeFrame,
@@ -7,11 +7,11 @@ import {
   parseResult,
   type Request,
   type Result,
-} from '#gossip/codec/frames.ts'
-import { GOSSIP_VERSIONS } from '#net/versions.ts'
+} from '#cluster/gossip/codec/frames.ts'
+import { GOSSIP_VERSIONS } from '#cluster/net/versions.ts'
 import { each, type Format, hashOf, membersOf, messages } from './sample.ts'
 
-const inFrames = (start: string) => membersOf('gossip/codec/frames.ts', start)
+const inFrames = (start: string) => membersOf('cluster/gossip/codec/frames.ts', start)
 const kindsOf = (schema: string) => inFrames(`const ${schema} = v.variant('kind', `)
 const codec = { encode: encodeFrame, decode: decodeFrame }
 

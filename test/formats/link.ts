@@ -1,19 +1,19 @@
 /** Samples of the `link` and `state` services, which replicas and masters offer. */
 import assert from 'node:assert/strict'
-import { PARTS } from '#chain/part.ts'
-import { TRACE_FORMATS } from '#chain/trace-format.ts'
+import { PARTS } from '#ethereum/chain/part.ts'
+import { TRACE_FORMATS } from '#ethereum/chain/trace-format.ts'
 import { encodeCall } from '#gateway/forward/master-request.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { silent } from '#io/logger.ts'
-import type { Connection } from '#io/net/transport.ts'
-import { createMemoryTransport } from '#io/testing/memory-transport.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
-import { createPrng } from '#lib/prng.ts'
-import { openExchange, serveExchange } from '#net/exchange.ts'
-import { listenForServices } from '#net/listen.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
-import { decodeMember, encodeMember, MEMBER_ROLES } from '#link/codec/hello.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { silent } from '#base/io/logger.ts'
+import type { Connection } from '#base/io/net/transport.ts'
+import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { openExchange, serveExchange } from '#cluster/net/exchange.ts'
+import { listenForServices } from '#cluster/net/listen.ts'
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
+import { concatBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { decodeMember, encodeMember, MEMBER_ROLES } from '#cluster/link/codec/hello.ts'
 import {
   decodeToCaller,
   decodeToServer,
@@ -23,8 +23,12 @@ import {
   LINK_PHASES,
   REJECT_REASONS,
   type ToCaller,
-} from '#link/codec/link.ts'
-import { type AbsenceQuery, PROVE_ABSENCE, RECORD_TRANSACTION } from '#link/codec/sent-transactions.ts'
+} from '#cluster/link/codec/link.ts'
+import {
+  type AbsenceQuery,
+  PROVE_ABSENCE,
+  RECORD_TRANSACTION,
+} from '#cluster/link/codec/sent-transactions.ts'
 import {
   CLIENT_HEAD,
   CLIENT_STATES,
@@ -34,20 +38,24 @@ import {
   RESOURCES,
   SIDE_CHAINS,
   writeMasterResponse,
-} from '#link/codec/master-status.ts'
-import { BlockMemo } from '#link/codec/bytes.ts'
+} from '#cluster/link/codec/master-status.ts'
+import { BlockMemo } from '#cluster/link/codec/bytes.ts'
 import {
   CHUNK_BYTES,
   createResponseCollector,
   encodeResponse,
   readStreamStart,
   responseText,
-} from '#link/codec/response.ts'
-import { createStateRequester, createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
-import type { FilterRequest } from '#link/filter-records.ts'
-import { withFilterStore } from '#link/filter-store.ts'
-import { LINK_VERSIONS, STATE_VERSIONS } from '#net/versions.ts'
-import { RETRY_CAUSES, type RpcResponse } from '#rpc/response.ts'
+} from '#cluster/link/codec/response.ts'
+import {
+  createStateRequester,
+  createStateResponder,
+  type StateHandlers,
+} from '#cluster/link/codec/state-sync.ts'
+import type { FilterRequest } from '#cluster/link/filter-records.ts'
+import { withFilterStore } from '#cluster/link/filter-store.ts'
+import { LINK_VERSIONS, STATE_VERSIONS } from '#cluster/net/versions.ts'
+import { RETRY_CAUSES, type RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { asJson, openLoop } from './connections.ts'
 import {
   assertSame,
@@ -63,7 +71,7 @@ import {
   type Sample,
 } from './sample.ts'
 
-const inLink = (table: string) => membersOf('link/codec/link.ts', `const ${table} = `)
+const inLink = (table: string) => membersOf('cluster/link/codec/link.ts', `const ${table} = `)
 
 const member = { chainId: 1, genesisHash: hashOf(0), generation: 2, streams: 3, recordVersion: 4 }
 const MEMBERS = messages(
@@ -138,7 +146,7 @@ const TO_CALLER = messages<ToCaller>(
       syncProgress: [{ what: 'state', permille: 14, secondsLeft: 15 }], settings: 'gasCap=1',
       rollbacks: { head: 16, safe: 17, headFrom: 18, safeFrom: 19 },
     }, // biome-ignore format: fields
-    ...each('masterStatus', membersOf('link/codec/master-status.ts', 'const PHASES = '), (phase) => ({
+    ...each('masterStatus', membersOf('cluster/link/codec/master-status.ts', 'const PHASES = '), (phase) => ({
       ...master,
       phase,
     })),
@@ -215,7 +223,7 @@ const RESPONSES = messages<RpcResponse>(
       // The content of a stream follows in further pieces.
       return { ...(readStreamStart(bytes, new BlockMemo(), 0) ?? assert.fail()).head, items: expected.items }
     },
-    kinds: membersOf('link/codec/response.ts', 'const KINDS = '),
+    kinds: membersOf('cluster/link/codec/response.ts', 'const KINDS = '),
   },
   {
     responded: {
@@ -356,7 +364,7 @@ const stateCalls = {
     )
     return [name, received, await createStateRequester(async () => bytes.subarray(end))(name, values)]
   },
-  kinds: membersOf('link/codec/state-sync.ts', 'const MESSAGES = '),
+  kinds: membersOf('cluster/link/codec/state-sync.ts', 'const MESSAGES = '),
 }
 
 /** The first byte of a response says whether it is a result. The `status` service has the same one. */
@@ -414,7 +422,7 @@ const STATE: Format = {
         { root: bytesOf(3), nodes: [bytesOf(4)], head: 5 },
       ],
       slotCount: ['slotCount', { account: bytesOf(1) }, { slots: 2 }],
-      ...each('blocks', membersOf('link/codec/state-sync.ts', 'const CLAIMS = '), (claim) => [
+      ...each('blocks', membersOf('cluster/link/codec/state-sync.ts', 'const CLAIMS = '), (claim) => [
         'blocks',
         { newest: 1, count: 2 },
         { frames: [bytesOf(3)], from: 4, to: 5, rank: 6, claim },

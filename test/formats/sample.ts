@@ -3,14 +3,14 @@ import assert from 'node:assert/strict'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { toHex } from '#lib/bytes.ts'
-import { openScope, type Scope } from '#lib/scope.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { openScope, type Scope } from '#base/lib/scope.ts'
 
 export const SRC = join(import.meta.dirname, '..', '..', 'src')
 
 export interface Format {
-  /** For a protocol, its key in `NEWEST` (src/net/versions.ts). */
+  /** For a protocol, its key in `NEWEST` (src/cluster/net/versions.ts). */
   readonly name: string
   readonly version: number
   readonly samples: readonly Sample[]

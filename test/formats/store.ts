@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
-import { readLeaf } from '#chain/trie/testing/read-proof.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
+import { readLeaf } from '#ethereum/chain/trie/testing/read-proof.ts'
 import {
   type KeyValue,
   reading,
@@ -12,8 +12,8 @@ import {
   type Table,
   TABLES,
   type WriteTx,
-} from '#io/storage/key-value.ts'
-import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
+} from '#base/io/storage/key-value.ts'
+import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { readFeedCheckpoints, writeFeedState } from '#replica/sync/commit/feed-checkpoints.ts'
 import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
@@ -48,7 +48,7 @@ import {
   worldBuilder,
 } from '#store/testing/trie-world.ts'
 import { putTrie, readTrie } from '#store/trie/trie-status.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import {
   assertSame,
   blockOf,

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { decodeRecord } from '#feed/codec/record.ts'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import { createFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { createBlockBuilder } from '#sim/client/block-builder.ts'
 import { Consensus, SHORT_HISTORY } from '#sim/client/consensus.ts'

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
-import { toHex } from '#lib/bytes.ts'
-import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { STATUS_INTERVAL_MS } from '#cluster/link/codec/link.ts'
 import { sender } from '#sim/client/genesis.ts'
 import { defaultOptions } from '#sim/scenario/options.ts'
 import { createRunner, createSimulation } from '#sim/scenario/run-seed.ts'
@@ -15,12 +15,12 @@ import { createDriver } from './runner/in-process.ts'
 /** The files whose timers fire in an idle cluster, and how often each may wake one process in a second. */
 const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   // Heartbeats, and the deadlines that they renew.
-  'control/server/member/driver.ts': 31,
+  'cluster/control/server/member/driver.ts': 31,
   'gateway/group/gateway-group.ts': 10,
   'gateway/head/feed-view.ts': 2,
-  'link/server.ts': 2,
+  'cluster/link/server.ts': 2,
   'master/loops.ts': 3,
-  'net/heartbeat.ts': 4,
+  'cluster/net/heartbeat.ts': 4,
   // The end of the work that follows each master's heartbeat.
   'replica/sync/follow/follow-feed.ts': 2,
   // Checks that share a wake-up with the heartbeats.
@@ -29,7 +29,7 @@ const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   'master/profile/settings-tracker.ts': 2,
   'master/profile/tracker.ts': 2,
   'master/session/health.ts': 1,
-  'master/source/local-store.ts': 1,
+  'master/prove/local-store.ts': 1,
   'replica/sync/follow/feed-health.ts': 2,
 }
 const MEASURE_MS = 4_000
@@ -53,11 +53,11 @@ async function startIdleCluster(replicas?: number) {
   return { world, cluster, network, nowMs, run, evictions }
 }
 
-/** Returns the file outside `src/io/` that is calling the clock, and whether it is waiting for a shared tick. */
+/** Returns the file outside `src/base/io/` that is calling the clock, and whether it is waiting for a shared tick. */
 function findCaller(): { readonly file: string; readonly isTick: boolean } {
   const files = new Error().stack?.match(/(?<=\/src\/)[\w/-]+\.ts|(?<!test)\/sim\/(?!world)/g) ?? []
   const file = files.find((one) => !/^io\/(ticks|pauses)/.test(one)) ?? ''
-  return { file, isTick: files[0] === 'io/ticks.ts' }
+  return { file, isTick: files[0] === 'base/io/ticks.ts' }
 }
 
 test('an idle cluster runs only the listed timers', async () => {

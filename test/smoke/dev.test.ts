@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { mnemonicToAccount } from 'viem/accounts'
-import { DEV_CHAIN_ID } from '#dev/genesis.ts'
+import { DEV_CHAIN_ID } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'

@@ -9,7 +9,7 @@ import { freePort } from './free-port.ts'
 import { result } from './json-rpc.ts'
 import { anvilPath } from './prerequisites.ts'
 import { waitFor } from './wait.ts'
-import { DEV_ACCOUNTS } from '#dev/genesis.ts'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 
 const START_MS = 30_000
 

@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { TlsIdentity } from '#io/node/net/tls.ts'
+import type { TlsIdentity } from '#base/io/node/net/tls.ts'
 
 export interface CertificateFiles {
   readonly cert: string

@@ -1,8 +1,8 @@
 /** A disk on which drawn pages are cold, for tests that compare the results of trial reads with warm ones. */
-import type { KeyValue, ReadTx, Table, WriteTx } from '#io/storage/key-value.ts'
-import { PageCache } from '#io/storage/page-cache.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { KeyValue, ReadTx, Table, WriteTx } from '#base/io/storage/key-value.ts'
+import { PageCache } from '#base/io/storage/page-cache.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 
 /** Each key has its own page. Time stands still, unless a test advances `nowMs`. */
 export class ColdDisk {

@@ -3,8 +3,8 @@
  * events.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClusterStatus } from '#dashboard/contract.ts'
-import { httpRequest, jsonOf, openResponse } from '#runtime/http-request.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
+import { httpRequest, jsonOf, openResponse } from '#service/runtime/http-request.ts'
 
 const REQUEST_TIMEOUT_MS = 5_000
 const RECONNECT_DELAY_MS = 1_000

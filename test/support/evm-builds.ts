@@ -1,9 +1,9 @@
 /** Runs tests on both builds of the EVM: the WebAssembly module, and the native one in the addon. */
 import test from 'node:test'
 import './wasm.ts'
-import { loadAddon } from '#runtime/wasm.ts'
-import { dropInstances } from '#wasm/evm.ts'
-import { installNativeCode, type NativeCode, nativeCode } from '#wasm/module.ts'
+import { loadAddon } from '#service/runtime/wasm.ts'
+import { dropInstances } from '#ethereum/revm/evm.ts'
+import { installNativeCode, type NativeCode, nativeCode } from '#ethereum/revm/module.ts'
 
 export const addon = loadAddon()
 export const NEEDS_ADDON = { skip: addon === undefined && 'this platform has no native addon' }

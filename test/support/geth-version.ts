@@ -1,7 +1,7 @@
 /** The release of geth that tests run beside, and whose responses Drover reproduces. */
 import { spawnSync } from 'node:child_process'
 
-export { GETH_VERSION } from '#rpc/dialect/geth-version.ts'
+export { GETH_VERSION } from '#ethereum/rpc/dialect/geth-version.ts'
 /** The release that one test replaces under a running cluster. Its configs have no `eip170Block` yet. */
 export const OLD_GETH_VERSION = '1.17.8'
 export const GETH_MODULE = 'github.com/ethereum/go-ethereum'

@@ -139,7 +139,7 @@ export class KafkaBroker {
 /** Returns the broker that leads a topic's only partition. `brokers` must be in order of creation. */
 export async function leadingBroker(brokers: readonly KafkaBroker[], topic: string): Promise<KafkaBroker> {
   // Loading the Kafka client takes most of a second, and few of the tests that import this file need it.
-  const { openKafkaClient } = await import('#feed/kafka/client.ts')
+  const { openKafkaClient } = await import('#cluster/feed/kafka/client.ts')
   const addresses = brokers.map(({ address }) => address)
   const kafka = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
   try {

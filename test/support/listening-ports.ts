@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { PORT_KIND_HEADER, type PortKind, parsePortKind } from '#io/net/ports.ts'
+import { PORT_KIND_HEADER, type PortKind, parsePortKind } from '#base/io/net/ports.ts'
 import { childrenOf } from './drover-process.ts'
 
 const LISTEN = '0A'

@@ -2,10 +2,10 @@
  * Draws calls that ask for more than the limits allow, and judges what a node has received (P11). The judge goes by
  * names and shapes, and not by the product's classification. No call has any code to run, so all are harmless.
  */
-import type { createPrng } from '#lib/prng.ts'
-import { type Method, methodOf } from '#rpc/method-table.ts'
-import { PASS_THROUGH, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
-import { signatureOf } from '#rpc/signature.ts'
+import type { createPrng } from '#base/lib/prng.ts'
+import { type Method, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { PASS_THROUGH, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
+import { signatureOf } from '#ethereum/rpc/methods/signature.ts'
 
 export interface ReceivedCall {
   readonly method: string

@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { findAnvil } from '#dev/anvil-binary.ts'
+import { findAnvil } from '#cli/dev/anvil-binary.ts'
 import { chromiumPath } from './browser.ts'
 import { GETH_VERSION, gethVersionOf } from './geth-version.ts'
 

@@ -3,12 +3,12 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { recoverPublicKeyAsync } from '@noble/secp256k1'
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { frames, wireOf } from '#devp2p/rlpx/dialer.ts'
-import { decrypt, encrypt, keyPair, secretsOf, sharedSecret, xor } from '#devp2p/rlpx/handshake.ts'
-import type { PeerConnection, PeerDialer } from '#io/net/peer.ts'
-import { concatBytes, toHex } from '#lib/bytes.ts'
-import { KeccakStream } from '#wasm/keccak-stream.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { frames, wireOf } from '#ethereum/devp2p/rlpx/dialer.ts'
+import { decrypt, encrypt, keyPair, secretsOf, sharedSecret, xor } from '#ethereum/devp2p/rlpx/handshake.ts'
+import type { PeerConnection, PeerDialer } from '#base/io/net/peer.ts'
+import { concatBytes, toHex } from '#base/lib/bytes.ts'
+import { KeccakStream } from '#ethereum/revm/keccak-stream.ts'
 
 /** Relays the messages of each connection to a new connection of `peer`. */
 export async function listenRlpx(peer: PeerDialer): Promise<{ readonly enode: string; stop(): void }> {

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
+import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 
 export interface SmallDisk {
   /** Fills the file system until `leftBytes` are free, by default none. */

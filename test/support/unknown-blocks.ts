@@ -3,15 +3,15 @@
  * JSON are written here, without Drover's encoders for blocks, transactions and receipts.
  */
 import fc from 'fast-check'
-import type { JsonObject } from '#chain/codec/json-fields.ts'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import type { Header } from '#chain/header/header.ts'
-import { logsBloom } from '#chain/transaction/bloom.ts'
-import type { Log } from '#chain/transaction/receipt.ts'
-import { orderedTrieRoot } from '#chain/trie/trie-root.ts'
-import { concatBytes, fromHex, toHex } from '#lib/bytes.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { logsBloom } from '#ethereum/chain/transaction/bloom.ts'
+import type { Log } from '#ethereum/chain/transaction/receipt.ts'
+import { orderedTrieRoot } from '#ethereum/chain/trie/trie-root.ts'
+import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { ClientBlock } from './without-rules.ts'
 
 const bytes = (length: number): fc.Arbitrary<Uint8Array> =>

@@ -1,7 +1,7 @@
 /** The simulation studies of docs/internals/gossip.md. Each returns the rows of its table. */
 import assert from 'node:assert/strict'
-import { createPrng } from '#lib/prng.ts'
-import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { PEER_OPTIONS } from '#cluster/gossip/hyparview/messages.ts'
 import { capacity, POLICIES, runAdmission } from '#sim/gossip/collapse.ts'
 import { crash, DETECTORS } from '#sim/gossip/crash.ts'
 import { clustering, mean, meanPath, symmetry } from '#sim/gossip/graph.ts'

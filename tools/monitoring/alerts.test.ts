@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'
-import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
+import { CONDITIONS, type ConditionCode } from '#base/telemetry/condition-table.ts'
 import { ALERT_NAMES, ALERTS } from './alerts.ts'
 import { causesOf, CONDITION_ALERTS } from './causes.ts'
 

@@ -3,7 +3,7 @@
  * their other metrics. Every expression keeps the label `instance`, so a fault of the whole cluster fires for each member of
  * the affected role.
  */
-import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
+import { CONDITIONS, type ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { AlertName } from './alerts.ts'
 import { rolesWith } from './metrics.ts'
 

@@ -1,9 +1,9 @@
 /** Extracts the metric declarations from the source, and checks PromQL expressions against them. */
 import { globSync, readFileSync } from 'node:fs'
-import type { ConditionCode } from '#telemetry/condition-table.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { GOSSIP_CONDITIONS } from '#gossip/metrics.ts'
+import { GOSSIP_CONDITIONS } from '#cluster/gossip/metrics.ts'
 import { MASTER_CONDITIONS } from '#master/metrics.ts'
 
 export interface Metric {

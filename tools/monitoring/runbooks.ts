@@ -1,5 +1,5 @@
 /** Generates the runbooks from the tables of alerts and their causes. */
-import { sentence, sentences } from '#dashboard/problems.ts'
+import { sentence, sentences } from '#cluster/status/problems.ts'
 import { ALERT_NAMES, type AlertName, ALERTS } from './alerts.ts'
 import { causesOf } from './causes.ts'
 

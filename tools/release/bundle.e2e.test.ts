@@ -39,9 +39,14 @@ test('a bundle reports the commit that it was built from, even after the clone h
   const root = mkdtempSync(join(tmpdir(), 'drover-bundle-'))
   t.after(() => rmSync(root, { recursive: true }))
   for (const name of ['.git', 'src/cli']) mkdirSync(join(root, name), { recursive: true })
-  for (const file of ['src/runtime/release.ts', 'src/io/node/memory/cgroup.ts'])
+  for (const file of ['src/service/runtime/release.ts', 'src/base/io/node/memory/cgroup.ts'])
     cpSync(join(ROOT, file), join(root, file))
-  const manifest = { version: '1.2.3', type: 'module', dependencies: {}, imports: { '#io/*': './src/io/*' } }
+  const manifest = {
+    version: '1.2.3',
+    type: 'module',
+    dependencies: {},
+    imports: { '#base/io/*': './src/base/io/*' },
+  }
   writeFileSync(join(root, 'package.json'), JSON.stringify(manifest))
   writeFileSync(
     join(root, 'src/cli/main.ts'),

@@ -10,7 +10,7 @@ import { hash } from 'node:crypto'
 import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
 import { build, type BuildOptions, type Plugin } from 'esbuild'
-import { COMMIT_FILE, describeCommit } from '#runtime/release.ts'
+import { COMMIT_FILE, describeCommit } from '#service/runtime/release.ts'
 import { withConstants } from './constants.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
@@ -19,9 +19,9 @@ export const DIST = join(ROOT, 'dist')
 const ENTRIES = [
   'src/cli/main.ts',
   'src/service/*/workers/*.ts',
-  'src/dev/watchdog.ts',
+  'src/cli/dev/watchdog.ts',
   'src/service/snapshot/scheduled-run.ts',
-  'src/io/node/disk/liveness-probe.ts',
+  'src/base/io/node/disk/liveness-probe.ts',
 ]
 /**
  * Packages that are inlined because every thread loads them, and resolving their many small files would slow

@@ -1,5 +1,5 @@
 /** Compares the cost of one broadcast across six network topologies: three by formula, and three by simulation. */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { grow } from '#sim/gossip/grow.ts'
 import { World } from '#sim/gossip/world.ts'
 import { byId, renderTable } from './dom.js'

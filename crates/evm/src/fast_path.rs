@@ -5,7 +5,7 @@
 //!
 //! The loop exits *before* any instruction that it does not implement, that would fail, or that would expand memory.
 //! revm executes that instruction, so all errors come from revm. Step tracing disables the fast path, which lets
-//! `src/evm/fast-path.test.ts` compare the two.
+//! `src/ethereum/evm/fast-path.test.ts` compare the two.
 use crate::{
     arithmetic::*,
     short_keccak::{short_keccak, RATE_BYTES},

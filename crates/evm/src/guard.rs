@@ -42,7 +42,7 @@ impl Opcodes {
     }
 }
 
-/// Adds what the node charges beyond the fork's prices, in the order of `PRICES` in `src/evm/portable/probe.ts`.
+/// Adds what the node charges beyond the fork's prices, in the order of `PRICES` in `src/ethereum/evm/portable/probe.ts`.
 pub fn add_to_prices(prices: &mut GasParams, differences: [i32; 5]) {
     let ids = [
         GasId::cold_account_additional_cost(),
@@ -65,7 +65,7 @@ struct Callee {
 /// What a guarded run has depended on so far.
 #[derive(Default)]
 pub struct Usage {
-    /// The condition that has failed, by its name in `src/wasm/evm-values.ts`.
+    /// The condition that has failed, by its name in `src/ethereum/revm/evm-values.ts`.
     pub refusal: Option<&'static str>,
     pub inspected: BTreeSet<Address>,
     reads_gas: bool,

@@ -1,5 +1,5 @@
 //! Drover's EVM, on revm. It is built twice: as a WebAssembly module (wasm.rs), and into the Node addon (native.rs).
-//! The host is the TypeScript code in `src/wasm/`; revm reads state from it through synchronous imports.
+//! The host is the TypeScript code in `src/ethereum/revm/`; revm reads state from it through synchronous imports.
 //!
 //! The ABI consists of raw exports and flat buffers (codec.rs), without generated bindings. An instance is
 //! single-threaded and executes one transaction at a time. Malformed input returns a status code and never panics.

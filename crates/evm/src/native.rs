@@ -1,5 +1,5 @@
 //! What only the native build has: instances that are values, and the exports and imports in a form that the Node addon
-//! can forward (`crates/native/src/evm.rs`). `src/wasm/native-instance.ts` is the other side.
+//! can forward (`crates/native/src/evm.rs`). `src/ethereum/revm/native-instance.ts` is the other side.
 //!
 //! The host cannot see an instance's memory. Numbers and short values therefore cross in a *window*, a small buffer that
 //! the host owns. Longer ones are *lent*: the host copies them while it answers.

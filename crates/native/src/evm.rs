@@ -1,4 +1,4 @@
-//! Instances of the EVM (`../evm`) for `src/wasm/native-instance.ts`. An instance belongs to the thread that created it,
+//! Instances of the EVM (`../evm`) for `src/ethereum/revm/native-instance.ts`. An instance belongs to the thread that created it,
 //! and is freed by `evm_free`, by the garbage collector, or when its thread ends.
 use crate::allocator::{replace_budget, unwind_on_failure, UNLIMITED};
 use drover_evm::native::{Host, Instance, WINDOW_BYTES};

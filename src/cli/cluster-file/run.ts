@@ -1,8 +1,8 @@
 /** `drover run`: supervises the processes that the cluster file assigns to this machine. */
 import { defineCommand } from '#cli/command.ts'
-import { logOptions } from '#runtime/logging.ts'
-import { Fault } from '#lib/fault.ts'
-import { checkMachine, checkReload } from '#cluster-file/inputs.ts'
+import { logOptions } from '#service/runtime/logging.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
 import { runMachine } from '#service/run/run.ts'
 
 export const runCommand = defineCommand({

@@ -5,12 +5,12 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { encodeErrorResult, parseAbi } from 'viem'
-import { METHODS } from '#rpc/method-table.ts'
-import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#rpc/compare/calls.ts'
-import { parseRequest } from '#compare/captured-requests.ts'
-import { Comparison } from '#compare/comparison.ts'
-import { Endpoint } from '#compare/endpoint.ts'
-import { firstDifference, judge, judgeOutcomes } from '#rpc/compare/judge.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#ethereum/rpc/compare/calls.ts'
+import { parseRequest } from './captured-requests.ts'
+import { Comparison } from './comparison.ts'
+import { Endpoint } from './endpoint.ts'
+import { firstDifference, judge, judgeOutcomes } from '#ethereum/rpc/compare/judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
 const CANONICAL = `0x${'aa'.repeat(32)}`

@@ -1,7 +1,7 @@
 /** `drover compare`: sends the same requests to a node and a gateway, and reports how their responses differ. */
 import { defineCommand } from '#cli/command.ts'
-import { compareOptions, runComparison } from '#compare/compare.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
+import { compareOptions, runComparison } from './run.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { renderSummary } from './report.ts'
 
 /** Nearly all of `ruleProbes`. */

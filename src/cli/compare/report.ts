@@ -1,6 +1,6 @@
 /** Renders the summary of a comparison. */
-import { formatColumns } from '#options/format.ts'
-import { KINDS, type Percentiles, type Finding, type Summary } from '#compare/report.ts'
+import { formatColumns } from '#service/options/format.ts'
+import { KINDS, type Percentiles, type Finding, type Summary } from './tally.ts'
 
 /** Renders a summary as text: a table by method, what was not compared, and then the differences and refusals. */
 export function renderSummary({ total, methods, findings, notCompared }: Summary): string {

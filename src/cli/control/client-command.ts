@@ -1,12 +1,12 @@
 /** Shared code of the commands that connect to the control store, do their work and exit. */
-import type { ClusterFile } from '#cluster-file/cluster-file.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { type Command, defineCommand } from '#cli/command.ts'
-import { loggerFor } from '#runtime/logging.ts'
-import type { ControlClient } from '#control/client/client.ts'
-import type { Control } from '#control/control.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { loggerFor } from '#service/runtime/logging.ts'
+import type { ControlClient } from '#cluster/control/client/client.ts'
+import type { Control } from '#cluster/control/control.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { ControlSettings } from '#service/control/open.ts'
-import { controlOptionError, clientOptions } from '#options/roles/control.ts'
+import { controlOptionError, clientOptions } from '#service/options/roles/control.ts'
 
 /**
  * Defines a command that operates on the control store. It adds the connection options, validates the

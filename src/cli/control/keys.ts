@@ -1,10 +1,10 @@
 /** `drover control get | set | delete | watch`: reads, writes and watches raw keys of the control store. */
-import { parseDuration } from '#lib/units.ts'
-import { runTask } from '#runtime/task.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Control, Put, ReadConsistency } from '#control/control.ts'
+import { parseDuration } from '#base/lib/units.ts'
+import { runTask } from '#service/runtime/task.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Control, Put, ReadConsistency } from '#cluster/control/control.ts'
 import { clientCommand, printLines } from './client-command.ts'
-import { controlOptionError } from '#options/roles/control.ts'
+import { controlOptionError } from '#service/options/roles/control.ts'
 
 const READ_MODES = ['linearizable', 'lease', 'follower', 'any'] as const
 const ifRevision = {

@@ -2,12 +2,12 @@
  * `drover control members | add | remove | move-leader`: shows and changes the Raft membership of the
  * built-in control store.
  */
-import { formatColumns } from '#options/format.ts'
-import type { ControlClient } from '#control/client/client.ts'
-import type { MemberSpec, Topology } from '#control/client/requests.ts'
-import type { Control } from '#control/control.ts'
+import { formatColumns } from '#service/options/format.ts'
+import type { ControlClient } from '#cluster/control/client/client.ts'
+import type { MemberSpec, Topology } from '#cluster/control/client/requests.ts'
+import type { Control } from '#cluster/control/control.ts'
 import { clientCommand, printLines } from './client-command.ts'
-import { parseMember, parsePositiveInteger, controlOptionError } from '#options/roles/control.ts'
+import { parseMember, parsePositiveInteger, controlOptionError } from '#service/options/roles/control.ts'
 
 export const membersCommand = clientCommand({
   name: 'control members',

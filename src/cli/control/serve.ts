@@ -1,11 +1,11 @@
 /** `drover control serve`: runs a standalone member of the control store. */
 import { defineCommand } from '#cli/command.ts'
-import { controlLimits } from '#control/client/limits.ts'
-import { httpLimits } from '#io/node/http/limits.ts'
-import { memoryLimits } from '#io/memory-guard.ts'
-import { controlMemberLimits } from '#control/server/limits.ts'
-import { gossipLimits } from '#gossip/limits.ts'
-import { controlCommandOptions } from '#options/roles/control.ts'
+import { controlLimits } from '#cluster/control/client/limits.ts'
+import { httpLimits } from '#base/io/node/http/limits.ts'
+import { memoryLimits } from '#base/io/memory-guard.ts'
+import { controlMemberLimits } from '#cluster/control/server/limits.ts'
+import { gossipLimits } from '#cluster/gossip/limits.ts'
+import { controlCommandOptions } from '#service/options/roles/control.ts'
 import { runControlMember } from '#service/control/standalone-member.ts'
 
 export const controlServeCommand = defineCommand({

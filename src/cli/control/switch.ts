@@ -1,12 +1,12 @@
 /** `drover switch`: switches a gateway group to another feed without moving the served head backwards. */
 import { defineCommand } from '#cli/command.ts'
-import { loggerFor } from '#runtime/logging.ts'
+import { loggerFor } from '#service/runtime/logging.ts'
 import { switchFeed } from '#gateway/group/store.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import type { OptionTable } from '#lib/options.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import type { OptionTable } from '#base/lib/options.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { printLines } from './client-command.ts'
-import { clientOptions, parseGroupName, controlOptionError } from '#options/roles/control.ts'
+import { clientOptions, parseGroupName, controlOptionError } from '#service/options/roles/control.ts'
 
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },

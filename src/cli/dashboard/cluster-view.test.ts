@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { renderReads } from './cluster-view.ts'
 import { RecentReads } from '#gateway/status/recent-reads.ts'
-import { readsOf } from '#dashboard/model/reads.ts'
+import { readsOf } from '#cluster/status/model/reads.ts'
 
 test('renderReads says how many reads were also compared with a dev node', () => {
   const reads = new RecentReads()

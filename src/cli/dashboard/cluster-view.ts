@@ -1,9 +1,16 @@
 /** Renders the sections of `drover status` that need only the status document. */
-import { formatColumns } from '#options/format.ts'
-import type { ClusterStatus, Endpoint, Gateway, Independence, Network, Reads } from '#dashboard/contract.ts'
-import { describeDifference, listNames } from '#dashboard/problems.ts'
-import { progressBar } from '#runtime/progress.ts'
-import { medianMs } from '#chain/header/timestamps.ts'
+import { formatColumns } from '#service/options/format.ts'
+import type {
+  ClusterStatus,
+  Endpoint,
+  Gateway,
+  Independence,
+  Network,
+  Reads,
+} from '#cluster/status/contract.ts'
+import { describeDifference, listNames } from '#cluster/status/problems.ts'
+import { progressBar } from '#service/runtime/progress.ts'
+import { medianMs } from '#ethereum/chain/header/timestamps.ts'
 
 /** Rows of one table. `--members` lifts the limit. */
 export const ROWS_MAX = 10

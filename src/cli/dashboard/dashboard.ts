@@ -1,9 +1,9 @@
 /** `drover dashboard`: serves the web dashboard of a cluster. */
 import { defineCommand } from '#cli/command.ts'
-import { httpLimits } from '#io/node/http/limits.ts'
-import { dashboardLimits } from '#dashboard/limits.ts'
-import { gossipLimits } from '#gossip/limits.ts'
-import { dashboardCommandOptions } from '#options/roles/dashboard.ts'
+import { httpLimits } from '#base/io/node/http/limits.ts'
+import { dashboardLimits } from '#cluster/status/limits.ts'
+import { gossipLimits } from '#cluster/gossip/limits.ts'
+import { dashboardCommandOptions } from '#service/options/roles/dashboard.ts'
 import { runDashboard } from '#service/dashboard/dashboard.ts'
 
 export const dashboardCommand = defineCommand({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { GossipReport } from '#gossip/inspect.ts'
+import type { GossipReport } from '#cluster/gossip/inspect.ts'
 import { reportText } from './report-text.ts'
 
 test('reportText lists names in the avoid setting that match no replica or master', () => {

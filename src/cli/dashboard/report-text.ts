@@ -1,9 +1,9 @@
 /** Formats what `drover status --members` shows of gossip. */
-import { formatColumns } from '#options/format.ts'
-import type { Bounded } from '#gossip/membership/query-results.ts'
-import { parseNames } from '#gossip/membership/settings.ts'
-import type { Ranked } from '#gossip/membership/trending.ts'
-import type { GossipReport } from '#gossip/inspect.ts'
+import { formatColumns } from '#service/options/format.ts'
+import type { Bounded } from '#cluster/gossip/membership/query-results.ts'
+import { parseNames } from '#cluster/gossip/membership/settings.ts'
+import type { Ranked } from '#cluster/gossip/membership/trending.ts'
+import type { GossipReport } from '#cluster/gossip/inspect.ts'
 
 const RANKS_SHOWN = 5
 

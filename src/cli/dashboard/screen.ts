@@ -3,7 +3,7 @@
  * terminal on exit.
  */
 import type { Readable } from 'node:stream'
-import type { Level } from '#dashboard/contract.ts'
+import type { Level } from '#cluster/status/contract.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
 export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■', unknown: '?' } as const satisfies Record<

@@ -6,9 +6,9 @@ import test from 'node:test'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import { fetchMasterPositions, type MasterPosition } from '#service/feed/master-positions.ts'
-import { statusFrom } from '#dashboard/testing/cut-cluster.ts'
-import { statusFromReports } from '#dashboard/model/view-model.ts'
-import { statusOfGateway } from '#dashboard/testing/reports.ts'
+import { statusFrom } from '#cluster/status/testing/cut-cluster.ts'
+import { statusFromReports } from '#cluster/status/model/view-model.ts'
+import { statusOfGateway } from '#cluster/status/testing/reports.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
 const renderGateway = (status: GatewayStatus): string =>

@@ -1,8 +1,8 @@
 /** Formats the cluster's status for `drover status`. */
-import { formatColumns } from '#options/format.ts'
-import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
-import type { ClusterStatus } from '#dashboard/contract.ts'
-import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
+import { formatColumns } from '#service/options/format.ts'
+import { conditionText, notReadyReason } from '#base/telemetry/condition-table.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
+import type { GatewayReport, MasterReport, ReplicaReport } from '#cluster/status/gateway-report.ts'
 import {
   durationText,
   limitRows,
@@ -17,9 +17,9 @@ import {
   ROWS_MAX,
 } from './cluster-view.ts'
 import { type MasterPosition, findMissingMasters } from '#service/feed/master-positions.ts'
-import { describePortable } from '#dashboard/model/reads.ts'
-import type { ScheduledFork } from '#chain/fork/rules.ts'
-import { describeRules, listNames } from '#dashboard/problems.ts'
+import { describePortable } from '#cluster/status/model/reads.ts'
+import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import { describeRules, listNames } from '#cluster/status/problems.ts'
 
 function timestampLine(seconds: number): string {
   const age = Math.floor(Date.now() / 1_000) - seconds

@@ -3,9 +3,9 @@
  * its URLs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { httpRequest } from '#runtime/http-request.ts'
-import type { DevCluster } from '#dev/dev.ts'
-import { call } from '#dev/json-rpc.ts'
+import { httpRequest } from '#service/runtime/http-request.ts'
+import type { DevCluster } from './cluster.ts'
+import { call } from './json-rpc.ts'
 
 const RETRY_MS = 50
 const DASHBOARD_TIMEOUT_MS = 10_000

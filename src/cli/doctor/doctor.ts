@@ -3,24 +3,24 @@
  * do beside a node. It works before anything is started.
  */
 import { resolve } from 'node:path'
-import type { ClusterContext } from '#cluster-file/machine.ts'
+import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { type Command, defineCommand } from '#cli/command.ts'
-import { readExpectedChain } from '#runtime/expected-chain.ts'
-import { readGenesisBlock } from '#runtime/genesis-file.ts'
-import { parseCommandLine } from '#options/flags.ts'
-import { Fault } from '#lib/fault.ts'
-import { floorOptions } from '#io/storage/disk-floor.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { redactUrl } from '#lib/url-format.ts'
+import { readExpectedChain } from '#service/runtime/expected-chain.ts'
+import { readGenesisBlock } from '#service/runtime/genesis-file.ts'
+import { parseCommandLine } from '#service/options/flags.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { floorOptions } from '#base/io/storage/disk-floor.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { defaultFloorBeside, type DiskPlan } from '#doctor/disk-space.ts'
-import { type Examination, examineClient } from '#doctor/examine.ts'
-import { checkNativeModules } from '#doctor/native-modules.ts'
-import { PROOF_TOPIC } from '#doctor/prove-block.ts'
-import { attempt } from '#doctor/report.ts'
+import { defaultFloorBeside, type DiskPlan } from './disk-space.ts'
+import { type Examination, examineClient } from './examine.ts'
+import { checkNativeModules } from './native-modules.ts'
+import { PROOF_TOPIC } from './prove-block.ts'
+import { attempt } from './report.ts'
 import { renderFindings } from './findings.ts'
-import { checkBlockHistory } from '#doctor/block-history.ts'
+import { checkBlockHistory } from './block-history.ts'
 
 const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
@@ -126,7 +126,7 @@ async function reportCluster(
   native: readonly Finding[],
 ): Promise<void> {
   const { file, machine } = cluster
-  const { checkCluster } = await import('#doctor/cluster.ts')
+  const { checkCluster } = await import('./cluster.ts')
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
     const { profile, findings } = await examine(url, values, { cluster })
     const text = `${profile.version ?? 'Unnamed node'} at ${redactUrl(url)}, block ${profile.head}`

@@ -3,15 +3,15 @@
  * records that it cannot read, so the command fails while any gateway reports a replica or master without
  * support for that schema.
  */
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
-import { Fault } from '#lib/fault.ts'
-import type { OptionTable } from '#lib/options.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
-import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionTable } from '#base/lib/options.ts'
+import { encodeRecord } from '#cluster/feed/codec/record.ts'
+import { RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 import { defineCommand } from '#cli/command.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
-import { oneFeedOptions } from '#options/roles/feed.ts'
+import { oneFeedOptions } from '#service/options/roles/feed.ts'
 import { readClusterAndSchema, findUpgradeBlocker } from '#service/feed/upgrade.ts'
 
 const options = {

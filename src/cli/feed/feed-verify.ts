@@ -1,9 +1,9 @@
 /** `drover feed verify` validates every record of a feed. */
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { resolveChainId, feedOpener, feedOptions } from '#runtime/feed.ts'
-import { Fault } from '#lib/fault.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { defineCommand } from '#cli/command.ts'
-import { oneFeedOptions } from '#options/roles/feed.ts'
+import { oneFeedOptions } from '#service/options/roles/feed.ts'
 import { readAll } from '#service/feed/read-all.ts'
 import { createVerifier } from '#service/feed/verifier.ts'
 

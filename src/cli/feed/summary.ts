@@ -1,12 +1,12 @@
 /** The summary of `drover feed inspect --summary`: a feed's range, size, generation, blocks and record counts. */
-import { describeBlock } from '#chain/block/block-ref.ts'
-import { formatQuantity } from '#options/format.ts'
-import { concatBytes } from '#lib/bytes.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import type { LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
-import type { FeedRecord, FramePart, RecordBody } from '#feed/records/records.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { formatQuantity } from '#service/options/format.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import type { LogRecord, LogSegment, TrimmableLog } from '#base/io/record-log/record-log.ts'
+import type { FeedRecord, FramePart, RecordBody } from '#cluster/feed/records/records.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { readAll } from '#service/feed/read-all.ts'
 
 /** Yields the summary in two parts: what the first record shows, and then what takes a read of the entire feed. */

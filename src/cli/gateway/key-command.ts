@@ -1,10 +1,10 @@
 /** `drover key`: manages the API keys in the control store. */
-import type { ClusterFile } from '#cluster-file/cluster-file.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
-import { parsePositiveInteger } from '#options/roles/control.ts'
-import { formatColumns } from '#options/format.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
+import { parsePositiveInteger } from '#service/options/roles/control.ts'
+import { formatColumns } from '#service/options/format.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import {
   ANONYMOUS,
   addApiKey,
@@ -12,10 +12,10 @@ import {
   type KeyPolicy,
   listApiKeys,
   removeApiKey,
-} from '#control/client/api-keys.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+} from '#cluster/control/client/api-keys.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { checkMethods } from '#options/key-file.ts'
+import { checkMethods } from '#service/options/key-file.ts'
 
 const KEY_BYTES = 24
 

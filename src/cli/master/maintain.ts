@@ -3,12 +3,12 @@
  * first acquires a maintenance lease from the node's master, which ensures that another node is serving
  * and that no other is under maintenance.
  */
-import type { ClusterContext } from '#cluster-file/machine.ts'
-import { formatColumns } from '#options/format.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { resolveSecret, secretOptions } from '#runtime/secret.ts'
-import { Fault } from '#lib/fault.ts'
-import type { OptionTable } from '#lib/options.ts'
+import type { ClusterContext } from '#service/cluster-file/machine.ts'
+import { formatColumns } from '#service/options/format.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { resolveSecret, secretOptions } from '#service/runtime/secret.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionTable } from '#base/lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { defineCommand } from '#cli/command.ts'
 import {

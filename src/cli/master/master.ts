@@ -1,12 +1,12 @@
 /** `drover master`: runs a master, which publishes the blocks of a node to the feed. */
-import { genesisLimits } from '#chain/fork/limits.ts'
-import { httpLimits } from '#io/node/http/limits.ts'
-import { kafkaLimits } from '#feed/kafka/limits.ts'
+import { genesisLimits } from '#ethereum/chain/fork/limits.ts'
+import { httpLimits } from '#base/io/node/http/limits.ts'
+import { kafkaLimits } from '#cluster/feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { masterLimits } from '#master/limits.ts'
-import { gossipLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#cluster/gossip/limits.ts'
 import { defineCommand } from '#cli/command.ts'
-import { masterCommandOptions } from '#options/roles/master.ts'
+import { masterCommandOptions } from '#service/options/roles/master.ts'
 import { runMaster } from '#service/master/master.ts'
 
 export const masterCommand = defineCommand({

@@ -1,6 +1,6 @@
 /** `drover check`: reports whether a stopped store matches its state root. */
-import { toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { CheckResult } from '#store/trie/check.ts'
 import { defineCommand } from '#cli/command.ts'
 import { checkOptions, checkStore } from '#service/replica/check.ts'

@@ -1,8 +1,8 @@
 /** `drover drain`: stops a running replica without failing any request. */
 import { requestDrain } from '#service/replica/drain-request.ts'
-import type { OptionTable } from '#lib/options.ts'
+import type { OptionTable } from '#base/lib/options.ts'
 import { defineCommand } from '#cli/command.ts'
-import { datadirOption } from '#options/datadir.ts'
+import { datadirOption } from '#service/options/datadir.ts'
 
 const options = {
   dataPath: datadirOption('Data directory of the running replica'),

@@ -1,6 +1,6 @@
 /** `drover state import`: gives a replica the full state from a dump. */
 import { defineCommand } from '#cli/command.ts'
-import { Fault } from '#lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { stateImportOptions, importState } from '#service/replica/state-import.ts'
 
 export const stateImportCommand = defineCommand({

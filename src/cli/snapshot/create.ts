@@ -1,7 +1,7 @@
 /** `drover snapshot create`: takes a snapshot of a replica's store, once or on a schedule. */
 import { defineCommand } from '#cli/command.ts'
-import { storageLimits } from '#snapshot/storage/limits.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
+import { storageLimits } from '#cluster/snapshot/storage/limits.ts'
+import { snapshotLimits } from '#cluster/snapshot/limits.ts'
 import { runScheduled } from '#service/snapshot/task.ts'
 import { createOptions, createAndPrune, lastAtMs } from '#service/snapshot/create.ts'
 

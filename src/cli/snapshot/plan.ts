@@ -4,16 +4,16 @@
  */
 import { defineCommand } from '#cli/command.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
-import { formatColumns } from '#options/format.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
+import { formatColumns } from '#service/options/format.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { openRepository } from '#service/snapshot/locations.ts'
 import { printLine, formatDuration } from '#service/snapshot/progress.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { openScope } from '#lib/scope.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { lastTestRestore } from '#service/snapshot/test-restore.ts'
-import { repositoryOptions } from '#snapshot/options.ts'
-import { secretOptions } from '#runtime/secret.ts'
-import { tlsOptions } from '#runtime/tls.ts'
+import { repositoryOptions } from '#cluster/snapshot/options.ts'
+import { secretOptions } from '#service/runtime/secret.ts'
+import { tlsOptions } from '#service/runtime/tls.ts'
 
 const YEAR_MS = 365.25 * 86_400_000
 

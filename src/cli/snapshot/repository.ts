@@ -1,13 +1,13 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
-import { keepOption, locationKind } from '#options/roles/snapshot.ts'
+import { keepOption, locationKind } from '#service/options/roles/snapshot.ts'
 import { defineCommand } from '#cli/command.ts'
-import { formatColumns } from '#options/format.ts'
+import { formatColumns } from '#service/options/format.ts'
 import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
-import { Fault } from '#lib/fault.ts'
-import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
-import { countBlocks } from '#snapshot/repository/history.ts'
-import { verifyHistory, verifySnapshot } from '#snapshot/repository/verify.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { joinCheckFromRecords } from '#cluster/snapshot/repository/feed-coverage.ts'
+import { countBlocks } from '#cluster/snapshot/repository/history.ts'
+import { verifyHistory, verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import {
   pruneAndReport,

@@ -3,13 +3,13 @@
  * `drover replica --snapshots` does the same while it serves.
  */
 import { defineCommand } from '#cli/command.ts'
-import { datadirOption } from '#options/datadir.ts'
+import { datadirOption } from '#service/options/datadir.ts'
 import { printLine } from '#service/snapshot/progress.ts'
-import { mapOptions } from '#io/node/memory/address-space.ts'
-import { floorOptions } from '#io/storage/disk-floor.ts'
+import { mapOptions } from '#base/io/node/memory/address-space.ts'
+import { floorOptions } from '#base/io/storage/disk-floor.ts'
 import { chooseSnapshot, commonOptions, runOnce, shortId } from '#service/snapshot/task.ts'
 import { restoreReplica } from '#service/snapshot/restore.ts'
-import { baseOptions } from '#snapshot/options.ts'
+import { baseOptions } from '#cluster/snapshot/options.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',

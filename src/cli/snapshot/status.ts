@@ -2,13 +2,13 @@
  * The snapshot section of `drover status`: the newest snapshot, the last test restore, and whether new
  * members can still join the feed.
  */
-import type { FeedSettings } from '#runtime/feed.ts'
+import type { FeedSettings } from '#service/runtime/feed.ts'
 import { openRepository, type LocationSettings } from '#service/snapshot/locations.ts'
 import { formatDuration } from '#service/snapshot/progress.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { openScope } from '#lib/scope.ts'
-import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'
-import { collectFault } from '#snapshot/repository/repository.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { joinCheckFromRecords, writtenAtMs } from '#cluster/snapshot/repository/feed-coverage.ts'
+import { collectFault } from '#cluster/snapshot/repository/repository.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from '#service/snapshot/task.ts'
 import { lastTestRestore } from '#service/snapshot/test-restore.ts'

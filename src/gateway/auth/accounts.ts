@@ -2,10 +2,10 @@
  * API key authentication: maps the key of a request to its account. The key table may be replaced at any
  * time.
  */
-import { keccak256 } from '#wasm/keccak.ts'
-import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#control/client/api-keys.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
-import { OriginList } from '#lib/origins.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#cluster/control/client/api-keys.ts'
+import { toHex, utf8 } from '#base/lib/bytes.ts'
+import { OriginList } from '#base/lib/origins.ts'
 import { Account } from '#gateway/rate-limit/token-bucket.ts'
 import { createUsage, isUnused, moveUsage, type Usage } from '#gateway/rate-limit/usage.ts'
 

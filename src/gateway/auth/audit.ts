@@ -3,10 +3,10 @@
  * optionally for every request. Lines never contain a key, path, header or parameter. The request id is the
  * only caller-supplied text.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { transactionHash } from '#gateway/transactions/raw-transaction.ts'
-import { canonicalParams } from '#rpc/dialect/lenient-params.ts'
-import { isSubmission } from '#rpc/method-table.ts'
+import { canonicalParams } from '#ethereum/rpc/dialect/lenient-params.ts'
+import { isSubmission } from '#ethereum/rpc/methods/method-table.ts'
 import type { KeyChange } from './accounts.ts'
 import type { Costs } from '#gateway/rate-limit/costs.ts'
 import type { RequestCost } from '#gateway/rate-limit/rate-limiter.ts'

@@ -2,12 +2,12 @@
  * Extracts the API key and the request id from an HTTP request, and wraps an admitted request for the rest of
  * the gateway.
  */
-import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
-import { type HttpHead, type HttpRequest, offersUpgrade } from '#io/net/http.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Caller } from '#link/requests.ts'
-import { isPost } from '#rpc/http.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { ANONYMOUS, API_KEY_PATTERN } from '#cluster/control/client/api-keys.ts'
+import { type HttpHead, type HttpRequest, offersUpgrade } from '#base/io/net/http.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import { isPost } from '#ethereum/rpc/server/http.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/

@@ -3,13 +3,13 @@
  * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
  * API keys and an audit log it parses no body.
  */
-import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
-import { toHex } from '#lib/bytes.ts'
-import { createCallerResolver } from '#lib/fairness/caller-address.ts'
-import { assert } from '#lib/assert.ts'
-import type { AllowedOrigins, OriginList } from '#lib/origins.ts'
-import { TransientMap } from '#lib/transient-map.ts'
-import type { Clock } from '#io/clock.ts'
+import type { SocketDeps } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { AllowedOrigins, OriginList } from '#base/lib/origins.ts'
+import { TransientMap } from '#base/lib/transient-map.ts'
+import type { Clock } from '#base/io/clock.ts'
 import {
   type HttpGate,
   type HttpHandler,
@@ -19,11 +19,11 @@ import {
   type HttpUpgrade,
   isStream,
   offersUpgrade,
-} from '#io/net/http.ts'
-import type { ServedWebSocket } from '#io/net/web-socket.ts'
-import type { Random } from '#io/random.ts'
+} from '#base/io/net/http.ts'
+import type { ServedWebSocket } from '#base/io/net/web-socket.ts'
+import type { Random } from '#base/io/random.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { isPost, json, notFound, withHeader } from '#rpc/http.ts'
+import { isPost, json, notFound, withHeader } from '#ethereum/rpc/server/http.ts'
 import type { Accounts } from './accounts.ts'
 import type { Audit, AuditedRequest } from './audit.ts'
 import {
@@ -51,7 +51,7 @@ import {
   unitsOfSize,
 } from '#gateway/rate-limit/rate-limiter.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
-import { errorText } from '#rpc/errors.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096

@@ -1,7 +1,7 @@
 /** Enforces an API key's limit on the block range of a query, before the query reaches a replica or a node. */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { exceeds } from '#chain/client-settings.ts'
-import { type BlockRange, tooManyBlocks } from '#rpc/size-errors.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import { type BlockRange, tooManyBlocks } from '#ethereum/rpc/server/size-errors.ts'
 import {
   type Call,
   type Calls,
@@ -10,13 +10,13 @@ import {
   isSettled,
   type Settled,
 } from '#gateway/forward/calls.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { queriedRange } from '#rpc/need.ts'
-import { isValidCall } from '#rpc/check-params.ts'
-import { hasEffect } from '#rpc/effects.ts'
-import { oldestBlockOf, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { queriedRange } from '#ethereum/rpc/methods/need.ts'
+import { isValidCall } from '#ethereum/rpc/methods/check-params.ts'
+import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
+import { oldestBlockOf, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 const RANGE_QUERIES = ['eth_getLogs', 'trace_filter', 'drover_getStateChanges']
 

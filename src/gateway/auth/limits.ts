@@ -1,5 +1,5 @@
 /** Limits of a gateway's authentication and audit log. */
-import type { LimitTable } from '#lib/limit.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
 
 export const accessLimits = {
   unmeteredRequestsMax: {

@@ -6,7 +6,7 @@
  * primary's, and the worker can reject on its own. Each reply also grants a small allowance, which the worker may spend
  * without asking and reports afterwards. All allowances together are at most an eighth of the bucket, and shrink with it.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { NO_SOCKET, overRate, type Rejection } from '#gateway/rate-limit/rate-limiter.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 import type { AccountId, Accounts } from './accounts.ts'

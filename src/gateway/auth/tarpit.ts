@@ -3,7 +3,7 @@
  * connection carries one request at a time, so a flood slows to less than one request per second per
  * connection. Requests with a valid key are never delayed, even from the same address.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { accessLimits } from './limits.ts'
 
 const REQUESTS_MAX = accessLimits.unmeteredRequestsMax.value

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
 import { createResponses } from './responses.ts'
 

@@ -8,12 +8,12 @@
  * The fingerprint only decides whether a call is parsed; responses are shared by parsed method and parameters
  * alone.
  */
-import { sameBlock } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
 import type { Responses } from './responses.ts'
-import { SingleFlight } from '#link/single-flight.ts'
+import { SingleFlight } from '#cluster/link/single-flight.ts'
 import {
   responseFor,
   type KeyedCall,

@@ -2,15 +2,15 @@
  * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
  * only for blocks without trusted rules, where a node serves every call, and only until the head moves.
  */
-import { textKey } from '#chain/codec/map-key.ts'
+import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
-import { SingleFlight } from '#link/single-flight.ts'
+import { SingleFlight } from '#cluster/link/single-flight.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
-import { hasTrait } from '#rpc/method-table.ts'
-import type { Clock } from '#io/clock.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { Responses } from './responses.ts'
-import { compareHeads, headId } from '#chain/block/decided-head.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import { compareHeads, headId } from '#ethereum/chain/block/decided-head.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 
 /** The same limit as for a replica's response. */
 const RESPONSE_CHARACTERS_MAX = 1024 * 1024

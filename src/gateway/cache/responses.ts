@@ -3,7 +3,7 @@
  * be nearly all of them, and both expire when the head moves.
  */
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
-import { Generations } from '#lib/generations.ts'
+import { Generations } from '#base/lib/generations.ts'
 import type { SharedResponse } from './shared-response.ts'
 
 export type Responses = Generations<SharedResponse | ForwardResponse>

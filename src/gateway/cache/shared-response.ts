@@ -2,18 +2,18 @@
  * Cache keys and cache entries: decides which calls are identical, and extracts the part of a response that
  * they can share, which is everything but the id.
  */
-import { textKey } from '#chain/codec/map-key.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { type ByteParts, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
-import type { Link } from '#link/client.ts'
+import { textKey } from '#ethereum/chain/codec/map-key.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { type ByteParts, fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
+import type { Link } from '#cluster/link/client.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
-import type { ForwardItem, ResponseItem } from '#rpc/response.ts'
-import { readBody } from '#rpc/envelope.ts'
-import { CODE } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
-import { needOf } from '#rpc/need.ts'
-import type { ReplicaStatus } from '#link/codec/link.ts'
-import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
+import type { ForwardItem, ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { readBody } from '#ethereum/rpc/server/envelope.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
+import { errorCodeIn, hasNullResult } from '#ethereum/rpc/server/response-error.ts'
 
 export interface KeyedCall {
   readonly method: string

@@ -3,16 +3,16 @@
  * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks.
  * Pending transactions come from one list that all filters share.
  */
-import { compareHeads } from '#chain/block/decided-head.ts'
-import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
-import type { Caller } from '#link/requests.ts'
+import { compareHeads } from '#ethereum/chain/block/decided-head.ts'
+import type { ChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
+import type { BodyRequester } from '#ethereum/rpc/subscriptions/read-block.ts'
+import type { Caller } from '#cluster/link/requests.ts'
 import {
   type BlockChange,
   type ServedPosition,
   reportedBlocks,
-} from '#rpc/subscriptions/machine/served-move.ts'
-import type { NewLogsCriteria } from '#rpc/decode/subscription.ts'
+} from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import type { NewLogsCriteria } from '#ethereum/rpc/decode/subscription.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { type LogCriteria, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'

@@ -1,9 +1,9 @@
 /** Assembles a gateway's filters (`filters.ts`), with their cache and the records that replicas keep of them. */
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
-import type { Random } from '#io/random.ts'
-import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
+import type { Random } from '#base/io/random.ts'
+import { randomId } from '#ethereum/rpc/subscriptions/socket/socket-subscriptions.ts'
 import { FilterCache } from './filter-cache.ts'
 import { Filters, type FiltersDeps } from './filters.ts'
 import { createFilterRecords } from './records.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
 import { CHARACTERS_MAX, CACHED_FILTERS_MAX, FilterCache } from './filter-cache.ts'
 

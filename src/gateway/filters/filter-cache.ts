@@ -3,9 +3,9 @@
  * (`records.ts`).
  */
 import { LRUCache } from 'lru-cache'
-import type { FilterRecord, StreamOffsets } from '#link/filter-records.ts'
-import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
-import type { Clock } from '#io/clock.ts'
+import type { FilterRecord, StreamOffsets } from '#cluster/link/filter-records.ts'
+import type { ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Pending } from '#gateway/subscriptions/pending.ts'
 

@@ -3,7 +3,7 @@
  * object.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
-import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
+import { CODE, resultText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/forward/calls.ts'
 import type { FilterLimits, FilterService, Poll } from './filters.ts'
 

@@ -8,14 +8,14 @@
  * gateway's own copy of a filter is only a cache, except while no member responds: polls then use that copy,
  * and the first one after the outage stores it.
  */
-import type { FilterRecord } from '#link/filter-records.ts'
-import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
-import type { Caller } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
-import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
-import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
-import { newLogsCriteria, subscriptionId } from '#rpc/decode/subscription.ts'
-import { failed } from '#rpc/errors.ts'
+import type { FilterRecord } from '#cluster/link/filter-records.ts'
+import { type ServedPosition, servedPositionOf } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { minimalFilter, logFilter } from '#ethereum/rpc/decode/filter.ts'
+import { boolean, optional, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { newLogsCriteria, subscriptionId } from '#ethereum/rpc/decode/subscription.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { FetchPendingTransactions } from '#gateway/subscriptions/full-transactions.ts'
 import type { Pending } from '#gateway/subscriptions/pending.ts'
 import {
@@ -28,7 +28,7 @@ import {
 import type { CachedFilter, FilterCache, FilterCursor } from './filter-cache.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogCriteria } from './read-logs.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
 /** Margin for the first transactions of a master, which gateways receive at different times. */

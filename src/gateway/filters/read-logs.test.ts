@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
-import { readBody } from '#rpc/envelope.ts'
-import { errorText, resultText } from '#rpc/errors.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { readBody } from '#ethereum/rpc/server/envelope.ts'
+import { errorText, resultText } from '#ethereum/rpc/server/errors.ts'
 import { readLogs } from './read-logs.ts'
 
 test('readLogs splits a filter with thousands of topics into bodies that a replica accepts', async () => {

@@ -2,14 +2,14 @@
  * Reads the logs of added or removed blocks for a filter. Replicas apply the criteria, so only matching logs
  * are transferred.
  */
-import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { collectBody } from '#io/net/http.ts'
-import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
-import { type ResponseItem, type RpcResponse, textOf } from '#rpc/response.ts'
-import { rawFilter } from '#rpc/decode/filter.ts'
-import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
+import type { BodyRequester } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { collectBody } from '#base/io/net/http.ts'
+import type { BlockChange } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import { type ResponseItem, type RpcResponse, textOf } from '#ethereum/rpc/server/response.ts'
+import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
+import { CODE, failed, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
 /** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
 const ATTEMPTS_MAX = 4

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
-import { RoundTrip } from '#net/round-trip.ts'
+import { RoundTrip } from '#cluster/net/round-trip.ts'
 import { createFilterRecords } from './records.ts'
 
 test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {

@@ -1,20 +1,20 @@
 /**
- * Stores filter records on replicas (link/filter-records.ts). Each record is kept on two replicas, chosen by
+ * Stores filter records on replicas (cluster/link/filter-records.ts). Each record is kept on two replicas, chosen by
  * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
  * gateway that has not cached a filter queries all replicas. Two masters get a copy, and take the replicas'
  * place while none responds.
  */
-import { utf8 } from '#lib/bytes.ts'
-import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
-import type { Link } from '#link/client.ts'
-import type { Caller } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { FilterRequest, FilterRecord, FilterStatus } from '#cluster/link/filter-records.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
-import { responseText } from '#link/codec/response.ts'
+import { responseText } from '#cluster/link/codec/response.ts'
 import { isResponsive, isStalled } from '#gateway/routing/members.ts'
-import type { MemberRole } from '#link/directory.ts'
+import type { MemberRole } from '#cluster/link/directory.ts'
 
 const COPIES = 2
 /** A replica has this long to acknowledge a filter record, plus the network's timeout. Then another one is tried. */

@@ -2,9 +2,9 @@
  * History of the heads that this gateway has recently served. A filter poll replays each of them, as if the
  * caller had polled continuously. So a log that was added and removed between two polls is reported twice.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
-import { compareHeads } from '#chain/block/decided-head.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { type ServedPosition, servedPositionOf } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import { compareHeads } from '#ethereum/chain/block/decided-head.ts'
 
 /** Recent served heads kept for filters. A filter that is further behind gets only the net change. */
 const KEPT_MAX = 4_096

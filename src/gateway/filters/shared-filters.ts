@@ -5,10 +5,10 @@
  * on the replicas, as another gateway would.
  */
 import { LRUCache } from 'lru-cache'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Clock } from '#io/clock.ts'
-import { type RpcError, RpcFailure } from '#rpc/errors.ts'
-import { type ServedPosition, servedPositionOf } from '#rpc/subscriptions/machine/served-move.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { type ServedPosition, servedPositionOf } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import { CACHED_FILTERS_MAX, type CachedFilter } from './filter-cache.ts'
 import { filterIdOf } from './filter-methods.ts'
 import type { FilterLimits, Filters, FilterService, Poll } from './filters.ts'

@@ -2,25 +2,31 @@
  * The checks of the block parameters of the methods that replicas serve, and geth's response to each
  * method for a block that it does not know. A gateway needs most of them only while it has no replica (stand-in.ts).
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { fromHex, type Hex } from '#lib/bytes.ts'
-import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
-import { checkAlternatives, type LogFilter, logFilter } from '#rpc/decode/filter.ts'
-import { blockSelector, LATEST } from '#rpc/decode/params.ts'
-import { tracedBlock } from '#rpc/decode/traced-block.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { fromHex, type Hex } from '#base/lib/bytes.ts'
+import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#ethereum/rpc/decode/fee-history.ts'
+import { checkAlternatives, type LogFilter, logFilter } from '#ethereum/rpc/decode/filter.ts'
+import { blockSelector, LATEST } from '#ethereum/rpc/decode/params.ts'
+import { tracedBlock } from '#ethereum/rpc/decode/traced-block.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { Call } from './calls.ts'
-import { CODE, failed } from '#rpc/errors.ts'
-import { type NamedHash, needOf, partReadBy, queriedRange, type SelectedBlock } from '#rpc/need.ts'
-import { hasTrait, type Method, methodOf } from '#rpc/method-table.ts'
-import { signatureOf } from '#rpc/signature.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
+import {
+  type NamedHash,
+  needOf,
+  partReadBy,
+  queriedRange,
+  type SelectedBlock,
+} from '#ethereum/rpc/methods/need.ts'
+import { hasTrait, type Method, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { signatureOf } from '#ethereum/rpc/methods/signature.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { exceeds } from '#chain/client-settings.ts'
-import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#rpc/size-errors.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#ethereum/rpc/server/size-errors.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
-import { hasEffect } from '#rpc/effects.ts'
-import { gethFilterRange, gethUnknownBlock } from '#rpc/dialect/trace-format.ts'
-import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
+import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
+import { gethFilterRange, gethUnknownBlock } from '#ethereum/rpc/dialect/trace-format.ts'
+import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 
 /** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
 export function parentSelectors(rlp: string): readonly string[] {

@@ -5,7 +5,7 @@
  * A call is *checked* once a replica has validated it and looked up its blocks. Until then, the absent replicas are
  * among its sources, and a node serves it only through stand-in.ts.
  */
-import { covers, type NeededPart } from '#chain/part.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Holder } from '#gateway/routing/balancer.ts'
@@ -27,16 +27,20 @@ import {
 } from '#gateway/routing/route-loop.ts'
 import type { Routed, Router } from '#gateway/routing/router.ts'
 import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
-import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { Link } from '#link/client.ts'
-import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { PRUNED_HISTORY, TIMED_OUT } from '#rpc/errors.ts'
-import { FORWARD_REASONS, type ForwardReason, isForLackOfRules } from '#rpc/forward-reasons.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
-import { needOf, partReadBy } from '#rpc/need.ts'
-import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import type { MemoryGuard } from '#base/io/memory-guard.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { PRUNED_HISTORY, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import {
+  FORWARD_REASONS,
+  type ForwardReason,
+  isForLackOfRules,
+} from '#ethereum/rpc/methods/forward-reasons.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf, partReadBy } from '#ethereum/rpc/methods/need.ts'
+import { type ForwardItem, type ResponseItem, textOf } from '#ethereum/rpc/server/response.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
 import { type Call, inTraceFormat, ownCall } from './calls.ts'
 import { bestReport, type Forwarder, type ForwardOptions } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
@@ -56,9 +60,9 @@ import { needAt, pin, reportHeadFrom, toCheck } from './pin.ts'
 import { OUT_OF_MEMORY, type ResponseBudget } from './response-budget.ts'
 import { checkCall, checkLimits, type StandIn, withoutResponse } from './stand-in.ts'
 import { atServedHead, type SearchedRange } from './transaction-lookup.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { allowsUnbounded } from './policy.ts'
-import { headId, isNodeHead } from '#chain/block/decided-head.ts'
+import { headId, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { EarlierHead } from './earlier-head.ts'
 
 /** For these reasons, a replica's error only says that the call needs a node. */

@@ -2,21 +2,21 @@
  * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls get their error
  * response at once.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
-import type { ResponseText } from '#rpc/response.ts'
-import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type BodyItem, type Call as RpcCall, readBody } from '#ethereum/rpc/server/envelope.ts'
+import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import type { ResponseText } from '#ethereum/rpc/server/response.ts'
+import { type Method, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
-import { concatStreams } from '#lib/byte-stream.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
+import { concatStreams } from '#base/lib/byte-stream.ts'
 
 /** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {

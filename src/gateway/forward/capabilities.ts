@@ -2,8 +2,8 @@
  * `eth_capabilities` of the cluster. A replica reports the blocks that it serves itself. The gateway forwards
  * older ones, so it extends each range to the oldest block that a reachable node has.
  */
-import { RESOURCES } from '#link/codec/master-status.ts'
-import type { Link } from '#link/client.ts'
+import { RESOURCES } from '#cluster/link/codec/master-status.ts'
+import type { Link } from '#cluster/link/client.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
 

@@ -7,11 +7,11 @@
  * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
  * fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned its state.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import { isPlainObject } from '#rpc/decode/go-struct.ts'
-import { waitingForState } from '#rpc/envelope.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { waitingForState } from '#ethereum/rpc/server/envelope.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { Call } from './calls.ts'

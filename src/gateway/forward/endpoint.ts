@@ -2,19 +2,19 @@
  * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
  * an API key, so callers see only the endpoint's number, and logs only its host.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { REDACTED, redactUrl } from '#lib/url-format.ts'
-import type { Clock } from '#io/clock.ts'
-import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
-import type { HttpClient } from '#io/net/http.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
+import { REDACTED, redactUrl } from '#base/lib/url-format.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type Logger, createProblemLog, type ProblemLog } from '#base/io/logger.ts'
+import type { HttpClient } from '#base/io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
-import { toGethError } from '#rpc/dialect/client-errors.ts'
-import { mayRevealBlock, requestHead } from '#rpc/revealed-head.ts'
-import { toGethResult } from '#rpc/dialect/client-results.ts'
-import { CODE } from '#rpc/errors.ts'
+import { toGethError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { mayRevealBlock, requestHead } from '#ethereum/rpc/client/revealed-head.ts'
+import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import {
   encodeCall,
@@ -24,9 +24,9 @@ import {
   toForwardResponse,
   TOO_LARGE,
 } from './master-request.ts'
-import { concatStreams } from '#lib/byte-stream.ts'
-import { sizeOf } from '#lib/bytes.ts'
-import { extractResult, type SizeLimits, withinLimits } from '#rpc/large-responses.ts'
+import { concatStreams } from '#base/lib/byte-stream.ts'
+import { sizeOf } from '#base/lib/bytes.ts'
+import { extractResult, type SizeLimits, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
 
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]

@@ -21,16 +21,16 @@ import {
   type Sent,
   type Server,
 } from '#gateway/routing/route-loop.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import { keepsMore, lookupOf, oldestAt } from '#link/client-data.ts'
-import type { ClientStatus } from '#link/codec/master-status.ts'
-import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
-import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
-import { needOf } from '#rpc/need.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { keepsMore, lookupOf, oldestAt } from '#cluster/link/client-data.ts'
+import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
+import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import { hasTrait, methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { finalizedFor, hasPrunedAsMuch, historyOf, orderForHistory } from './history-masters.ts'
 import {
   type Ask,
@@ -47,9 +47,9 @@ import { type MasterSelector, type NodeSource, slowAfterMs } from './master-sele
 import type { ResponseBudget } from './response-budget.ts'
 import { isAbsent, isNotFound } from './transaction-lookup.ts'
 import type { Upstream } from './upstreams.ts'
-import { isHeavy } from '#rpc/node-load/workload.ts'
-import { headId } from '#chain/block/decided-head.ts'
-import { hasBlock } from '#chain/block/client-chain.ts'
+import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
+import { headId } from '#ethereum/chain/block/decided-head.ts'
+import { hasBlock } from '#ethereum/chain/block/client-chain.ts'
 
 const UNKNOWN_BLOCK: ForwardResponse = {
   kind: 'error',

@@ -3,11 +3,11 @@
  * master has a cache of its own (master/forwarding/history-cache.ts). So every gateway uses the same order: the
  * nodes that have the data come first, then the nearest, and then the masters' names decide.
  */
-import { sameBlock } from '#chain/block/block-ref.ts'
-import type { Link } from '#link/client.ts'
-import { oldestAt, type Read, SKEW_BLOCKS } from '#link/client-data.ts'
-import { nearestFirst } from '#net/distance.ts'
-import { needOf } from '#rpc/need.ts'
+import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { oldestAt, type Read, SKEW_BLOCKS } from '#cluster/link/client-data.ts'
+import { nearestFirst } from '#cluster/net/distance.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { feedOf } from '#gateway/routing/links.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { ForwardRequest } from './master-request.ts'

@@ -1,15 +1,15 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fromUtf8 } from '#lib/bytes.ts'
-import type { ClientState } from '#link/codec/master-status.ts'
-import { TIMED_OUT } from '#rpc/errors.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import type { ClientState } from '#cluster/link/codec/master-status.ts'
+import { TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
 import { block, headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
-import { writeMasterResponse } from '#link/codec/master-status.ts'
+import { writeMasterResponse } from '#cluster/link/codec/master-status.ts'
 
 const OLD = headAt(5)
 const NEW = headAt(6, block(105, 1))

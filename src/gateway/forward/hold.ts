@@ -10,16 +10,16 @@
  * The same budget of time covers a pinned read whose block the nodes have left. It waits for the next served
  * head, and its body is repeated there.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { orAborted } from '#lib/abort.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock } from '#io/clock.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import type { RpcError } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { type BodyRequester, resultOf } from '#rpc/subscriptions/read-block.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { type BodyRequester, resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits, OVERFLOW_WAIT_MS } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -31,7 +31,7 @@ import {
   type RouteLoop,
 } from '#gateway/routing/route-loop.ts'
 import type { Settled } from './calls.ts'
-import { headId } from '#chain/block/decided-head.ts'
+import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** How long a body waits for a new head before it is repeated anyway. */
 const NEW_HEAD_WAIT_MS = 1_000

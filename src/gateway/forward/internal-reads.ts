@@ -5,16 +5,16 @@
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import { BLOCK_READS } from '#gateway/routing/requirements.ts'
 import type { Routed, RouteOptions } from '#gateway/routing/router.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import type { BodyRequester } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { CallRoute, type CallRouteDeps } from './call-route.ts'
 import { type Call, mapInChunks, readCalls, success } from './calls.ts'
 import { isForwarded, toForwardResponse } from './master-request.ts'
 import { ResponseBudget } from './response-budget.ts'
-import type { ByteStream } from '#lib/byte-stream.ts'
-import { headId } from '#chain/block/decided-head.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** A response in which a `forward` item means that no replica has the data. */
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }

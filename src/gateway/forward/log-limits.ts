@@ -1,7 +1,7 @@
 /** Applies the endpoint's limits to the logs that a node or an upstream has returned. */
-import { exceeds } from '#chain/client-settings.ts'
-import { logsTooLarge, tooManyLogs } from '#rpc/size-errors.ts'
-import { queriedRange } from '#rpc/need.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import { logsTooLarge, tooManyLogs } from '#ethereum/rpc/server/size-errors.ts'
+import { queriedRange } from '#ethereum/rpc/methods/need.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 
 /** No log's JSON is shorter, so most results need not be parsed to be counted. */

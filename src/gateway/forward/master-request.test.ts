@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import type { Link } from '#link/client.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { requestMaster, encodeCall, wellFormed } from './master-request.ts'
 
 test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', () => {

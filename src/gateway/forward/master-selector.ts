@@ -8,19 +8,19 @@
  * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
  * pool and would return the same nonce twice.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { clientOf, hasForked, isResponsive } from '#gateway/routing/members.ts'
 import { isUp, type Source } from '#gateway/routing/plan.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
-import type { Clock } from '#io/clock.ts'
-import { Listeners } from '#lib/listeners.ts'
-import type { Link, Status } from '#link/client.ts'
-import { hasHead, SKEW_BLOCKS } from '#link/client-data.ts'
-import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
-import { nearestFirst } from '#net/distance.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Listeners } from '#base/lib/listeners.ts'
+import type { Link, Status } from '#cluster/link/client.ts'
+import { hasHead, SKEW_BLOCKS } from '#cluster/link/client-data.ts'
+import type { ClientStatus, MasterStatus } from '#cluster/link/codec/master-status.ts'
+import { nearestFirst } from '#cluster/net/distance.ts'
 
 /** 500 ms. With each block, one node is briefly behind another. */
 const CATCH_UP_MS = gatewayLimits.headWaitMaxMs.value

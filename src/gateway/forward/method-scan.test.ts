@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { utf8 } from '#lib/bytes.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { isSettled, readCalls } from './calls.ts'
 import { scanMethods } from './method-scan.ts'
 

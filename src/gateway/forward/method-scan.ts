@@ -6,8 +6,8 @@
  * gateway compares it with the replica's response, which is based on the parsed body, and parses the body
  * itself if they differ.
  */
-import { utf8 } from '#lib/bytes.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/requirements.ts'
 
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */

@@ -2,8 +2,8 @@
  * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves, so the gateway adds those
  * namespaces of the node in which the caller can use a pass-through method.
  */
-import { PASS_THROUGH, type ForwardLists } from '#rpc/pass-through/table.ts'
-import { MODULES } from '#rpc/method-table.ts'
+import { PASS_THROUGH, type ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
+import { MODULES } from '#ethereum/rpc/methods/method-table.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 

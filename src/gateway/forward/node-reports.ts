@@ -1,7 +1,7 @@
 /** Collects what the masters have reported of their nodes' chains (head/machine/follow-node.ts). */
 import { masterStatus } from './master-selector.ts'
 import type { NodeReports } from '#gateway/head/head.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { isResponsive } from '#gateway/routing/members.ts'
 

@@ -2,11 +2,15 @@
  * Keeps the endpoint's gas cap, timeouts and fees when a node or an upstream serves a call. The server
  * knows nothing of the operator's options, and computes fees at its own head.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { Call } from './calls.ts'
-import { type EndpointLimits, hasSpentShare, withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
-import { CODE } from '#rpc/errors.ts'
+import {
+  type EndpointLimits,
+  hasSpentShare,
+  withEndpointLimits,
+} from '#ethereum/rpc/node-load/endpoint-limits.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { type ForwardResponse, gatewayError, toForwardResponse } from './master-request.ts'
 
 interface Context {

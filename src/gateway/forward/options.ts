@@ -1,5 +1,5 @@
 /** Routing options of a gateway: upstreams, private relays, forwarded methods and the response cache. */
-import type { OptionTable } from '#lib/options.ts'
+import type { OptionTable } from '#base/lib/options.ts'
 
 /** geth's `--rpc.txsync.defaulttimeout` and `--rpc.txsync.maxtimeout`. */
 export const TX_SYNC_SECONDS = { default: 20, max: 60 } as const

@@ -1,9 +1,9 @@
 /** Determines who answered a call, and why it was forwarded if it was. Only metrics use this. */
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import type { Caller } from '#link/requests.ts'
+import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import type { Caller } from '#cluster/link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
-import { isSubmission, methodOf } from '#rpc/method-table.ts'
+import { isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 /** Who answered a call. A call that needed a node counts as `node`, even if a replica answered it. */
 export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const

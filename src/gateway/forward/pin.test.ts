@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
-import { ambiguousRequests } from '#rpc/dialect/testing/ambiguous-requests.ts'
-import { needOf } from '#rpc/need.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import { ambiguousRequests } from '#ethereum/rpc/dialect/testing/ambiguous-requests.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { ownCall } from './calls.ts'
 import { pin } from './pin.ts'
 

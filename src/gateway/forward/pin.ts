@@ -6,12 +6,12 @@
  * block that must be canonical at the server before and after the call. A call that may read any other block asks for
  * the server's head, and its response is held until that is served (hold.ts).
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ErrorKind } from '#rpc/dialect/error-table.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { hasTrait } from '#rpc/method-table.ts'
-import { type NamedHash, type Need, needOf, withoutTags, withParam } from '#rpc/need.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
+import { type NamedHash, type Need, needOf, withoutTags, withParam } from '#ethereum/rpc/methods/need.ts'
 import type { ForwardRequest } from './master-request.ts'
 import type { SearchedRange } from './transaction-lookup.ts'
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
 
 const SCRIPT = '{fault(){},result(){return 1}}'

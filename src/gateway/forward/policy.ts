@@ -3,27 +3,27 @@
  *
  * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
  * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript or unbounded work. A denial
- * goes by what a method does (rpc/effects.ts). It also applies to the methods that Drover serves, except
+ * goes by what a method does (ethereum/rpc/methods/effects.ts). It also applies to the methods that Drover serves, except
  * that a bare `*` leaves those alone.
  */
-import { Fault } from '#lib/fault.ts'
-import type { Call } from '#rpc/envelope.ts'
-import { isOwnSubscription } from '#rpc/decode/subscription.ts'
-import { methodNotFound } from '#rpc/dialect/client-errors.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
-import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { isOwnSubscription } from '#ethereum/rpc/decode/subscription.ts'
+import { methodNotFound } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { hasTrait, methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { forbiddenBecause, hasForbiddenParams } from '#ethereum/rpc/pass-through/forbidden.ts'
 import {
   CLIENT_SUBSCRIPTIONS,
   CLIENT_TRACERS,
   PASS_THROUGH,
   REPLICA_TRACERS,
   type ForwardLists,
-} from '#rpc/pass-through/table.ts'
-import { clientTracersOf, unknownTracerError } from '#rpc/pass-through/tracers.ts'
-import { unknownMethod } from '#rpc/unknown-method.ts'
-import { matches, restricts, ruleNameOf, SUBSCRIPTIONS } from '#rpc/effects.ts'
-import { UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
+} from '#ethereum/rpc/pass-through/table.ts'
+import { clientTracersOf, unknownTracerError } from '#ethereum/rpc/pass-through/tracers.ts'
+import { unknownMethod } from '#ethereum/rpc/methods/unknown-method.ts'
+import { matches, restricts, ruleNameOf, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
+import { UNBOUNDED_CALLS } from '#ethereum/rpc/node-load/bounds.ts'
 
 /** The name that stands for all JavaScript tracers in the lists. */
 const JS_TRACERS = 'jsTracers'

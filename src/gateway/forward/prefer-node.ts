@@ -1,11 +1,11 @@
 /** The lists of methods and tracers in `--prefer-node` and `--skip-self-check` (docs/operations/self-check.md). */
-import { Fault } from '#lib/fault.ts'
-import { matches } from '#rpc/effects.ts'
-import { hasTrait, METHODS } from '#rpc/method-table.ts'
-import { boundOf, tracersIn } from '#rpc/node-load/bounds.ts'
-import { traceOptionsOf } from '#rpc/node-load/trace-options.ts'
-import type { NodeCall } from '#rpc/node-load/workload.ts'
-import { REPLICA_TRACERS, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { matches } from '#ethereum/rpc/methods/effects.ts'
+import { hasTrait, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { boundOf, tracersIn } from '#ethereum/rpc/node-load/bounds.ts'
+import { traceOptionsOf } from '#ethereum/rpc/node-load/trace-options.ts'
+import type { NodeCall } from '#ethereum/rpc/node-load/workload.ts'
+import { REPLICA_TRACERS, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
 
 /** The name of the default tracer in the lists. */
 const STRUCT_LOGS = 'structLogs'

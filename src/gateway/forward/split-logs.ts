@@ -4,11 +4,11 @@
  *
  * The replica has already checked the length of the whole range, and the limit on logs applies to the joined result.
  */
-import { quantityText } from '#rpc/encode/encode.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import { logsTooLarge, tooManyLogs } from '#rpc/size-errors.ts'
-import type { Caller } from '#link/requests.ts'
-import { needOf } from '#rpc/need.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { logsTooLarge, tooManyLogs } from '#ethereum/rpc/server/size-errors.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { withinLogLimits } from './log-limits.ts'
 import { type ForwardResponse, readResponse, toForwardResponse } from './master-request.ts'
 import { type Call, ownCall } from './calls.ts'

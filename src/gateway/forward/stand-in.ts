@@ -4,20 +4,20 @@
  *
  * Nodes are usually ahead of the served head, so a later block is reported as unknown (P3 in docs/internals/promises.md).
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { Reply } from '#gateway/routing/route-loop.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Link, Status } from '#link/client.ts'
-import type { Resource } from '#link/codec/master-status.ts'
-import { checkParams, hasClientParams } from '#rpc/check-params.ts'
-import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
-import { type Need, needOf, type SelectedBlock } from '#rpc/need.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
-import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link, Status } from '#cluster/link/client.ts'
+import type { Resource } from '#cluster/link/codec/master-status.ts'
+import { checkParams, hasClientParams } from '#ethereum/rpc/methods/check-params.ts'
+import { CODE, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { type Need, needOf, type SelectedBlock } from '#ethereum/rpc/methods/need.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
 import { checkAtHead, checkRange, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { Call } from './calls.ts'
 import {
@@ -29,10 +29,10 @@ import {
 } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
 import { pin, toCheck } from './pin.ts'
-import { timeoutMsOf, traceOptionsOf } from '#rpc/node-load/trace-options.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { isNodeHead } from '#chain/block/decided-head.ts'
+import { timeoutMsOf, traceOptionsOf } from '#ethereum/rpc/node-load/trace-options.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
 /** Results that a replica has without reading anything. A node's own accounts stay hidden. */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import { errorText } from '#rpc/errors.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { atServedHead } from './transaction-lookup.ts'
 
 const at = (method: string, blockNumber: number, chainFrom: number) => {

@@ -4,8 +4,8 @@
  * contradict (P3 and P4 in docs/internals/promises.md). Such a response is rewritten as of the served head, where the
  * transaction is pending and has no receipt.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { hasTrait } from '#rpc/method-table.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import type { ForwardResponse } from './master-request.ts'
 
 /** The block range that a replica has searched without finding a transaction: its head and its oldest block. */

@@ -3,8 +3,8 @@
  * record. Each message is one JSON object.
  */
 import * as v from 'valibot'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { Handover, Term } from '#gateway/head/leases/coordinator.ts'
 import type { Election } from '#gateway/head/leases/authority.ts'
 import type {
@@ -16,7 +16,7 @@ import type {
   Withdrawal,
 } from '#gateway/head/leases/messages.ts'
 import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
-import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#lib/schema.ts'
+import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#base/lib/schema.ts'
 
 /** Only usage reports and their replies are longer than a few kilobytes. */
 export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 48 * 1024

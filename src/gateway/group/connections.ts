@@ -2,14 +2,14 @@
  * Connections within a gateway group. Each gateway listens for the others and dials the coordinator, and
  * sometimes a few peers (`coordinator-route.ts`). A message that cannot be sent immediately is dropped.
  */
-import { type DialDeps, keepConnected } from '#net/dial.ts'
-import type { PeerConnection } from '#net/heartbeat.ts'
-import type { ServerInfo } from '#net/handshake-machine.ts'
-import { listenForServices } from '#net/listen.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Connection } from '#io/net/transport.ts'
-import type { Scope } from '#lib/scope.ts'
+import { type DialDeps, keepConnected } from '#cluster/net/dial.ts'
+import type { PeerConnection } from '#cluster/net/heartbeat.ts'
+import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
+import { listenForServices } from '#cluster/net/listen.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Connection } from '#base/io/net/transport.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { durableIdOf, type Peer } from '#gateway/head/leases/messages.ts'
 import {
@@ -20,7 +20,7 @@ import {
   type FromCoordinator,
   type FromGateway,
 } from './codec.ts'
-import { HEAD_SWITCH_VERSIONS } from '#net/versions.ts'
+import { HEAD_SWITCH_VERSIONS } from '#cluster/net/versions.ts'
 import type { GroupSettings } from './options.ts'
 
 /** Send queue to another gateway; further messages are dropped. */

@@ -3,7 +3,7 @@
  * heartbeats do not arrive on it, the gateway also sends its messages to a few peers. A peer that reaches the
  * coordinator relays them, and one that does not counts the sender as a supporter of its own candidacy.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { distinct } from '#gateway/head/leases/authority.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { continues, type Heartbeat, type Peer } from '#gateway/head/leases/messages.ts'

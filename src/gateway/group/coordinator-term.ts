@@ -14,7 +14,7 @@ import {
   nextAfter,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
-import { isNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import { isNodeHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
 import {
   authorityUntilMs,
   confirmVoters,

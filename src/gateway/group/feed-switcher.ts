@@ -4,12 +4,12 @@
  * positions. The served head is paused while a replica of the other feed is queried
  * to check that its chain contains the served blocks.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Random } from '#io/random.ts'
-import type { Scope } from '#lib/scope.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import { type Coordinator, type CoordinatorInput, lastKnown } from '#gateway/head/leases/coordinator.ts'
 import { type GroupHead, switchesOf } from '#gateway/head/leases/messages.ts'
 import { type Objection, objectionByNumbers, objectionTo } from '#gateway/head/leases/succession.ts'
@@ -18,7 +18,7 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { ServableFeed } from './codec.ts'
 import { type Feeds, parseFeedName } from './feeds.ts'
 import type { GroupSettings } from './options.ts'
-import { isNodeHead } from '#chain/block/decided-head.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
 /**
  * A feed that is always slightly late never reaches a moving head, so the head pauses for a feed within this

@@ -1,10 +1,10 @@
 /**
  * Tracks the feeds that a gateway group can serve: one `FeedView` for each feed with a connected member.
  */
-import type { HeadMove } from '#chain/block/head-move.ts'
-import { covers, type NeededPart, unionOf } from '#chain/part.ts'
-import type { Random } from '#io/random.ts'
-import { type Rollbacks, sameHead } from '#chain/block/decided-head.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import { covers, type NeededPart, unionOf } from '#ethereum/chain/part.ts'
+import type { Random } from '#base/io/random.ts'
+import { type Rollbacks, sameHead } from '#ethereum/chain/block/decided-head.ts'
 import { type GroupHead, indexOf, switchesOf, withinFeed } from '#gateway/head/leases/messages.ts'
 import {
   countHoldingReplicas,

@@ -2,8 +2,8 @@
  * The coordinator's view of the other gateways during one term: it sends them heartbeats, collects their promises
  * (`head/leases/authority.ts`), measures their round trips, and chooses the voters.
  */
-import type { Clock } from '#io/clock.ts'
-import { RoundTrip } from '#net/round-trip.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { RoundTrip } from '#cluster/net/round-trip.ts'
 import {
   type Authority,
   changeVoters,

@@ -3,16 +3,16 @@
  * pins the oldest head that a caller accepts. The served head never moves back, so a request first waits for
  * such a head and is then served like any other.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { type BodyRequester, resultOf } from '#rpc/subscriptions/read-block.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Link } from '#link/client.ts'
-import type { Clock } from '#io/clock.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { type BodyRequester, resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { highestAtClients } from '#gateway/routing/members.ts'
-import { isNodeHead } from '#chain/block/decided-head.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/
 const LAG = /^(\d{1,9})(s?)$/

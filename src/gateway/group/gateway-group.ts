@@ -6,13 +6,18 @@
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
 import { replicasHead } from '#gateway/head/machine/served-head.ts'
-import type { Burst } from '#chain/block/head-context.ts'
-import { Ticker } from '#io/ticks.ts'
-import type { HeadMove } from '#chain/block/head-move.ts'
-import { Fault } from '#lib/fault.ts'
+import type { Burst } from '#ethereum/chain/block/head-context.ts'
+import { Ticker } from '#base/io/ticks.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { GroupStore } from './store.ts'
-import type { Scope } from '#lib/scope.ts'
-import { type DecidedHead, fallsShortOf, isNodeHead, NO_ROLLBACKS } from '#chain/block/decided-head.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import {
+  type DecidedHead,
+  fallsShortOf,
+  isNodeHead,
+  NO_ROLLBACKS,
+} from '#ethereum/chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
@@ -45,7 +50,7 @@ import type { GroupSettings } from './options.ts'
 import { createLocalHead } from '#gateway/head/local-head.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
-import type { Pace } from '#link/codec/link.ts'
+import type { Pace } from '#cluster/link/codec/link.ts'
 
 const NAME_CHARACTERS_MAX = 48
 

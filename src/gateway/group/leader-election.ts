@@ -13,11 +13,11 @@
  * follower or to its own next incarnation, and a follower withdraws (docs/decisions/0086).
  */
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import { faultCode } from '#lib/fault.ts'
-import { splitThread } from '#io/net/transport.ts'
-import { RoundTrip } from '#net/round-trip.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import { splitThread } from '#base/io/net/transport.ts'
+import { RoundTrip } from '#cluster/net/round-trip.ts'
 import {
   acceptTransfer,
   authorityEndMs,

@@ -2,7 +2,7 @@
  * The group's store for the workers of one gateway that has no control store. It lives in their primary's memory, which
  * is enough because no worker outlives the primary. It is linearizable because each call takes effect in one step.
  */
-import { byKey, type Item } from '#control/control.ts'
+import { byKey, type Item } from '#cluster/control/control.ts'
 import type { GroupStore } from './store.ts'
 
 /** Creates an empty store. It ignores leases, which only `drover switch` uses. */

@@ -2,8 +2,8 @@
  * Options of a gateway group, whose gateways share one served head. They take effect only with `--control` or
  * `--processes`.
  */
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import type { ListenAt } from '#net/listen.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import type { ListenAt } from '#cluster/net/listen.ts'
 
 export const gatewayGroupOptions = {
   group: {

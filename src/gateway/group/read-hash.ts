@@ -1,12 +1,12 @@
 /** Reads a block hash on the chain of a standby feed, to compare that chain with the served one. */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { encodeCall } from '#gateway/forward/master-request.ts'
 import { toCheck } from '#gateway/forward/pin.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Link } from '#link/client.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { resultOf } from '#rpc/subscriptions/read-block.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 
 /**
  * Returns the hash of block `number` on the chain of `head`, or undefined if nobody returns it in time. A new feed may

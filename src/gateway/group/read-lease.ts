@@ -2,7 +2,7 @@
  * This gateway's read lease, which allows it to bind requests to the group's head. Drives the holder state
  * machine (`head/leases/holder.ts`) and renews the lease in time.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import {
   requestLease,
   bind,

@@ -1,5 +1,5 @@
 /** Shortens gateway ids. Two gateways with the same id would take each other for a restart (rule A6). */
-import { fnv } from '#lib/prng.ts'
+import { fnv } from '#base/lib/prng.ts'
 
 /** Returns an id of at most this length. A longer one ends with a hash, because pod names differ only at the end. */
 export function shortenId(id: string, charactersMax: number): string {

@@ -4,10 +4,10 @@
  *   groups/NAME/switch   an operator's request to serve another feed, while that command runs
  */
 import * as v from 'valibot'
-import { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Control, Item } from '#control/control.ts'
-import { boundedString, integer, type Schema } from '#lib/schema.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Control, Item } from '#cluster/control/control.ts'
+import { boundedString, integer, type Schema } from '#base/lib/schema.ts'
 import { type HeadRecord, headRecordShape } from './codec.ts'
 
 const POLL_INTERVAL_MS = 100

@@ -7,15 +7,15 @@
  *
  * Invariant: a head is on disk before it is served, unless the disk fails or takes longer than `SYNC_WAIT_MS`.
  */
-import { sameHead } from '#chain/block/decided-head.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import { createProblemLog, type Logger } from '#io/logger.ts'
-import type { Disk, DiskFile } from '#io/storage/disk.ts'
-import { decodeChecked, encodeChecked } from '#io/storage/checked-file.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Scope } from '#lib/scope.ts'
+import { sameHead } from '#ethereum/chain/block/decided-head.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import { createProblemLog, type Logger } from '#base/io/logger.ts'
+import type { Disk, DiskFile } from '#base/io/storage/disk.ts'
+import { decodeChecked, encodeChecked } from '#base/io/storage/checked-file.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import { type GroupHead, raiseTo } from './leases/messages.ts'
-import { readOrDamaged } from '#io/storage/unreadable.ts'
+import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
 const FILES = ['served-head.0', 'served-head.1']
 /** A slow disk must not stall the head. This is well below the time in which a gateway must confirm a head switch. */

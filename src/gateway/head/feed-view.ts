@@ -3,10 +3,10 @@
  * masters and with the current time, and executes the machine's effects. The clock is read for each input and
  * never cached.
  */
-import { unreachable } from '#lib/assert.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import { afterGrace } from '#io/pauses.ts'
-import type { Logger } from '#io/logger.ts'
+import { unreachable } from '#base/lib/assert.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import { afterGrace } from '#base/io/pauses.ts'
+import type { Logger } from '#base/io/logger.ts'
 import {
   createServedHead,
   type HeadEffect,

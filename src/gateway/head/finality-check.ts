@@ -3,9 +3,9 @@
  * runs, so the chain is checked only after the gateway has restarted, or has lost all replicas that had its head. The
  * head does not wait for the result.
  */
-import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
-import type { Logger } from '#io/logger.ts'
+import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
+import type { Logger } from '#base/io/logger.ts'
 
 /** The block may be older than any that the replicas and the nodes keep. */
 const ATTEMPTS_MAX = 8

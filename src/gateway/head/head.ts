@@ -3,11 +3,11 @@
  * the feed proposes, or else a node's (`machine/follow-node.ts`).
  * The gateways of a group serve the head that their coordinator leases to them (`group/`).
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Burst } from '#chain/block/head-context.ts'
-import type { HeadMove } from '#chain/block/head-move.ts'
-import type { Logger } from '#io/logger.ts'
-import { type DecidedHead, isNodeHead, sameHead } from '#chain/block/decided-head.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Burst } from '#ethereum/chain/block/head-context.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { type DecidedHead, isNodeHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
 import { hasLostHead, replicasHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, type FeedInput, type FeedViewDeps } from './feed-view.ts'

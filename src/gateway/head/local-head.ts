@@ -2,8 +2,8 @@
  * The newest head that this gateway's own replicas have, whether or not it is served. Callers must never learn of it:
  * it serves only reads whose results are the same at the served head (`finalized-reads.ts`, `forward/earlier-head.ts`).
  */
-import type { DecidedHead } from '#chain/block/decided-head.ts'
-import type { Clock } from '#io/clock.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { Entry } from './machine/streams.ts'
 import { Outages } from './outages.ts'
 import { createWaitQueue } from './waits.ts'

@@ -1,5 +1,5 @@
 /** Tracks since when a replica has lacked the served head, and since when no replica with a part has had it. */
-import { covers, type NeededPart } from '#chain/part.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Entry } from './machine/streams.ts'
 
 /** Longer than any request waits for a replica that is behind. */

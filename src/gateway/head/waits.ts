@@ -1,7 +1,7 @@
 /** Wait queue for requests that need a served head, or a replica that has it. */
-import type { Clock } from '#io/clock.ts'
-import { afterGrace } from '#io/pauses.ts'
-import { Listeners } from '#lib/listeners.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { afterGrace } from '#base/io/pauses.ts'
+import { Listeners } from '#base/lib/listeners.ts'
 
 export interface WaitQueue {
   /**

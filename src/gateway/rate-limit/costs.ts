@@ -1,8 +1,8 @@
 /** The cost of each JSON-RPC method in rate-limit units. */
-import { Fault } from '#lib/fault.ts'
-import { type Method, METHODS } from '#rpc/method-table.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
-import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#rpc/effects.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
+import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to a node. */

@@ -11,8 +11,8 @@
  * Invariant: no bucket is emptier than an exact one that saw every request at once. Lost, late and repeated messages
  * therefore make the limit more lenient, and never reject a caller who is within it.
  */
-import { ANONYMOUS } from '#control/client/api-keys.ts'
-import type { Clock } from '#io/clock.ts'
+import { ANONYMOUS } from '#cluster/control/client/api-keys.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { Account } from './token-bucket.ts'
 
 export const REPORT_INTERVAL_MS = 100

@@ -3,15 +3,15 @@
  * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
  * crafted body can mislead the method scan.
  */
-import { asMessage, callsIn, rejectionTexts } from '#rpc/subscriptions/response-texts.ts'
-import type { OriginList } from '#lib/origins.ts'
-import { type Body, type Call, readBody } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import { asMessage, callsIn, rejectionTexts } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { OriginList } from '#base/lib/origins.ts'
+import { type Body, type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
+import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { Account } from './token-bucket.ts'
 import { type Costs, FORWARDED_COST } from './costs.ts'
 import type { GroupLimits } from './group-limits.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { ruleNameOf } from '#rpc/effects.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { ruleNameOf } from '#ethereum/rpc/methods/effects.ts'
 
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096

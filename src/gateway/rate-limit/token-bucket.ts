@@ -2,10 +2,10 @@
  * The token bucket of one API key at this gateway, with the key's allowed methods and usage counters. Tokens
  * are cost units (`costs.ts`).
  */
-import type { ApiKey, KeyPolicy } from '#control/client/api-keys.ts'
+import type { ApiKey, KeyPolicy } from '#cluster/control/client/api-keys.ts'
 import type { Usage } from './usage.ts'
-import { OriginList } from '#lib/origins.ts'
-import { grants, restricts } from '#rpc/effects.ts'
+import { OriginList } from '#base/lib/origins.ts'
+import { grants, restricts } from '#ethereum/rpc/methods/effects.ts'
 
 const BURST_SECONDS = 2
 

@@ -1,7 +1,7 @@
 /** The usage counters of an API key, for `/keys` and Prometheus (docs/reference/api-keys.md#usage-by-key). */
-import type { CollectingMeter } from '#io/meter.ts'
-import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteParts } from '#lib/bytes.ts'
+import type { CollectingMeter } from '#base/io/meter.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
 
 const COUNTERS = ['calls', 'units', 'errors', 'forwarded', 'requestBytes', 'responseBytes'] as const
 const REASONS = ['method', 'origin', 'rate', 'sockets'] as const

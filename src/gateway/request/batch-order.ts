@@ -10,13 +10,13 @@
  * waits overlap and no transaction is delayed. The reads are then repeated at the new head, unless they would see the
  * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { orAborted } from '#lib/abort.ts'
-import { type RpcError, TIMED_OUT } from '#rpc/errors.ts'
-import { hasTrait, isSend, isSubmission } from '#rpc/method-table.ts'
-import { needOf } from '#rpc/need.ts'
-import { hasNullResult } from '#rpc/response-error.ts'
-import type { ResponseItem } from '#rpc/response.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import { hasTrait, isSend, isSubmission } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import { hasNullResult } from '#ethereum/rpc/server/response-error.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { BatchExecution, RequestLimits } from './batch-execution.ts'
 import type { CallRouteDeps } from '#gateway/forward/call-route.ts'
 import { type Call, failure, isSettled, mapInChunks, ownCall, type Settled } from '#gateway/forward/calls.ts'

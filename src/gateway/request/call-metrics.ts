@@ -2,17 +2,17 @@
  * Per-call metrics of a gateway: calls, latency and errors by method and by who answered, and the reason for each
  * forwarded call. Every call counts once, however many replicas and masters it was sent to.
  */
-import type { Meter } from '#io/meter.ts'
-import type { Caller } from '#link/requests.ts'
-import { CODE } from '#rpc/errors.ts'
-import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
-import { isSend, type Method, methodOf, METHODS } from '#rpc/method-table.ts'
-import { errorCodeIn } from '#rpc/response-error.ts'
-import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
+import type { Meter } from '#base/io/meter.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import { isSend, type Method, methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
+import { COARSE_LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
 import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
 import type { Settled } from '#gateway/forward/calls.ts'
 import { SOURCES } from '#gateway/forward/origin.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { NodeLoad } from '#gateway/status/node-load.ts'
 
 /** Callers can send any name, and nodes any code. */

@@ -2,9 +2,9 @@
  * The reads whose response the gateway composes from several sources, once no replica has served them. Every other
  * read continues on its route unchanged (forward/call-route.ts).
  */
-import type { Link } from '#link/client.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallRoute, Served } from '#gateway/forward/call-route.ts'
 import { clusterCapabilities } from '#gateway/forward/capabilities.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'

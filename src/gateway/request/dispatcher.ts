@@ -6,11 +6,11 @@
  * A batch is read at one block (P8 in docs/internals/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
  */
-import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { CODE } from '#rpc/errors.ts'
-import { type ResponseText, textOf } from '#rpc/response.ts'
-import { errorCodeIn } from '#rpc/response-error.ts'
+import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { type ResponseText, textOf } from '#ethereum/rpc/server/response.ts'
+import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
 import {
   applyPolicy,
   type Call,

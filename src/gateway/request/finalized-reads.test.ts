@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { METHODS } from '#rpc/method-table.ts'
-import { signatureOf } from '#rpc/signature.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { signatureOf } from '#ethereum/rpc/methods/signature.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 

@@ -8,14 +8,14 @@
  * Invariant: a call that is served here has no tag, and its response never says that something is absent. All other
  * calls of the body wait for a lease as usual.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
-import { collectBody } from '#io/net/http.ts'
-import { isExplicit, type NamedHash, needOf } from '#rpc/need.ts'
-import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
-import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { collectBody } from '#base/io/net/http.ts'
+import { isExplicit, type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
+import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { errorCodeIn, hasNullResult } from '#ethereum/rpc/server/response-error.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { RequestLimits } from './batch-execution.ts'
 import type { Dispatcher, DispatchResult } from './dispatcher.ts'
 import {

@@ -3,13 +3,13 @@
  * limit and admission control before it is dispatched. The time that it waits in queues counts towards
  * its timeout.
  */
-import type { BodyHandler } from '#rpc/subscriptions/response-texts.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Clock } from '#io/clock.ts'
-import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
-import type { ScrapableMeter } from '#io/meter.ts'
-import { CODE, errorText, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
-import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
+import type { BodyHandler } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { HttpHandler, HttpRequest } from '#base/io/net/http.ts'
+import type { ScrapableMeter } from '#base/io/meter.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import type { Span, Tracer } from '#base/telemetry/tracing/tracer.ts'
 import {
   handleHttp,
   createResponseRenderer,
@@ -17,7 +17,7 @@ import {
   type Endpoints,
   type RpcHttpResponse,
   withHeader,
-} from '#rpc/http.ts'
+} from '#ethereum/rpc/server/http.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
 import type { Admission } from '#gateway/routing/admission.ts'
 import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/forward/calls.ts'
@@ -26,17 +26,17 @@ import { type Pin, parsePin, type FreshnessChecker } from '#gateway/group/freshn
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Rate } from '#gateway/status/rate.ts'
 import type { UsageSampler } from '#gateway/routing/usage-sampler.ts'
-import type { Caller } from '#link/requests.ts'
+import type { Caller } from '#cluster/link/requests.ts'
 import type { RequestLimits } from './batch-execution.ts'
 import type { DispatchResult, Dispatcher } from './dispatcher.ts'
 import type { Shutdown } from './shutdown.ts'
 import type { Health } from '#gateway/status/health.ts'
-import { spanNameOf } from '#link/traced.ts'
+import { spanNameOf } from '#cluster/link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallMetrics } from './call-metrics.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { exceeds, lowestLimit } from '#chain/client-settings.ts'
+import { exceeds, lowestLimit } from '#ethereum/chain/client-settings.ts'
 
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const

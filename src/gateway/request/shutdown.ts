@@ -4,9 +4,9 @@
  * First, calls that wait for a receipt return their transaction's hash. A moment later the remaining requests fail.
  * A call that may have had an effect gets geth's timeout error, because "try again" would imply that it had none.
  */
-import type { Clock } from '#io/clock.ts'
-import { CODE } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { DispatchResult } from './dispatcher.ts'
 import { failure, isSettled, readCalls } from '#gateway/forward/calls.ts'
 

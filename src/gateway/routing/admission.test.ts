@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { rpcLimits } from '#rpc/limits.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { Admission, type AdmissionRequest } from './admission.ts'
 import { SlotAllocator } from './shared-slots.ts'
 

@@ -2,11 +2,11 @@
  * Admission control: limits the requests in flight of all callers together, and the bytes of their large bodies.
  * A request over a limit waits in a fair queue until its deadline. It is rejected only if that queue is full.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Caller } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
-import { rpcLimits } from '#rpc/limits.ts'
-import { LARGE_BODY_BYTES } from '#rpc/request-slots.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { LARGE_BODY_BYTES } from '#ethereum/rpc/server/request-slots.ts'
 
 /** A queued body takes one place for each such part, so that the length of the queue bounds its memory. */
 const PLACE_BYTES = 16 * 1024

@@ -6,18 +6,18 @@
  * added to the delay. Hedges have a budget, so that they do not double the load of a cluster that is slow
  * everywhere.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Caller, Outcome } from '#link/requests.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Caller, Outcome } from '#cluster/link/requests.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { Link } from '#link/client.ts'
-import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#cluster/net/distance.ts'
 import { type Balancer, type Holder, loadOf, observeResponse } from './balancer.ts'
 import type { Requirements } from './requirements.ts'
 import { type ResumeDeps, ResumedStream } from './resumed-stream.ts'
-import type { ByteStream } from '#lib/byte-stream.ts'
-import type { RpcResponse } from '#rpc/response.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 
 /** Share of light reads that may be hedged, after a burst of 100. */
 const HEDGED_PERCENT_MAX = 5

@@ -6,11 +6,11 @@
  *
  * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
-import { covers, type NeededPart } from '#chain/part.ts'
-import type { Link } from '#link/client.ts'
-import type { Clock } from '#io/clock.ts'
-import { distanceMs, splitByDistance } from '#net/distance.ts'
-import type { RoundTripView } from '#net/round-trip.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { distanceMs, splitByDistance } from '#cluster/net/distance.ts'
+import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import { CircuitBreaker } from './circuit-breaker.ts'
 import type { Links } from './links.ts'
 import type { Requirements } from './requirements.ts'

@@ -8,10 +8,10 @@
  * Replicas do not serve state either once the masters of their feed differ about a block (decision 103). Every member
  * that has read as far reports that, so the gateway keeps no record of its own.
  */
-import { covers, type NeededPart } from '#chain/part.ts'
-import type { Clock } from '#io/clock.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import { feedOf, type Links } from './links.ts'
 import type { FeedHead } from './members.ts'

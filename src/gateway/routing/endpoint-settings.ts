@@ -2,10 +2,10 @@
  * The limits that a gateway enforces itself, because it splits batches, runs subscriptions and forwards calls. They
  * are the strictest that any ready replica reports, and stay in effect while no replica is connected.
  */
-import { lowestLimit } from '#chain/client-settings.ts'
-import type { Link, Status } from '#link/client.ts'
-import { DEFAULT_SETTINGS, type RpcSettings } from '#rpc/settings.ts'
-import { type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
+import { lowestLimit } from '#ethereum/chain/client-settings.ts'
+import type { Link, Status } from '#cluster/link/client.ts'
+import { DEFAULT_SETTINGS, type RpcSettings } from '#ethereum/rpc/server/settings.ts'
+import { type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format.ts'
 
 const LIMITS = [
   'batchRequestLimit',

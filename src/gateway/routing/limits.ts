@@ -1,7 +1,7 @@
 /** Limits of a gateway's hedging, circuit breakers and upstreams. */
-import type { LimitTable } from '#lib/limit.ts'
-import { linkClientLimits } from '#link/limits.ts'
-import { SLOW_REQUEST_MS } from '#link/requests.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import { linkClientLimits } from '#cluster/link/limits.ts'
+import { SLOW_REQUEST_MS } from '#cluster/link/requests.ts'
 
 export const routingLimits = {
   hedgeDelayMs: {

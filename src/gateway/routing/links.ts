@@ -8,18 +8,18 @@
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
  * feeds of one chain.
  */
-import type { BufferPool } from '#lib/buffer-pool.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { createLink, type Link, type LinkEvents, linkTarget } from '#link/client.ts'
-import { type DialDeps, keepConnected } from '#net/dial.ts'
-import type { ServerInfo } from '#net/handshake-machine.ts'
-import type { PeerConnection } from '#net/heartbeat.ts'
-import type { Directory, MemberRole } from '#link/directory.ts'
-import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { Member } from '#link/codec/hello.ts'
-import { threadAddress } from '#io/net/transport.ts'
+import type { BufferPool } from '#base/lib/buffer-pool.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { createLink, type Link, type LinkEvents, linkTarget } from '#cluster/link/client.ts'
+import { type DialDeps, keepConnected } from '#cluster/net/dial.ts'
+import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
+import type { PeerConnection } from '#cluster/net/heartbeat.ts'
+import type { Directory, MemberRole } from '#cluster/link/directory.ts'
+import type { MemoryGuard } from '#base/io/memory-guard.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { Member } from '#cluster/link/codec/hello.ts'
+import { threadAddress } from '#base/io/net/transport.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 
 /** How long a draining member may take to finish its requests. Longer than a replica's own drain. */

@@ -1,12 +1,12 @@
 /** Reads the statuses of replicas and masters: whether a member is responsive, and which blocks exist. */
-import { hasBlock } from '#chain/block/client-chain.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+import { hasBlock } from '#ethereum/chain/block/client-chain.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
-import type { ClientStatus } from '#link/codec/master-status.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { STATUS_INTERVAL_MS } from '#cluster/link/codec/link.ts'
+import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
 import { feedOf } from './links.ts'
 
 /** Returns the last status of a master's node, or undefined for a replica. */

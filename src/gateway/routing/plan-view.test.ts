@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Link } from '#link/client.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import type { Link } from '#cluster/link/client.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
-import { RETRY_CAUSES } from '#rpc/response.ts'
+import { RETRY_CAUSES } from '#ethereum/rpc/server/response.ts'
 import { highestKnown } from './members.ts'
 
 type Stage = Awaited<ReturnType<typeof openHarness>>

@@ -19,9 +19,9 @@
  * A node's verdict counts only if it could have known. One that lacks the served head remains unheard, and one that
  * lacks the data does not speak for a node that keeps more. Once a verdict counts, worse nodes have half a second.
  */
-import { BUSY_BACKOFF } from '#link/limits.ts'
+import { BUSY_BACKOFF } from '#cluster/link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { headId } from '#chain/block/decided-head.ts'
+import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** In the order of preference. */
 const TIERS = ['replica', 'node', 'upstream'] as const

@@ -2,9 +2,9 @@
  * The routing requirements of a body, derived from its method names: which part of the chain a replica must
  * store, and whether the work is light or heavy.
  */
-import { type NeededPart, unionOf } from '#chain/part.ts'
-import { partReadBy } from '#rpc/need.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
+import { type NeededPart, unionOf } from '#ethereum/chain/part.ts'
+import { partReadBy } from '#ethereum/rpc/methods/need.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 export interface Requirements {
   readonly part: NeededPart

@@ -2,8 +2,8 @@
  * Continues a streamed response on another replica if its own fails halfway. Replicas return the same bytes for the same
  * request and head, so the part that the caller already has is skipped. A checksum confirms that it was the same.
  */
-import type { ByteStream } from '#lib/byte-stream.ts'
-import { type ByteParts, utf8 } from '#lib/bytes.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { type ByteParts, utf8 } from '#base/lib/bytes.ts'
 
 export interface ResumeDeps {
   /** Requests the response again from another replica. Resolves to undefined if none can serve it. */

@@ -2,14 +2,14 @@
  * The loop that carries out the planner's steps (plan.ts), for replicas, nodes and upstreams alike. It sends, waits and
  * records the attempts. When a request ends, it cancels those that are still in flight.
  */
-import type { Listeners } from '#lib/listeners.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock } from '#io/clock.ts'
-import { afterGrace } from '#io/pauses.ts'
-import type { Caller } from '#link/requests.ts'
+import type { Listeners } from '#base/lib/listeners.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { afterGrace } from '#base/io/pauses.ts'
+import type { Caller } from '#cluster/link/requests.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { gatewayLimits, OVERFLOW_WAIT_MS } from '#gateway/limits.ts'
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 import {
   type Attempt,
   type Outcome,

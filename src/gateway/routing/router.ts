@@ -4,14 +4,14 @@
  * Nearly every body succeeds at its first attempt, and only the others reach the planner (plan.ts). If that turns to
  * a node or an upstream, the calls go on one by one (forward/call-route.ts), as do those that the replica cannot serve.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { covers, type NeededPart } from '#chain/part.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Link } from '#link/client.ts'
-import type { Caller, Outcome } from '#link/requests.ts'
-import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
-import type { ResponseItem, RetryItem } from '#rpc/response.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Caller, Outcome } from '#cluster/link/requests.ts'
+import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#cluster/net/distance.ts'
+import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { type Attempt, type AttemptDeps, Attempts } from './attempts.ts'
 import { Balancer } from './balancer.ts'
 import { feedOf } from './links.ts'
@@ -28,7 +28,7 @@ import {
   type Server,
 } from './route-loop.ts'
 import type { Coverage } from './coverage.ts'
-import { headId } from '#chain/block/decided-head.ts'
+import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** The shortest wait for a head. */
 export const WAIT_MS = gatewayLimits.headWaitMaxMs.value

@@ -4,12 +4,12 @@ import '#test/support/wasm.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { errorText } from '#rpc/errors.ts'
-import { type Cursor, cursorAt, cursorText, parseCursor } from '#rpc/subscriptions/resume/cursor.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { partReadBy } from '#rpc/need.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
+import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { partReadBy } from '#ethereum/rpc/methods/need.ts'
 
 const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
 const OLD_BALANCE = rpc('eth_getBalance', ['0x1', '0x7'])

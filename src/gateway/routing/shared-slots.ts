@@ -6,7 +6,7 @@
  * A loan is not taken from the others' shares. If they start to use those, the limit is exceeded by that much until the
  * next heartbeats have reduced the loan and the borrower's requests have finished.
  */
-import type { SlotUse } from '#rpc/request-slots.ts'
+import type { SlotUse } from '#ethereum/rpc/server/request-slots.ts'
 
 /** A value for each caller by name, and for all callers together under `undefined`. */
 type ByCaller<T> = ReadonlyMap<string | undefined, T>

@@ -2,8 +2,8 @@
  * Tells busy replicas from stalled ones. A burst can delay a replica's status too, and must not move to the node, so
  * replicas that fall silent with many requests in flight count as busy for a few seconds.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
 
 export const BUSY_REQUESTS_MIN = 64
 const BUSY_MS = 3_000

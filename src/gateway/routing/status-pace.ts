@@ -5,9 +5,9 @@
  *
  * Invariant: a request waits no longer for a frozen member than it would if heartbeats were always fast.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import type { Pace } from '#link/codec/link.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Pace } from '#cluster/link/codec/link.ts'
 
 /** Heartbeats stay fast for this long after the last reason. */
 const FAST_MS_MIN = 500

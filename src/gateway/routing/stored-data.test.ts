@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Link } from '#link/client.ts'
+import type { Link } from '#cluster/link/client.ts'
 import { storesMore } from './stored-data.ts'
 
 function replicaWith(chainFrom: number, number: number): Link {

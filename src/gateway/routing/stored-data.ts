@@ -3,11 +3,11 @@
  * keep a trie. A call is first sent to any replica, and only then to one that may have more, so the gateway never
  * parses the many calls that all of them can serve.
  */
-import { covers, type NeededPart } from '#chain/part.ts'
-import type { Link } from '#link/client.ts'
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
-import type { Need } from '#rpc/need.ts'
-import { hasTrait } from '#rpc/method-table.ts'
+import { covers, type NeededPart } from '#ethereum/chain/part.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import type { Need } from '#ethereum/rpc/methods/need.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import { feedOf } from './links.ts'
 
 /** Replicas with the same history window prune at slightly different times. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { utf8 } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { UsageSampler } from './usage-sampler.ts'
 
 test('UsageSampler estimates a million looping requests from a thousand samples, and records no caller-chosen names', () => {

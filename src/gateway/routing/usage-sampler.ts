@@ -2,8 +2,8 @@
  * Estimates by sampling which methods and contracts callers request. Between two calls of `take` it reads the
  * start of a few hundred requests, however many arrive. Every other request costs one subtraction.
  */
-import type { Random } from '#io/random.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import type { Random } from '#base/io/random.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
 /** The sampling interval doubles after this many samples. */
 const SAMPLES_PER_STRIDE = 64

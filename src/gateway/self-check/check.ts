@@ -4,22 +4,22 @@
  * The replicas are asked first. The node gets only a call that they have served with a small result, so a check never
  * makes it build a huge trace (P11 in docs/internals/promises.md).
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { ownCall } from '#gateway/forward/calls.ts'
 import { encodeCall, type ForwardRequest, requestMaster } from '#gateway/forward/master-request.ts'
 import { toCheck } from '#gateway/forward/pin.ts'
-import type { Clock } from '#io/clock.ts'
-import { collectBody } from '#io/net/http.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
-import type { Link } from '#link/client.ts'
-import { type Call, hasSameInputs, pinCall, type Reply } from '#rpc/compare/calls.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { type Difference, judgeResults } from '#rpc/compare/judge.ts'
-import { waitingForState } from '#rpc/envelope.ts'
-import { textOf } from '#rpc/response.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { collectBody } from '#base/io/net/http.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { type Call, hasSameInputs, pinCall, type Reply } from '#ethereum/rpc/compare/calls.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { type Difference, judgeResults } from '#ethereum/rpc/compare/judge.ts'
+import { waitingForState } from '#ethereum/rpc/server/envelope.ts'
+import { textOf } from '#ethereum/rpc/server/response.ts'
 import { traceFormatIn } from '#gateway/routing/endpoint-settings.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 /** Both results are parsed on the gateway's event loop. */
 const RESULT_BYTES_MAX = 8 * 1024 * 1024

@@ -1,9 +1,9 @@
 /** Builds the calls of the self-check: the examples of `drover compare`, for the newest block with transactions. */
 import { SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
-import { createPrng, type Prng } from '#lib/prng.ts'
-import { type Call, isUnpinnable } from '#rpc/compare/calls.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { type Block, EMPTY_BLOCK, exampleCalls } from '#rpc/compare/example-calls.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
+import { type Call, isUnpinnable } from '#ethereum/rpc/compare/calls.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { type Block, EMPTY_BLOCK, exampleCalls } from '#ethereum/rpc/compare/example-calls.ts'
 
 /** A full node keeps the states of 128 blocks. */
 const SEARCHED_BLOCKS = 100

@@ -1,13 +1,13 @@
 /** The confirmed differences between replicas and nodes, and the conditions that report them. */
 import { entryFor, mayBeUnbounded } from '#gateway/forward/prefer-node.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
-import type { Logger } from '#io/logger.ts'
-import type { DifferenceReport } from '#link/self-check-report.ts'
-import { nameOf } from '#rpc/compare/calls.ts'
-import { UNBOUNDED_CALLS } from '#rpc/node-load/bounds.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { DifferenceReport } from '#cluster/link/self-check-report.ts'
+import { nameOf } from '#ethereum/rpc/compare/calls.ts'
+import { UNBOUNDED_CALLS } from '#ethereum/rpc/node-load/bounds.ts'
 import type { Mismatch } from './check.ts'
 import type { Example, Sample } from './examples.ts'
-import { GETH_VERSION } from '#rpc/dialect/geth-version.ts'
+import { GETH_VERSION } from '#ethereum/rpc/dialect/geth-version.ts'
 
 const REQUEST_CHARACTERS_MAX = 1_000
 const VALUE_CHARACTERS_MAX = 100

@@ -4,12 +4,12 @@ import { checkMethodLists, entryFor, SHARED_METHODS } from '#gateway/forward/pre
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import type { StubResponse } from '#gateway/testing/stub-master.ts'
 import { block } from '#gateway/testing/stub-replica.ts'
-import { type Call, nameOf } from '#rpc/compare/calls.ts'
-import { REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
+import { REPLICA_TRACERS } from '#ethereum/rpc/pass-through/table.ts'
 import { EXAMPLES } from './examples.ts'
-import { createPrng } from '#lib/prng.ts'
-import { exampleCalls } from '#rpc/compare/example-calls.ts'
-import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { exampleCalls } from '#ethereum/rpc/compare/example-calls.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
 import '#test/support/wasm.ts'
 
 const ADDRESS = `0x${'1a'.repeat(20)}`

@@ -4,7 +4,7 @@ import '#test/support/wasm.ts'
 import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
 import { block, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { notReadyReason } from '#telemetry/condition-table.ts'
+import { notReadyReason } from '#base/telemetry/condition-table.ts'
 
 const HASH = `0x${'ab'.repeat(32)}`
 const BALANCE = rpc('eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest'])

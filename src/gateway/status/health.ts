@@ -5,24 +5,24 @@
  * `eth_syncing` and the alerts, and affects `/ready` only through a maximum lag that the operator sets. Otherwise an
  * outage of the node would take all gateways out of service at once.
  */
-import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { publicBlockTimeMs } from '#ethereum/chain/fork/public-chains.ts'
 import { type FreshnessChecker, type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
 import type { StandIn } from '#gateway/forward/stand-in.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { LinksView } from '#gateway/routing/links.ts'
-import type { Clock } from '#io/clock.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { Link } from '#link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Link } from '#cluster/link/client.ts'
 import {
   type PublicCondition,
   readyResponse,
   type RpcHttpRequest,
   type RpcHttpResponse,
   text,
-} from '#rpc/http.ts'
-import type { SyncStatus, WatchSyncStatus } from '#rpc/sync-status.ts'
+} from '#ethereum/rpc/server/http.ts'
+import type { SyncStatus, WatchSyncStatus } from '#ethereum/rpc/methods/sync-status.ts'
 import type { GatewayStatus } from './status.ts'
 import type { StatusTimestamps } from './status-timestamps.ts'
 

@@ -1,5 +1,5 @@
 /** Estimates what a gateway's recent calls would cost a node, which decides whether the head may follow that node. */
-import type { Method } from '#rpc/method-table.ts'
+import type { Method } from '#ethereum/rpc/methods/method-table.ts'
 
 /** The time for which a call would hold a master's permit, including the checks that pin it to a block. */
 const NODE_MS = { light: 5, scan: 20, compute: 20 } satisfies Record<Method['costClass'], number>

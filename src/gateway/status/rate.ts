@@ -2,7 +2,7 @@
  * Sliding-window event counter for `/status`: counts the last full second and the last minute. Monitoring
  * should use the metrics counters instead.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 const SECONDS = 60
 const RECENT_SECONDS = 4

@@ -2,7 +2,7 @@
  * Counts the reads of the last minute by their source, for `/status`. `drover status` and the dashboard compute the
  * share of reads that were served without the node from it. Monitoring should use the metrics instead.
  */
-import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { Source } from '#gateway/forward/origin.ts'
 
 export interface ReadsSummary {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createStatusTimestamps, MEMBERS_MAX } from './status-timestamps.ts'
 
 test('StatusTimestamps keeps the time at which each recent head was first served', async () => {

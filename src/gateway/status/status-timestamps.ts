@@ -3,8 +3,8 @@
  * current state.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Clock } from '#io/clock.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 /**
  * Enough for a reader that polls once per second to see every head of a chain with one-second blocks, and of

@@ -2,11 +2,11 @@
  * The `GET /status` endpoint: reports the served head and every replica and master in the directory. `drover
  * status` and `drover dev` read it.
  */
-import type { JsonInteger } from '#lib/json-integer.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Part } from '#chain/part.ts'
-import type { Status } from '#link/client.ts'
-import type { ReplicaStatus } from '#link/codec/link.ts'
+import type { JsonInteger } from '#base/lib/json-integer.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Part } from '#ethereum/chain/part.ts'
+import type { Status } from '#cluster/link/client.ts'
+import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
 import type {
   ClientState,
   ClientSummary,
@@ -14,15 +14,15 @@ import type {
   PortableSummary,
   StopReport,
   UntrustedRules,
-} from '#link/codec/master-status.ts'
+} from '#cluster/link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, LinksView } from '#gateway/routing/links.ts'
-import type { SyncStatus } from '#rpc/sync-status.ts'
+import type { SyncStatus } from '#ethereum/rpc/methods/sync-status.ts'
 import type { AppliedBlock, ServedHead, StatusTimestamps } from './status-timestamps.ts'
 import type { ReadsSummary } from './recent-reads.ts'
-import type { SelfCheckReport } from '#link/self-check-report.ts'
+import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 
 export interface GatewayStatus {
   readonly id: string
@@ -67,7 +67,7 @@ export interface GatewayStatus {
   readonly rules?: (UntrustedRules & { readonly source?: string | undefined }) | undefined
   /** Present together with `rules`: the masters' reports on portable calls, as one. */
   readonly portable?: PortableSummary | undefined
-  /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
+  /** Codes of the gateway's active conditions (base/telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** Request counts: the total since startup, those in flight, and those in the last full second. */
   readonly requests: number
@@ -122,7 +122,7 @@ export interface ReplicaSummary
   readonly feedCoverSeconds: number | null
   /** Time since the replica last received a feed record. */
   readonly feedSilentSeconds: number | null
-  /** Codes of its active conditions (telemetry/condition-table.ts). */
+  /** Codes of its active conditions (base/telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null

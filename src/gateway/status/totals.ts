@@ -2,7 +2,7 @@
 import type { Source } from '#gateway/forward/origin.ts'
 import { FORWARDED_MAX, type ReadsSummary } from './recent-reads.ts'
 import type { GatewayStatus, WorkerSummary } from './status.ts'
-import { sumSelfChecks } from '#link/self-check-report.ts'
+import { sumSelfChecks } from '#cluster/link/self-check-report.ts'
 
 type Summed = 'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinute'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import { createAnnouncements } from './announcements.ts'
 
 type One = { readonly hash: Hex; readonly atMs: number }

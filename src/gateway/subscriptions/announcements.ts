@@ -4,7 +4,7 @@
  * new unless another node has already made its n-th.
  */
 import { LRUCache } from 'lru-cache'
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 
 interface Announcement {
   readonly hash: Hex

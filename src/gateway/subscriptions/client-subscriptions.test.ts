@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
-import type { WebSocketClient } from '#io/net/web-socket.ts'
+import type { WebSocketClient } from '#base/io/net/web-socket.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
-import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
-import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+import { sessionDeps, SocketSession } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'
+import { createTestSocket, UPGRADE } from '#ethereum/rpc/subscriptions/testing/test-socket.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, rpc } from '#gateway/testing/harness.ts'
 

@@ -1,17 +1,17 @@
 /**
- * Relays the subscriptions that only a node has (link/shared-subscriptions.ts). Each runs at the first
+ * Relays the subscriptions that only a node has (cluster/link/shared-subscriptions.ts). Each runs at the first
  * master whose node accepts it. If that master or its node goes away, the callers' connections are closed, as
  * the node's own would be, because another node could not continue at the same notification.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Link } from '#link/client.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
-import { shareSubscriptions, type SubscriptionReader } from '#link/shared-subscriptions.ts'
-import { failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
-import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
-import { Broadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
-import type { ClientSubscriptions, PendingReader } from '#rpc/subscriptions/pending-events.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
+import { shareSubscriptions, type SubscriptionReader } from '#cluster/link/shared-subscriptions.ts'
+import { failed, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { retryError, retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
+import { Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import type { ClientSubscriptions, PendingReader } from '#ethereum/rpc/subscriptions/pending-events.ts'
 import { wellFormed } from '#gateway/forward/master-request.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import { isForwardedSubscription } from '#gateway/forward/policy.ts'

@@ -2,9 +2,9 @@
  * Fetches full pending transactions that a master has announced only by hash: first from the node
  * that announced each one, then from the others.
  */
-import type { Link } from '#link/client.ts'
-import type { Caller } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { requestMaster, encodeCall } from '#gateway/forward/master-request.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import { pendingObject } from '#gateway/forward/transaction-lookup.ts'

@@ -2,11 +2,11 @@
  * `newPendingTransactions` subscriptions. Transactions are sent in order, as they arrive. Full ones that a
  * master did not supply are fetched first, with bounded concurrency; in a flood, the excess is dropped and counted.
  */
-import { Broadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
-import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
-import type { PendingForm } from '#link/codec/master-status.ts'
+import { Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import type { PendingEvents, PendingReader } from '#ethereum/rpc/subscriptions/pending-events.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PendingForm } from '#cluster/link/codec/master-status.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { FetchPendingTransactions } from './full-transactions.ts'

@@ -7,12 +7,12 @@
  * in each master's stream. A transaction is before it if any of its announcements is.
  */
 import { LRUCache } from 'lru-cache'
-import type { Hex } from '#lib/bytes.ts'
-import type { Link } from '#link/client.ts'
-import type { Clock } from '#io/clock.ts'
-import type { PendingBatch, PendingForm } from '#link/codec/master-status.ts'
-import type { StreamOffsets } from '#link/filter-records.ts'
-import { RecentTransactions } from '#link/recent-transactions.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
+import type { StreamOffsets } from '#cluster/link/filter-records.ts'
+import { RecentTransactions } from '#cluster/link/recent-transactions.ts'
 import { pendingObject } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'

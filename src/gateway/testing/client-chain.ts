@@ -1,6 +1,6 @@
 /** Builds what a master reports of its node, with the blocks of the stub replicas. */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type ClientChain, RECENT_BLOCKS } from '#chain/block/client-chain.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type ClientChain, RECENT_BLOCKS } from '#ethereum/chain/block/client-chain.ts'
 import { block } from './stub-replica.ts'
 
 /** Returns a master's report of a healthy node. From block `fork` on, its chain is on branch 1. */

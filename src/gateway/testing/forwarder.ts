@@ -4,7 +4,7 @@ import { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { Upstream } from '#gateway/forward/upstreams.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { RouteLoop } from '#gateway/routing/route-loop.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 const NO_LINKS = { all: () => [], members: () => [] }
 

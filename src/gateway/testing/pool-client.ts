@@ -4,10 +4,10 @@
  * the pool. They do not gossip, so a block includes a transaction only if the node that builds it has
  * received that transaction.
  */
-import { keccak256 } from '#wasm/keccak.ts'
-import { Fault } from '#lib/fault.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { block } from './stub-replica.ts'

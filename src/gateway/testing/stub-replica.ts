@@ -2,18 +2,18 @@
  * Stub replica for gateway tests: a real link server, with a feed position and a request handler that the
  * test sets.
  */
-import type { HeadMove } from '#chain/block/head-move.ts'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
-import type { Clock } from '#io/clock.ts'
-import { silent } from '#io/logger.ts'
-import type { Transport } from '#io/net/transport.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { RpcResponse } from '#rpc/response.ts'
-import type { ReplicaStatus } from '#link/codec/link.ts'
-import { type LinkServer, startLinkServer } from '#link/server.ts'
-import type { LinkServerDeps } from '#link/server-deps.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { silent } from '#base/io/logger.ts'
+import type { Transport } from '#base/io/net/transport.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
+import { type LinkServer, startLinkServer } from '#cluster/link/server.ts'
+import type { LinkServerDeps } from '#cluster/link/server-deps.ts'
 
 /** The cluster secret of all stubs. They need one because their addresses are not local. */
 export const SECRET = 'sesame'

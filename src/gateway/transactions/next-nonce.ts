@@ -1,9 +1,9 @@
 /** Detects the calls whose result depends on an account's next nonce, which no single node can determine. */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
-import { callObject } from '#rpc/decode/call-object.ts'
-import { RpcFailure } from '#rpc/errors.ts'
-import { needOf } from '#rpc/need.ts'
+import { callObject } from '#ethereum/rpc/decode/call-object.ts'
+import { RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
 
 export interface NonceRequest {
   readonly address: string

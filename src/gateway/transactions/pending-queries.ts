@@ -2,12 +2,12 @@
  * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
  * combine the pools of all masters' nodes with the gateway's own transaction tracker.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Hex } from '#lib/bytes.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, isAbsent, type SearchedRange } from '#gateway/forward/transaction-lookup.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
 import { resendOne } from './rebroadcast.ts'

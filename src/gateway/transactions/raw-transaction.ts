@@ -1,12 +1,12 @@
 /** Extracts the hash, sender, nonce and cost of a raw transaction. Validation is left to the nodes. */
-import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import { recoverSender } from '#chain/transaction/sender.ts'
-import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { concatBytes, type Hex, toHex, tryFromHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { SenderNonce, SentTransaction } from '#link/codec/sent-transactions.ts'
+import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
+import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { concatBytes, type Hex, toHex, tryFromHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { SenderNonce, SentTransaction } from '#cluster/link/codec/sent-transactions.ts'
 
 const BLOB_TYPE = 3
 /** The newest type that this release decodes (EIP-7702). */

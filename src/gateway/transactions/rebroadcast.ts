@@ -4,13 +4,13 @@
  * its node has not had it, as after an outage or a restart. Each round checks all of them,
  * because otherwise mined transactions would fill the tracker and displace pending ones.
  */
-import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
+import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
-import type { ResponseItem } from '#rpc/response.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { InternalReader, ReadOptions } from '#gateway/forward/internal-reads.ts'
 import type { Visibility, Tracking, PendingEntry } from './tracker.ts'
 import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'

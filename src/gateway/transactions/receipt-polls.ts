@@ -5,15 +5,15 @@
  * that a gateway has sent. All near ones are asked, because any one may have missed the transaction or restarted since.
  * Distant ones are not, because every lookup of an old receipt would wait for them.
  */
-import { anySignal } from '#lib/abort.ts'
-import type { Clock, Timer } from '#io/clock.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
 import {
   type AbsenceQuery,
   PROVE_ABSENCE,
   RECORD_TRANSACTION,
   type SentTransaction,
-} from '#link/codec/sent-transactions.ts'
-import { splitByDistance } from '#net/distance.ts'
+} from '#cluster/link/codec/sent-transactions.ts'
+import { splitByDistance } from '#cluster/net/distance.ts'
 import { encodeCall, requestMaster } from '#gateway/forward/master-request.ts'
 import { type MasterSelector, slowAfterMs } from '#gateway/forward/master-selector.ts'
 import type { SearchedRange } from '#gateway/forward/transaction-lookup.ts'

@@ -3,14 +3,14 @@
  * a block includes it; `sendSync` also waits for that block. The receipt is read at the served
  * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from whoever has it first.
  */
-import { resultOf } from '#rpc/subscriptions/read-block.ts'
-import { orAborted } from '#lib/abort.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
-import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
-import { optional, readParams, required } from '#rpc/decode/params.ts'
-import { type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { anyBytes, cannotUnmarshal, goKind } from '#ethereum/rpc/decode/geth-hex.ts'
+import { optional, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import { encodeCall, type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'

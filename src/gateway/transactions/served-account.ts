@@ -8,9 +8,9 @@ import { type ForwardResponse, gatewayError } from '#gateway/forward/master-requ
 import { requirementsOf } from '#gateway/routing/requirements.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { firstBlockOf } from '#gateway/routing/stored-data.ts'
-import type { Clock } from '#io/clock.ts'
-import { CODE } from '#rpc/errors.ts'
-import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
 import { paymentOf } from './raw-transaction.ts'
 
 const READ_TIMEOUT_MS = 1_000

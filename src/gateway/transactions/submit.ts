@@ -11,11 +11,11 @@
  * between the nodes, and those count as accepted.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Clock } from '#io/clock.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
-import type { Link } from '#link/client.ts'
-import type { Caller } from '#link/requests.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { toHex, utf8 } from '#base/lib/bytes.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { Caller } from '#cluster/link/requests.ts'
 import {
   requestMaster,
   encodeCall,
@@ -26,10 +26,10 @@ import { type MasterSelector, type NodeSource, slowAfterMs } from '#gateway/forw
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
-import { isIndependentOfHead } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
-import type { SentTransaction } from '#link/codec/sent-transactions.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { isIndependentOfHead } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import type { SentTransaction } from '#cluster/link/codec/sent-transactions.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import {
   answerOf,
   type CallLimits,
@@ -38,7 +38,7 @@ import {
   type Sent,
   type Server,
 } from '#gateway/routing/route-loop.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { DeliveryOrder } from './delivery-order.ts'
 import { transactionHash } from './raw-transaction.ts'
 import { checkAtServedHead } from './served-account.ts'

@@ -3,10 +3,10 @@
  * replaced or dropped ones. Their count, size and age are bounded. A private transaction is visible only to
  * the caller that sent it.
  */
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Clock } from '#io/clock.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { SenderNonce } from '#link/codec/sent-transactions.ts'
+import type { SenderNonce } from '#cluster/link/codec/sent-transactions.ts'
 
 const PENDING_MAX = gatewayLimits.trackedTransactionsMax.value
 const BYTES_MAX = gatewayLimits.trackedTransactionsBytesMax.value

@@ -9,7 +9,7 @@
  * Invariant: after another program has moved the head back, the master sends nothing until that program has brought the
  * node to the cluster's head, or the node has been idle for `YIELD.minMs`. That time doubles with each such move.
  */
-import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
 
 /** How long a probe must stay the head. A consensus client names its head in every slot of 12 s. */

@@ -9,9 +9,9 @@
  * Invariant: the master never sets the node's safe or finalized block. geth ignores a head below the latter, so a
  * consensus client that returns could not take the node back.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { BlockTime } from '#master/block-time.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'

@@ -8,9 +8,9 @@
  * interval. If no lease is granted for that long, geth flushes on its own. geth does not persist the
  * interval, so the master sets it again after either process restarts.
  */
-import { Backoff } from '#lib/backoff.ts'
-import { messageOf } from '#lib/fault.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { silent } from '#io/logger.ts'
-import { openScope, type Scope } from '#lib/scope.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Heartbeat } from '#feed/records/records.ts'
+import { silent } from '#base/io/logger.ts'
+import { openScope, type Scope } from '#base/lib/scope.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import type { Session } from '#master/session/session.ts'
 import { PEER_CHECK_INTERVAL_MS, peerClients, advertisedEnode } from './peering.ts'
 

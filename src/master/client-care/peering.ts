@@ -7,9 +7,9 @@
  * node. Nodes keep added peers only in memory, so the master checks them periodically. When a node
  * moves, or its master is forgotten, its old enode is removed, provided that this master has added it.
  */
-import { Backoff } from '#lib/backoff.ts'
-import { messageOf } from '#lib/fault.ts'
-import type { Heartbeat } from '#feed/records/records.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { type PeeringOptions, type Session } from '#master/session/session.ts'

@@ -2,12 +2,12 @@
  * Tracks the JSON-RPC calls in flight to one node: assigns ids, limits concurrency and enforces a
  * timeout per call. Responses may arrive in any order, and one that arrives after its timeout is ignored.
  */
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { afterGrace } from '#io/pauses.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { afterGrace } from '#base/io/pauses.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { ResponsePacer } from './response-pacer.ts'
 
 export interface RpcError {

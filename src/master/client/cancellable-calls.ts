@@ -3,8 +3,8 @@
  * node stop working on them. On the shared connection an abandoned call would keep one of the node's CPU
  * cores busy.
  */
-import { faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from './client.ts'
 
 export interface BestEffortCalls {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createRandom } from '#io/node/random/random.ts'
-import { Fault } from '#lib/fault.ts'
-import { silent } from '#io/logger.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { silent } from '#base/io/logger.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { WEB_SOCKET_RETRY_MS } from '#master/client-limits.ts'
 import { createExecutionClient } from './client.ts'
 

@@ -3,16 +3,16 @@
  * `admin_nodeInfo`. The connection is opened by the first request. It is closed when idle, because it occupies a
  * peer slot and receives the node's transaction broadcasts.
  */
-import type { RlpItem } from '#chain/codec/rlp.ts'
-import { dialClient } from '#devp2p/dial-client.ts'
-import { dialSnap, type OwnChain, type SnapRequester } from '#devp2p/peer.ts'
-import { anySignal } from '#lib/abort.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { PeerDialer } from '#io/net/peer.ts'
+import type { RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { dialClient } from '#ethereum/devp2p/dial-client.ts'
+import { dialSnap, type OwnChain, type SnapRequester } from '#ethereum/devp2p/peer.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { PeerDialer } from '#base/io/net/peer.ts'
 import type { ExecutionClient } from './client.ts'
 
 const IDLE_MS = 120_000

@@ -7,15 +7,15 @@
  * flight with `master/client-lost` and is reopened with backoff and jitter. Each new connection counts as a
  * new head, because heads may have been missed.
  */
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/url-format.ts'
-import { orAborted } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { HttpClient, Overflow, Throttle } from '#io/net/http.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Random } from '#io/random.ts'
-import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
-import { redial } from '#net/redial.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { HttpClient, Overflow, Throttle } from '#base/io/net/http.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import type { WebSocketClient, WebSocketConnection } from '#base/io/net/web-socket.ts'
+import { redial } from '#cluster/net/redial.ts'
 import * as limits from '#master/client-limits.ts'
 import {
   type CallLimits,
@@ -28,7 +28,12 @@ import {
 } from './calls.ts'
 import { isRefusedPoll, pollHeads } from './poll-heads.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
-import { parseInPieces, type SizeLimits, STREAMED_BYTES_MIN, withinLimits } from '#rpc/large-responses.ts'
+import {
+  parseInPieces,
+  type SizeLimits,
+  STREAMED_BYTES_MIN,
+  withinLimits,
+} from '#ethereum/rpc/client/large-responses.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the node sent it. */
 type OnHead = (announced?: string) => void

@@ -5,15 +5,15 @@
  * Closing its connection ends a search or a call in geth, but not a trace. So a trace is awaited even if its caller
  * has given up, and keeps its permit for as long as the node works on it.
  */
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { Timer } from '#io/clock.ts'
-import type { MessageSink, Overflow, Throttle } from '#io/net/http.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { Timer } from '#base/io/clock.ts'
+import type { MessageSink, Overflow, Throttle } from '#base/io/net/http.ts'
 import * as limits from '#master/client-limits.ts'
-import { redactUrl } from '#lib/url-format.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
 import { type CallTracker, createCallTracker, isResponseTooLarge, type RpcOutcome } from './calls.ts'
 import { type ClientOptions, type ExecutionClientDeps, lost, post } from './client.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
-import { STREAMED_BYTES_MIN } from '#rpc/large-responses.ts'
+import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
 const IDLE_MS = 30_000
 /** An unwanted response is read up to this length, to keep its connection. */

@@ -2,10 +2,10 @@
  * Engine API client: JSON-RPC over HTTP to a node's authenticated port, with a fresh JWT for
  * each call (execution-apis, engine/authentication: HS256, `iat`).
  */
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { HttpClient } from '#io/net/http.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { HttpClient } from '#base/io/net/http.ts'
 import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import type { RpcOutcome } from './calls.ts'
 

@@ -3,14 +3,14 @@
  * Most execution clients serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the
  * Engine API. The list is only decoded here.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpBigint, rlpBytes, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
-import type { AccountClaim } from '#chain/proof/claims.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { decodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { rlpBigint, rlpBytes, rlpFixed, rlpList } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { isOverloaded, rejectionFault } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 import type { EngineClient } from './engine-client.ts'

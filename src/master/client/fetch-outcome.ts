@@ -3,7 +3,7 @@
  * JSON. It is only decoded here. reth executes the canonical block of the same number, so after a reorg the outcome
  * may belong to another block.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import {
   type JsonObject,
   jsonBigint,
@@ -11,10 +11,10 @@ import {
   jsonFixed,
   jsonNumber,
   jsonObject,
-} from '#chain/codec/json-fields.ts'
-import type { AccountClaim } from '#chain/proof/claims.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { bigintTo, concatBytes, toHex } from '#lib/bytes.ts'
+} from '#ethereum/chain/codec/json-fields.ts'
+import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { bigintTo, concatBytes, toHex } from '#base/lib/bytes.ts'
 import type { ExecutionClient } from './client.ts'
 import { decodeState, fetchCodes } from './fetch-proofs.ts'
 

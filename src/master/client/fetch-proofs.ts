@@ -2,11 +2,11 @@
  * Fetches Merkle proofs (`eth_getProof`) and contract code from the node. They are only decoded
  * here; the executor verifies trie nodes and code by their hashes.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { jsonBytes, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import type { StateKeys } from '#chain/proof/state-keys.ts'
-import type { Hex } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { jsonBytes, jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { StateKeys } from '#ethereum/chain/proof/state-keys.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
 /** Slots per eth_getProof call; geth rejects more. */

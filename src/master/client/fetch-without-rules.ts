@@ -1,9 +1,9 @@
 /** Fetches and proves a block for which the master has no trusted rules. */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { Clock } from '#io/clock.ts'
-import { Fault } from '#lib/fault.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { badResponse } from '#master/decode-response.ts'
-import { fetchOpaqueBlock, type OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
+import { fetchOpaqueBlock, type OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchOptional } from './fetch.ts'
 

@@ -2,12 +2,12 @@
  * Fetches block witnesses with `debug_executionWitness`. They are only decoded here; the executor verifies
  * them.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { type Witness, witnessFromJson } from '#chain/block/witness.ts'
-import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { type Witness, witnessFromJson } from '#ethereum/chain/block/witness.ts'
+import { jsonBytes, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isResponseTooLarge, type RpcError } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 

@@ -3,17 +3,17 @@
  * for one number may come from different branches. Responses are only decoded here. The header must hash to
  * the requested hash, and the executor verifies everything else against the header.
  */
-import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type RawBlock, transactionItemsOf } from '#chain/block/block-rlp.ts'
-import type { Block } from '#chain/block/frame.ts'
-import type { Header } from '#chain/header/header.ts'
-import { headerFromJson, unverifiedHeaderFromJson } from '#chain/header/header-json.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpList } from '#chain/codec/rlp-fields.ts'
-import { jsonBytes, jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault, faultCode, messageOf, unlessFault } from '#lib/fault.ts'
+import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#ethereum/chain/block/block-json.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type RawBlock, transactionItemsOf } from '#ethereum/chain/block/block-rlp.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromJson, unverifiedHeaderFromJson } from '#ethereum/chain/header/header-json.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { rlpList } from '#ethereum/chain/codec/rlp-fields.ts'
+import { jsonBytes, jsonHash, jsonList, jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { Fault, faultCode, messageOf, unlessFault } from '#base/lib/fault.ts'
 import { badResponse, decodeResponse } from '#master/decode-response.ts'
 import type { ExecutionClient } from './client.ts'
 

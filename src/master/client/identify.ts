@@ -1,8 +1,8 @@
 /** Verifies that the node is on the chain of the genesis file, before any of its data is trusted. */
-import { toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { GenesisBlock } from '#chain/fork/genesis.ts'
-import type { Header } from '#chain/header/header.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchChainId, fetchGenesisHeader } from './fetch.ts'
 

@@ -3,8 +3,8 @@
  * methods that can destroy the node. The forwarder rejects a caller's forbidden method with an error, so one that
  * gets here is a bug in the master, and crashes the process before the call is sent.
  */
-import { assert } from '#lib/assert.ts'
-import { forbiddenBecause } from '#rpc/pass-through/forbidden.ts'
+import { assert } from '#base/lib/assert.ts'
+import { forbiddenBecause } from '#ethereum/rpc/pass-through/forbidden.ts'
 
 const MASTER_METHODS: ReadonlySet<string> = new Set([
   'eth_chainId',

@@ -3,8 +3,8 @@
  * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
  * the follower's own poll of the head hash detects it. A node without that method is polled for its latest block.
  */
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { createBlockTime } from '#master/block-time.ts'
 
 /** Polls per block time. On average, a head is seen half an interval late. */

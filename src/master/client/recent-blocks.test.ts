@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { chainAt } from '#gateway/testing/client-chain.ts'
-import { LinkReader, LinkWriter } from '#link/codec/bytes.ts'
-import { readClientChain, writeClientChain } from '#link/codec/client-chain.ts'
+import { LinkReader, LinkWriter } from '#cluster/link/codec/bytes.ts'
+import { readClientChain, writeClientChain } from '#cluster/link/codec/client-chain.ts'
 import { recentBlocks } from './recent-blocks.ts'
 
 for (const [what, chain, calls, length] of [

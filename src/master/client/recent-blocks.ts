@@ -1,6 +1,6 @@
 /** Keeps the hashes of a node's newest canonical blocks, from polls of its head. */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type ClientChain, hasBlock, RECENT_BLOCKS } from '#chain/block/client-chain.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type ClientChain, hasBlock, RECENT_BLOCKS } from '#ethereum/chain/block/client-chain.ts'
 import type { ExecutionClient } from './client.ts'
 import { type ClientHead, fetchHead } from './fetch.ts'
 

@@ -2,9 +2,9 @@
  * Distinguishes a node that lacks a method without which nothing works from one that is still
  * starting. Both may respond with any error or with `null`, so the evidence is what else the node serves.
  */
-import { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { classifyError, hasUnknownMessage } from '#rpc/dialect/client-errors.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { classifyError, hasUnknownMessage } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 

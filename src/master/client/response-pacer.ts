@@ -3,8 +3,8 @@
  * and encoding a response takes about 10 ms for each MiB. A block needs dozens of turns of the event loop, and without
  * pacing each turn would wait for all the responses that have arrived meanwhile.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock } from '#io/clock.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 /** A shorter response is handled on arrival. */
 const LARGE_CHARACTERS = 1024 * 1024

@@ -5,9 +5,9 @@
  * A call that hits a rate limit is repeated after a pause, and never returned as an error. An HTTP error status
  * counts as the call's error only if other calls succeed, as behind a proxy that allows some methods.
  */
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { CODE } from '#rpc/errors.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isOverloaded, rejectionFault, type RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 

@@ -1,5 +1,5 @@
 /** The errors after which a master waits for its node and tries again. */
-import { faultCode } from '#lib/fault.ts'
+import { faultCode } from '#base/lib/fault.ts'
 
 /**
  * Returns whether an error may be gone by the node's next head: the node is unreachable, slow or briefly

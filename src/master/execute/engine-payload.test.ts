@@ -1,8 +1,8 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Block } from '#chain/block/frame.ts'
-import type { Header } from '#chain/header/header.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { newPayload, noPayloadReason } from './engine-payload.ts'
 

@@ -3,8 +3,8 @@
  * every field except the requests (EIP-7685) and the block access list (EIP-7928), which come from executing
  * the block. Pre-Merge blocks have no payload.
  */
-import type { Block, Withdrawal } from '#chain/block/frame.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
+import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
 
 export interface EngineCall {
   readonly method: string

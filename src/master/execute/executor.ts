@@ -3,19 +3,19 @@
  * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
  * A restart or a long outage therefore costs nothing: the follower supplies the chain to continue from.
  */
-import type { Frame } from '#chain/block/frame.ts'
-import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
-import { deriveBlock } from '#evm/block/derive-block.ts'
-import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
-import { deriveUnproven } from '#evm/stateless/derive-unproven.ts'
-import type { MissingState } from '#evm/stateless/speculative-state.ts'
-import { assert } from '#lib/assert.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { Logger } from '#io/logger.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
+import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
+import { deriveByProofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
+import { deriveUnproven } from '#ethereum/evm/stateless/derive-unproven.ts'
+import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { Logger } from '#base/io/logger.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { Store } from '#store/store.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import {
   compareFrames,
   toEncodedFrame,

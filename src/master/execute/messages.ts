@@ -2,17 +2,17 @@
  * The protocol between the follower and the executor thread. Messages are plain values that survive a
  * structured clone. Each request has exactly one reply, and the executor replies in order.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { RawBlock } from '#chain/block/block-rlp.ts'
-import type { Block, Frame, Level } from '#chain/block/frame.ts'
-import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
-import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
-import type { MissingState } from '#evm/stateless/speculative-state.ts'
-import type { Hex } from '#lib/bytes.ts'
-import type { FramePart } from '#feed/records/records.ts'
-import { Channel, type ChannelMailbox, type NoMethods } from '#io/channel.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { RawBlock } from '#ethereum/chain/block/block-rlp.ts'
+import type { Block, Frame, Level } from '#ethereum/chain/block/frame.ts'
+import type { UnprovenState } from '#ethereum/evm/stateless/derive-unproven.ts'
+import type { Proofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
+import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { FramePart } from '#cluster/feed/records/records.ts'
+import { Channel, type ChannelMailbox, type NoMethods } from '#base/io/channel.ts'
 import type { EngineCall } from './engine-payload.ts'
-import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
+import type { DeltaDifference } from '#ethereum/chain/delta/delta-difference.ts'
 import type { TrieNodes, TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
 /** A frame ready for the feed. The executor encodes it, so the follower never handles the decoded form. */

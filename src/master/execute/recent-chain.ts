@@ -1,7 +1,7 @@
 /** The hashes of the newest blocks that a master has proven or taken from the feed, indexed by number. */
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /** As deep as the chain walker goes back. A node may lose even finalized blocks. */

@@ -4,19 +4,19 @@
  *
  * With sizes in bytes, the buffer is `next unclaimed index 4 ‖ for each transaction: is recovered 1, sender 20`.
  */
-import type { Address } from '#chain/block/block-ref.ts'
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import {
   blockFromRlp,
   type RawBlock,
   transactionFromItem,
   transactionItemsOf,
-} from '#chain/block/block-rlp.ts'
-import type { Block } from '#chain/block/frame.ts'
-import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import type { Fork } from '#chain/fork/rules.ts'
-import { recoverSender } from '#chain/transaction/sender.ts'
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import { copyOf } from '#lib/bytes.ts'
+} from '#ethereum/chain/block/block-rlp.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { decodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import type { Fork } from '#ethereum/chain/fork/rules.ts'
+import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { copyOf } from '#base/lib/bytes.ts'
 import { decodeResponse } from '#master/decode-response.ts'
 
 const HEAD_BYTES = 4

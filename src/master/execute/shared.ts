@@ -1,18 +1,18 @@
 /** The steps of the executor's requests: rejecting blocks, encoding and comparing frames, and building payloads. */
-import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
-import { hasUnknownParts } from '#chain/block/opaque.ts'
-import { requestsHash } from '#chain/block/roots.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
-import { type ChainConfig, hasReached, isActive, type Rules } from '#chain/fork/rules.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import type { Mismatch } from '#evm/block/derive-block.ts'
-import { depositsIn } from '#evm/block/requests.ts'
-import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
+import { type Block, type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
+import { requestsHash } from '#ethereum/chain/block/roots.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import { type ChainConfig, hasReached, isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import type { Mismatch } from '#ethereum/evm/block/derive-block.ts'
+import { depositsIn } from '#ethereum/evm/block/requests.ts'
+import { concatBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
 import { estimateRows } from '#store/progress/commit-size.ts'
-import { encodeFrame } from '#feed/codec/frame.ts'
-import { checkFrame } from '#feed/codec/frame-check.ts'
+import { encodeFrame } from '#cluster/feed/codec/frame.ts'
+import { checkFrame } from '#cluster/feed/codec/frame-check.ts'
 import { newPayload, type PayloadExtras, noPayloadReason } from './engine-payload.ts'
 import type {
   BlockRejection,
@@ -23,9 +23,9 @@ import type {
   ProvenBlock,
 } from './messages.ts'
 import { decodeWithSenders } from './shared-senders.ts'
-import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { assert } from '#lib/assert.ts'
+import { type DeltaDifference, firstDifference } from '#ethereum/chain/delta/delta-difference.ts'
+import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import { assert } from '#base/lib/assert.ts'
 
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
 export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {

@@ -2,10 +2,10 @@
  * Random access to frames on the feed: reassembles a frame from the position of its first record. The caller
  * verifies it.
  */
-import { concatBytes } from '#lib/bytes.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { FramePart } from '#feed/records/records.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import type { FramePart } from '#cluster/feed/records/records.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
 
 /** Size of one read from the feed, plus at most one record. */

@@ -3,10 +3,10 @@
  * scanning the feed. Blocks that can still reorg are indexed by hash. For finalized ("settled") blocks only
  * the position is kept, at eight bytes each.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import type { FeedEffect } from '#feed/fork-choice/effects.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { FeedEffect } from '#cluster/feed/fork-choice/effects.ts'
+import type { FeedRecord } from '#cluster/feed/records/records.ts'
 
 /** Finalized blocks are compacted in batches, because each compaction walks all unfinalized blocks. */
 const COMPACT_BATCH_BLOCKS = 512

@@ -6,15 +6,15 @@
  * whether an append with an unknown outcome reached the feed. It also re-reads the last record that it saw,
  * because a feed that has lost records reuses their positions.
  */
-import { assert } from '#lib/assert.ts'
-import { digestOf, hasLost } from '#feed/codec/truncation.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { orAborted } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Random } from '#io/random.ts'
-import { missingRecord } from '#io/record-log/read-range.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import { assert } from '#base/lib/assert.ts'
+import { digestOf, hasLost } from '#cluster/feed/codec/truncation.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import { missingRecord } from '#base/io/record-log/read-range.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 
 const READ_BYTES_MAX = 8 * 1024 * 1024

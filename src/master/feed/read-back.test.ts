@@ -1,9 +1,9 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createPrng } from '#lib/prng.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
-import { History } from '#feed/fork-choice/testing/history.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { encodeRecord } from '#cluster/feed/codec/record.ts'
+import { History } from '#cluster/feed/fork-choice/testing/history.ts'
 import { ReadBack } from './read-back.ts'
 
 function after(commands: readonly string[]): ReadBack {

@@ -7,24 +7,29 @@
  * each replica does, to determine which blocks are finalized (docs/internals/fork-choice.md). It also detects a second
  * process with the same id.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { isHealFrame, type Level } from '#chain/block/frame.ts'
-import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
-import { assert } from '#lib/assert.ts'
-import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Random } from '#io/random.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import { Claims } from '#feed/fork-choice/claims.ts'
-import type { Candidate, Turn } from '#feed/fork-choice/publish-queue.ts'
-import type { Alarm, FeedEffect, Mismatch } from '#feed/fork-choice/effects.ts'
-import { type LeaseEffect, Leases, type LeasesState, type OpenLease } from '#feed/fork-choice/leases.ts'
-import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#feed/fork-choice/machine.ts'
-import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
-import { CompleteFrames, type CompleteFramesState } from '#feed/records/complete-frames.ts'
-import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
-import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { isHealFrame, type Level } from '#ethereum/chain/block/frame.ts'
+import type { FeedRecords, RulesRecord } from '#ethereum/chain/fork/trust.ts'
+import { assert } from '#base/lib/assert.ts'
+import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Random } from '#base/io/random.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import { Claims } from '#cluster/feed/fork-choice/claims.ts'
+import type { Candidate, Turn } from '#cluster/feed/fork-choice/publish-queue.ts'
+import type { Alarm, FeedEffect, Mismatch } from '#cluster/feed/fork-choice/effects.ts'
+import {
+  type LeaseEffect,
+  Leases,
+  type LeasesState,
+  type OpenLease,
+} from '#cluster/feed/fork-choice/leases.ts'
+import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
+import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#cluster/feed/records/records.ts'
+import { CompleteFrames, type CompleteFramesState } from '#cluster/feed/records/complete-frames.ts'
+import { PASSED_HEADS_MAX } from '#cluster/link/codec/head.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import { RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
 /** What a master has learned about the rules outlives it. The records of this many masters are kept. */

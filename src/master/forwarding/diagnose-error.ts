@@ -2,13 +2,13 @@
  * Finds out whether a call failed because the node lacks its block, if the error's message is not in
  * the table. A gateway holds such a read until the served head has followed, and a replica asks another master.
  */
-import { hasUnknownMessage, isIndependentOfHead, withKind } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
+import { hasUnknownMessage, isIndependentOfHead, withKind } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { canonicalNumberOf } from '#master/profile/adapt-calls.ts'
-import { needOf } from '#rpc/need.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 const UNKNOWN_BLOCK: RpcOutcome = {

@@ -6,10 +6,10 @@
  * calls. Its light reads take their own turns, so that they do not wait behind those. The bulk calls of backfill use
  * a quarter of the cap at most, and only permits that nobody is waiting for. Heavy calls share half of it by weight.
  */
-import { anySignal } from '#lib/abort.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import { isSend, methodOf } from '#rpc/method-table.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import { isSend, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 const RESERVED_SHARE = 1 / 8
 const BULK_SHARE = 1 / 4

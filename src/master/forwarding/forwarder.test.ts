@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import type { ClientState } from '#link/codec/master-status.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import type { ClientState } from '#cluster/link/codec/master-status.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { createForwarder } from './forwarder.ts'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 interface ForwardResult {
   readonly kind: string

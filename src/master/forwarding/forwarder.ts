@@ -11,20 +11,26 @@
  * asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
  * blocks needs neither, and may be served from the cache (history-cache.ts).
  */
-import { orAborted } from '#lib/abort.ts'
-import { fromUtf8 } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { shareFreshRead } from '#lib/fresh-read.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Caller } from '#link/requests.ts'
-import type { LinkHandler } from '#link/server-deps.ts'
-import type { RetryItem, RpcResponse } from '#rpc/response.ts'
-import { CODE, errorText, RpcFailure } from '#rpc/errors.ts'
-import { isSend, methodOf } from '#rpc/method-table.ts'
-import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import { type NamedHash, needOf } from '#rpc/need.ts'
-import { blockNamedBy, lookUp, mayRevealBlock, type Outcome, requestHead } from '#rpc/revealed-head.ts'
-import { CLIENT_HEAD, type ClientState } from '#link/codec/master-status.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { shareFreshRead } from '#base/lib/fresh-read.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import type { LinkHandler } from '#cluster/link/server-deps.ts'
+import type { RetryItem, RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { CODE, errorText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { isSend, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { hasForbiddenParams } from '#ethereum/rpc/pass-through/forbidden.ts'
+import { type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
+import {
+  blockNamedBy,
+  lookUp,
+  mayRevealBlock,
+  type Outcome,
+  requestHead,
+} from '#ethereum/rpc/client/revealed-head.ts'
+import { CLIENT_HEAD, type ClientState } from '#cluster/link/codec/master-status.ts'
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
 import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -34,8 +40,8 @@ import {
   methodNotFound,
   toGethError,
   withKind,
-} from '#rpc/dialect/client-errors.ts'
-import { toGethResult } from '#rpc/dialect/client-results.ts'
+} from '#ethereum/rpc/dialect/client-errors.ts'
+import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
 import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { createCallAdapter } from '#master/profile/adapt-calls.ts'
@@ -49,21 +55,21 @@ import {
   PROVE_ABSENCE,
   RECORD_TRANSACTION,
   type SentTransaction,
-} from '#link/codec/sent-transactions.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import type { Throttle } from '#io/net/http.ts'
+} from '#cluster/link/codec/sent-transactions.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import type { Throttle } from '#base/io/net/http.ts'
 import { masterLimits } from '#master/limits.ts'
-import { isHeavy, workloadOf } from '#rpc/node-load/workload.ts'
+import { isHeavy, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
-import { type CheckRequest, PORTABLE_METHODS, type ReportRequest } from '#chain/call-profile.ts'
+import { type CheckRequest, PORTABLE_METHODS, type ReportRequest } from '#ethereum/chain/call-profile.ts'
 import type { PortableCalls } from './portable-calls.ts'
 import { ResponseMemory } from './response-memory.ts'
-import type { Workload } from '#rpc/pass-through/table.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
-import type { Spools } from '#io/storage/spools.ts'
+import type { Workload } from '#ethereum/rpc/pass-through/table.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
+import type { Spools } from '#base/io/storage/spools.ts'
 import { ResponseSpool } from './response-spool.ts'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 
 /** A replica requests a proof for every cold read. A node that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -417,7 +423,7 @@ const REQUEST_TOO_LARGE: RpcError = {
   message: 'request too large for the node',
 }
 
-/** Passes on only the messages of rpc/large-responses.ts, because others may name the node's address. */
+/** Passes on only the messages of ethereum/rpc/client/large-responses.ts, because others may name the node's address. */
 function tooLarge(reason: string): RpcError {
   const message = reason.startsWith('response too large') ? reason : 'response too large'
   return withKind({ code: CODE.tooLarge, message }, 'tooLarge')

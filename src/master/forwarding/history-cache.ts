@@ -8,16 +8,20 @@
  * Invariant: an entry is served only in the epoch in which its call was sent, and only while the node's profile says
  * that it has the data. history-rules.ts decides what is stored at all.
  */
-import type { Clock } from '#io/clock.ts'
-import { Generations } from '#lib/generations.ts'
-import { type HistoryMark, type MasterResponse, writeMasterResponse } from '#link/codec/master-status.ts'
-import type { Caller } from '#link/requests.ts'
-import { SingleFlight } from '#link/single-flight.ts'
-import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
-import { type NamedHash, type Need, needOf } from '#rpc/need.ts'
-import type { RpcResponse } from '#rpc/response.ts'
-import { numberNamedBy, type Outcome } from '#rpc/revealed-head.ts'
-import type { BlockRange } from '#rpc/size-errors.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Generations } from '#base/lib/generations.ts'
+import {
+  type HistoryMark,
+  type MasterResponse,
+  writeMasterResponse,
+} from '#cluster/link/codec/master-status.ts'
+import type { Caller } from '#cluster/link/requests.ts'
+import { SingleFlight } from '#cluster/link/single-flight.ts'
+import { classifyError, isIndependentOfHead, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { type NamedHash, type Need, needOf } from '#ethereum/rpc/methods/need.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { numberNamedBy, type Outcome } from '#ethereum/rpc/client/revealed-head.ts'
+import type { BlockRange } from '#ethereum/rpc/server/size-errors.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import {

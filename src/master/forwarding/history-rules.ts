@@ -5,15 +5,15 @@
  * Nodes report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
  * So a result from receipts, and any empty one, counts only if the node's profile says that it has the data.
  */
-import { textKey } from '#chain/codec/map-key.ts'
-import { isPlainObject } from '#rpc/decode/go-struct.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
-import type { Need } from '#rpc/need.ts'
-import { CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
-import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
-import type { Outcome } from '#rpc/revealed-head.ts'
+import { textKey } from '#ethereum/chain/codec/map-key.ts'
+import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import type { Need } from '#ethereum/rpc/methods/need.ts'
+import { CLIENT_TRACERS, PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
+import type { Outcome } from '#ethereum/rpc/client/revealed-head.ts'
 import { oldestAt } from '#master/profile/profile.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { MasterStatusSnapshot } from './status-tracker.ts'
 
 export interface HistoryCall {

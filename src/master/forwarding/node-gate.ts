@@ -1,25 +1,36 @@
 /**
  * The gate through which every call of a gateway or a replica reaches the node (P11 in
  * docs/internals/promises.md). It judges the parameters that will be sent, gives each trace a timeout and each struct
- * logger a size limit, and refuses what the node cannot bound (rpc/node-load/bounds.ts).
+ * logger a size limit, and refuses what the node cannot bound (ethereum/rpc/node-load/bounds.ts).
  *
  * A result that the limit has cut short is never returned, because it looks like a complete one.
  */
 import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { classifyError, withKind } from '#rpc/dialect/client-errors.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
-import { CODE, RpcFailure } from '#rpc/errors.ts'
-import { METHODS } from '#rpc/method-table.ts'
-import { type Bound, boundOf, refusal, UNBOUNDED_CALLS, withStructLogLimit } from '#rpc/node-load/bounds.ts'
-import { weightOfSize } from '#rpc/node-load/forms.ts'
-import { nodeLimits } from '#rpc/node-load/limits.ts'
-import { timeoutMsOf, timeoutText, traceOptionsOf, withTraceOptions } from '#rpc/node-load/trace-options.ts'
-import { WEIGHTS, workloadOf } from '#rpc/node-load/workload.ts'
-import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import { classifyError, withKind } from '#ethereum/rpc/dialect/client-errors.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import { CODE, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import {
+  type Bound,
+  boundOf,
+  refusal,
+  UNBOUNDED_CALLS,
+  withStructLogLimit,
+} from '#ethereum/rpc/node-load/bounds.ts'
+import { weightOfSize } from '#ethereum/rpc/node-load/forms.ts'
+import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
+import {
+  timeoutMsOf,
+  timeoutText,
+  traceOptionsOf,
+  withTraceOptions,
+} from '#ethereum/rpc/node-load/trace-options.ts'
+import { WEIGHTS, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
+import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { ResponseSpool } from './response-spool.ts'
 
 /** Struct logs take the most memory, so by default a node builds two at a time. */

@@ -6,26 +6,31 @@
  * All of this has one budget (P11). A call that is over it is not made, and its caller's call goes to the node as usual.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type {
   CallCheck,
   CallProfile,
   CheckRequest,
   PortableReport,
   ReportRequest,
-} from '#chain/call-profile.ts'
-import { hasReached } from '#chain/fork/rules.ts'
-import { assemble } from '#evm/portable/assemble.ts'
-import { blockProbe, programOf, rowsOf } from '#evm/portable/probe.ts'
-import { profileFrom } from '#evm/portable/profile.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Random } from '#io/random.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { PortableSummary } from '#link/codec/master-status.ts'
+} from '#ethereum/chain/call-profile.ts'
+import { hasReached } from '#ethereum/chain/fork/rules.ts'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
+import { blockProbe, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
+import { profileFrom } from '#ethereum/evm/portable/profile.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Random } from '#base/io/random.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { PortableSummary } from '#cluster/link/codec/master-status.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { classifyError, isAboutTheServer, isMissingData, toGethError } from '#rpc/dialect/client-errors.ts'
+import {
+  classifyError,
+  isAboutTheServer,
+  isMissingData,
+  toGethError,
+} from '#ethereum/rpc/dialect/client-errors.ts'
 import type { MasterStatusSnapshot } from './status-tracker.ts'
 
 /**

@@ -4,10 +4,10 @@
  * Over the budget, the master stops reading all long responses but the oldest, which guarantees progress. The rest
  * stay in the node's socket. So the master holds at most the budget and one more response.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Throttle } from '#io/net/http.ts'
-import { OUTBOX_BYTES_MAX } from '#link/caller.ts'
-import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Throttle } from '#base/io/net/http.ts'
+import { OUTBOX_BYTES_MAX } from '#cluster/link/caller.ts'
+import { PIECE_BYTES_MAX } from '#cluster/link/codec/response.ts'
 
 /** A shorter response is always read, so that light calls never wait. The cap on calls bounds their total. */
 const LONG_BYTES = 512 * 1024

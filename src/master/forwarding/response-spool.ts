@@ -4,15 +4,15 @@
  *
  * The writes run in the background, because this thread also sends the master's heartbeats.
  */
-import type { MessageSink } from '#io/net/http.ts'
-import type { Spool, Spools } from '#io/storage/spools.ts'
-import { concatStreams } from '#lib/byte-stream.ts'
-import { joinParts } from '#lib/bytes.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { type HistoryMark, writeMasterResponse } from '#link/codec/master-status.ts'
-import { extractResult, withinLimits } from '#rpc/large-responses.ts'
-import type { RpcResponse } from '#rpc/response.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
+import type { MessageSink } from '#base/io/net/http.ts'
+import type { Spool, Spools } from '#base/io/storage/spools.ts'
+import { concatStreams } from '#base/lib/byte-stream.ts'
+import { joinParts } from '#base/lib/bytes.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { type HistoryMark, writeMasterResponse } from '#cluster/link/codec/master-status.ts'
+import { extractResult, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
 const WRITE_BYTES = 1024 * 1024
 

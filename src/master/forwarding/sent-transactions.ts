@@ -14,9 +14,9 @@
  * by gossip, and keeps a rebroadcast from reviving what the node has dropped.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { AbsenceQuery, SenderNonce, SentTransaction } from '#link/codec/sent-transactions.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { AbsenceQuery, SenderNonce, SentTransaction } from '#cluster/link/codec/sent-transactions.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { masterLimits } from '#master/limits.ts'
 

@@ -2,22 +2,22 @@
  * Tracks the status that a master reports over its link: the heads that fork choice decided, its node's
  * head, and whether that node is under maintenance.
  */
-import type { ConditionCode } from '#telemetry/condition-table.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import type { LinkHead } from '#link/codec/head.ts'
-import { type ClientSummary, RESOURCES, type Resource } from '#link/codec/master-status.ts'
+import type { LinkHead } from '#cluster/link/codec/head.ts'
+import { type ClientSummary, RESOURCES, type Resource } from '#cluster/link/codec/master-status.ts'
 import { type ClientProfile, oldestAt } from '#master/profile/profile.ts'
 import type { Session } from '#master/session/session.ts'
 import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
-import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import { type ClientChain, hasBlock } from '#ethereum/chain/block/client-chain.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { extendBlocks } from '#master/client/recent-blocks.ts'
-import { forksIn } from '#chain/fork/fork-keys.ts'
-import type { ScheduledFork } from '#chain/fork/rules.ts'
-import type { StatusListener } from '#link/server-deps.ts'
+import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
+import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import type { StatusListener } from '#cluster/link/server-deps.ts'
 
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
 

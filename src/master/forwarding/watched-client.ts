@@ -2,8 +2,8 @@
  * Detects an unresponsive node. The connection to a hung node can stay open for a long time, so
  * its state alone is not enough.
  */
-import { faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
 

@@ -3,10 +3,10 @@
  * and `GET /maintenance` lists the open leases and the nodes that are serving.
  */
 import * as v from 'valibot'
-import { fromUtf8 } from '#lib/bytes.ts'
-import { boundedString, integer, matching, parse } from '#lib/schema.ts'
-import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
-import { formatLeaseId } from '#feed/records/records.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { boundedString, integer, matching, parse } from '#base/lib/schema.ts'
+import type { HttpRequest, HttpResponse } from '#base/io/net/http.ts'
+import { formatLeaseId } from '#cluster/feed/records/records.ts'
 import type { Maintenance } from './maintenance.ts'
 
 const PATH = '/maintenance'

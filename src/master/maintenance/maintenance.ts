@@ -7,13 +7,13 @@
  * It also reports the leases of all masters to the operator: which nodes may stall, whether enough others
  * are serving, and which leases have been open for too long.
  */
-import type { Source } from '#chain/block/frame.ts'
-import { bigintFrom } from '#lib/bytes.ts'
-import type { Timer } from '#io/clock.ts'
-import type { LeaseEffect, OpenLease } from '#feed/fork-choice/leases.ts'
-import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
+import type { Source } from '#ethereum/chain/block/frame.ts'
+import { bigintFrom } from '#base/lib/bytes.ts'
+import type { Timer } from '#base/io/clock.ts'
+import type { LeaseEffect, OpenLease } from '#cluster/feed/fork-choice/leases.ts'
+import { formatLeaseId, type RecordBody } from '#cluster/feed/records/records.ts'
 import type { ClientCareStatus } from '#master/session/client-care-status.ts'
-import { aborted } from '#lib/abort.ts'
+import { aborted } from '#base/lib/abort.ts'
 import { masterNotReadyReason } from '#master/session/health.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { LeaseView } from '#master/feed/read-back.ts'
@@ -52,7 +52,7 @@ export interface MaintenanceStatus {
   }[]
   /** The state of each node care task that is enabled on this master. */
   readonly clientCare: readonly ClientCareStatus[]
-  /** The conditions of this master only (telemetry/condition-table.ts). */
+  /** The conditions of this master only (base/telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
 

@@ -1,13 +1,17 @@
 /**
- * Opens the subscriptions that only the node has, for gateways (link/shared-subscriptions.ts). They use
+ * Opens the subscriptions that only the node has, for gateways (cluster/link/shared-subscriptions.ts). They use
  * a dedicated connection, which is open while there are any, so that they delay neither heads nor calls.
  */
-import { utf8 } from '#lib/bytes.ts'
-import type { Timer } from '#io/clock.ts'
-import type { WebSocketConnection } from '#io/net/web-socket.ts'
-import { shareSubscriptions, type Subscribe, type SubscriptionReader } from '#link/shared-subscriptions.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Timer } from '#base/io/clock.ts'
+import type { WebSocketConnection } from '#base/io/net/web-socket.ts'
+import {
+  shareSubscriptions,
+  type Subscribe,
+  type SubscriptionReader,
+} from '#cluster/link/shared-subscriptions.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { parseMessage } from '#master/client/calls.ts'
 import type { ClientOptions, ExecutionClientDeps } from '#master/client/client.ts'
 import * as limits from '#master/client-limits.ts'

@@ -3,16 +3,16 @@
  * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
  * a filter instead. A node that cannot report full transactions is asked for hashes.
  */
-import { Backoff } from '#lib/backoff.ts'
-import type { Hex } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/url-format.ts'
-import { orAborted } from '#lib/abort.ts'
-import type { PendingForm } from '#link/codec/master-status.ts'
-import { toGethResult } from '#rpc/dialect/client-results.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import type { PendingForm } from '#cluster/link/codec/master-status.ts'
+import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
 import { createCallTracker, parseNotification } from '#master/client/calls.ts'
 import { type ExecutionClientDeps, type ClientOptions, type ExecutionClient } from '#master/client/client.ts'
-import { redial } from '#net/redial.ts'
+import { redial } from '#cluster/net/redial.ts'
 import * as limits from '#master/client-limits.ts'
 
 /** Polling interval for pending transactions if the node has no WebSocket. */

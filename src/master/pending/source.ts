@@ -5,13 +5,17 @@
  * transactions so that a slow or restarted gateway misses none. It asks for full transactions only while a
  * gateway wants them, with the same delay. A later lookup would not find one that has been replaced.
  */
-import type { Hex } from '#lib/bytes.ts'
-import type { PendingFollower, PendingReader, PendingSource } from '#link/server-deps.ts'
-import { anySignal } from '#lib/abort.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Random } from '#io/random.ts'
-import { PENDING_BATCH_MAX, type PendingForm, type PendingTransaction } from '#link/codec/master-status.ts'
-import { RecentTransactions } from '#link/recent-transactions.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { PendingFollower, PendingReader, PendingSource } from '#cluster/link/server-deps.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Random } from '#base/io/random.ts'
+import {
+  PENDING_BATCH_MAX,
+  type PendingForm,
+  type PendingTransaction,
+} from '#cluster/link/codec/master-status.ts'
+import { RecentTransactions } from '#cluster/link/recent-transactions.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ListenPending } from './listen.ts'

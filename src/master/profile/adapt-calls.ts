@@ -1,7 +1,7 @@
 /** Rewrites forwarded calls into the form that the node accepts, according to its profile. */
 import type { RpcOutcome } from '#master/client/calls.ts'
-import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { composeAccountInfo } from '#ethereum/rpc/dialect/account-info.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { ClientProfile } from './profile.ts'
 
 type Request = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>

@@ -2,9 +2,9 @@
  * Reads what a node claims to retain (`eth_capabilities`). The method is optional, and a claim is
  * not a measurement: a node reports its configuration, also for blocks from before it was synced.
  */
-import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
-import { Fault } from '#lib/fault.ts'
-import { RESOURCES, type Resource } from '#link/codec/master-status.ts'
+import { jsonNumber, jsonObject, type JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { RESOURCES, type Resource } from '#cluster/link/codec/master-status.ts'
 import type { Retention } from './profile.ts'
 
 /** A resource is absent if the node reports it as disabled, or in a form that cannot be read. */

@@ -9,7 +9,7 @@ import {
   stateSourceOf,
 } from './profile.ts'
 import { describeDepth, explainNoState, explainStop, type ProofFailure, remedyFor } from './remedies.ts'
-import type { ClientSettings } from '#chain/client-settings.ts'
+import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
 
 export interface Finding {
   readonly topic: string

@@ -3,7 +3,7 @@
  * or runs more than a few EVM instructions. On geth's default flags they take a few requests, and a raised limit takes
  * about 15 more. Over HTTP and WebSocket, some of them are batches of 1,000 to 5,001 calls of `eth_chainId`.
  */
-import type { ClientSettings } from '#chain/client-settings.ts'
+import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 

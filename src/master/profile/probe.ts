@@ -7,8 +7,8 @@
  * costs the node one witness and about 25 small calls, and up to 16 more for each resource whose range
  * `eth_capabilities` does not state correctly. Receipts may take twice as many, or more if most blocks are empty.
  */
-import { anyBlockFromRlp } from '#chain/block/block-rlp.ts'
-import { witnessFromJson } from '#chain/block/witness.ts'
+import { anyBlockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
+import { witnessFromJson } from '#ethereum/chain/block/witness.ts'
 import {
   jsonBigint,
   jsonBytes,
@@ -17,15 +17,15 @@ import {
   jsonList,
   jsonNumber,
   jsonObject,
-} from '#chain/codec/json-fields.ts'
-import { decodeRlp } from '#chain/codec/rlp.ts'
-import type { Header } from '#chain/header/header.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { classifyError } from '#rpc/dialect/client-errors.ts'
-import type { ErrorKind } from '#rpc/dialect/error-table.ts'
-import { CODE } from '#rpc/errors.ts'
+} from '#ethereum/chain/codec/json-fields.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isResponseTooLarge, isTimeout, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { WITNESS_METHODS, type WitnessMethod } from '#master/client/fetch-witness.ts'
@@ -40,8 +40,8 @@ import {
   type Selector,
   type WitnessSupport,
 } from './profile.ts'
-import { type TraceFormat, traceFormatField } from '#chain/trace-format.ts'
-import { probeTraceFormat } from '#rpc/dialect/trace-format.ts'
+import { type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format.ts'
+import { probeTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 /** Some execution clients build an old proof by reverting every newer block, so deeper proofs are not requested. */

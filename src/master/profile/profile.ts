@@ -3,8 +3,8 @@
  * alone, never by the software's name or by what another node would do.
  */
 import type { WitnessMethod } from '#master/client/fetch-witness.ts'
-import type { Resource } from '#link/codec/master-status.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import type { Resource } from '#cluster/link/codec/master-status.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 export interface ClientProfile extends Readonly<Record<Resource, Retention | Refusal>> {
   /** `web3_clientVersion`, if the node serves it. It is only displayed, and selects the texts of remedies. */

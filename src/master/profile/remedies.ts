@@ -2,7 +2,7 @@
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
  * on an execution client's name, and it affects only what operators are told. `npm run check` enforces that.
  */
-import type { Source } from '#chain/block/frame.ts'
+import type { Source } from '#ethereum/chain/block/frame.ts'
 import {
   type ClientProfile,
   lacksRecentBlocks,

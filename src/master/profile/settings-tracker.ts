@@ -6,13 +6,13 @@
  * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
  * rejection that states it, and matters only for a node that suggests less than it accepts.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { ClientSettings } from '#chain/client-settings.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { Logger } from '#io/logger.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Logger } from '#base/io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import { createNotify } from '#master/notify.ts'

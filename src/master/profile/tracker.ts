@@ -3,13 +3,13 @@
  * been restarted with other flags or replaced, and after it has refused something that its profile promises.
  * Probes back off while the refusals last. A rare routine probe corrects whatever else has changed.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { Logger } from '#io/logger.ts'
-import type { SideChains } from '#link/codec/master-status.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { SideChains } from '#cluster/link/codec/master-status.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader } from '#master/client/fetch.ts'
 import { probeClient } from './probe.ts'

@@ -1,6 +1,6 @@
 /**
  * Proves each block in the first way that works, so that the head moves with or without rules (promise P10).
- * `source/provers.ts` lists the ways, and `decide.ts` chooses each step. This file carries the steps out, and reports
+ * `prove/provers.ts` lists the ways, and `decide.ts` chooses each step. This file carries the steps out, and reports
  * what they say about the rules and the local store.
  *
  * A prover that keeps failing is tried last. The input of the likeliest ones is prefetched, but the rules are consulted
@@ -9,16 +9,16 @@
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
  * failure counts against the rules only if the block has been proven or is skipped, and execution lacked no input.
  */
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { refOf, type Source as FrameSource } from '#chain/block/frame.ts'
-import { hasUnknownParts } from '#chain/block/opaque.ts'
-import type { Header } from '#chain/header/header.ts'
-import { feeMarketDifference } from '#chain/header/header-rules.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { createProblemLog, type Logger, type ProblemLog } from '#io/logger.ts'
-import type { StopReport } from '#link/codec/master-status.ts'
-import type { ProofOutcome } from '#master/client/chain-walker.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { refOf, type Source as FrameSource } from '#ethereum/chain/block/frame.ts'
+import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { feeMarketDifference } from '#ethereum/chain/header/header-rules.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { createProblemLog, type Logger, type ProblemLog } from '#base/io/logger.ts'
+import type { StopReport } from '#cluster/link/codec/master-status.ts'
+import type { ProofOutcome } from '#master/chain-walker.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchGenesisHeader, fetchHeader, fetchRef } from '#master/client/fetch.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
@@ -26,11 +26,11 @@ import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { explainStop, type ProofFailure } from '#master/profile/remedies.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import type { BlockRules as ScheduledRules, RulesTracker } from '#master/source/chain-config.ts'
+import type { BlockRules as ScheduledRules, RulesTracker } from '#master/rules/chain-config.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
-import type { LocalStore } from '#master/source/local-store.ts'
-import type { ProverDeps } from '#master/source/provers.ts'
-import type { StateRetention } from '#master/source/state-retention.ts'
+import type { LocalStore } from './local-store.ts'
+import type { ProverDeps } from './provers.ts'
+import type { StateRetention } from './state-retention.ts'
 import {
   type Attempt,
   type Contents,
@@ -40,7 +40,7 @@ import {
   type Prover,
   type ProverInput,
   unavailable,
-} from '#master/source/prover.ts'
+} from './prover.ts'
 import { BlockBackoff } from './block-backoff.ts'
 import {
   type AwaitedStore,
@@ -55,7 +55,7 @@ import {
   type Step,
   type Tried,
 } from './decide.ts'
-import { storeNotReady } from '#master/source/store-prover.ts'
+import { storeNotReady } from './store-prover.ts'
 
 /** Execution that keeps failing is still attempted first for one block in this many. */
 const SKIPPED_EXECUTIONS_MAX = 32

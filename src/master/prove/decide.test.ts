@@ -1,9 +1,9 @@
 /** Plays every sequence of outcomes against `decide`, in every situation, and checks its invariants at each step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Fault } from '#lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { BlockRejection } from '#master/execute/messages.ts'
-import { type Failure, mismatch, PRUNED, type Prover, unavailable } from '#master/source/prover.ts'
+import { type Failure, mismatch, PRUNED, type Prover, unavailable } from './prover.ts'
 import {
   decide,
   isExecution,

@@ -7,8 +7,8 @@
  * - A block that has failed on the local store is not executed on a replica's state, which no root would check.
  * - The feed does not skip a block while the local store may still prove it.
  */
-import type { Fault } from '#lib/fault.ts'
-import type { Failure, Prover } from '#master/source/prover.ts'
+import type { Fault } from '#base/lib/fault.ts'
+import type { Failure, Prover } from './prover.ts'
 
 /** How long the node may refuse the input of execution before a block is published without rules. */
 export const REFUSAL_TIMEOUT_MS = 1_000

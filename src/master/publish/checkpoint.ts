@@ -6,18 +6,24 @@
  * feed that loses its tail, and without any the master reads the feed from the start. Files are replaced atomically,
  * so a crash at any point is safe.
  */
-import { CHECKPOINT_SLOTS, checkpointSlot, digestOf, hasLost, lastCommon } from '#feed/codec/truncation.ts'
-import { type Hex, utf8 } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { Disk } from '#io/storage/disk.ts'
+import {
+  CHECKPOINT_SLOTS,
+  checkpointSlot,
+  digestOf,
+  hasLost,
+  lastCommon,
+} from '#cluster/feed/codec/truncation.ts'
+import { type Hex, utf8 } from '#base/lib/bytes.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import type { Disk } from '#base/io/storage/disk.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ChooseStartPosition } from '#master/feed/feed-link.ts'
 import type { ReadBack, ReadBackState } from '#master/feed/read-back.ts'
-import { readOrDamaged } from '#io/storage/unreadable.ts'
+import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
 export const CHECKPOINT_FILE = 'feed-checkpoint'
 const VERSION = 1

@@ -2,12 +2,12 @@
  * Lets a master that starts while the feed is unreachable serve gateways nevertheless. Its checkpoint names the
  * cluster. The master publishes nothing until it has joined the feed.
  */
-import { Fault, faultCode } from '#lib/fault.ts'
-import type { Scope } from '#lib/scope.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Session } from '#master/session/session.ts'
-import type { ChainSource } from '#master/source/chain-source.ts'
+import type { ChainSource } from '#master/chain/chain-source.ts'
 import { CHECKPOINT_FILE, readCheckpoint } from './checkpoint.ts'
 import { SharedFinality } from '#master/session/shared-finality.ts'
 

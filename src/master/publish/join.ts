@@ -3,17 +3,17 @@
  * its id. The master adopts the feed's generation record, or writes one if the feed is empty. If two masters
  * write one concurrently, both adopt the first. Nothing else is published before this.
  */
-import { fromHex, utf8 } from '#lib/bytes.ts'
-import { assert } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Disk } from '#io/storage/disk.ts'
-import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
-import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { fromHex, utf8 } from '#base/lib/bytes.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Disk } from '#base/io/storage/disk.ts'
+import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
+import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import type { ChainSource } from '#master/source/chain-source.ts'
+import type { ChainSource } from '#master/chain/chain-source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { digestOf } from '#feed/codec/truncation.ts'
+import { digestOf } from '#cluster/feed/codec/truncation.ts'
 import { readCheckpoint } from './checkpoint.ts'
 
 const CLUSTER_ID_BYTES = 8

@@ -1,20 +1,20 @@
 /**
  * The publisher appends frames, head events and heartbeats to the feed, following the rules in
- * `feed/fork-choice/publish-queue.ts`. Frames are appended together with the head event that follows them.
+ * `cluster/feed/fork-choice/publish-queue.ts`. Frames are appended together with the head event that follows them.
  * Only the newest heartbeat is queued, replacing any that could not be appended, and it never waits for a
  * frame's grace period.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { configText } from '#chain/fork/later-forks.ts'
-import { messageOf } from '#lib/fault.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import { ReadBackTimes } from '#feed/fork-choice/grace.ts'
-import { type QueueItem, PublishQueue, type PublishContext } from '#feed/fork-choice/publish-queue.ts'
-import type { Heartbeat, FeedRecord, RecordBody } from '#feed/records/records.ts'
-import { splitFrame } from '#feed/codec/frame.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
-import { orAborted } from '#lib/abort.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { configText } from '#ethereum/chain/fork/later-forks.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { ReadBackTimes } from '#cluster/feed/fork-choice/grace.ts'
+import { type QueueItem, PublishQueue, type PublishContext } from '#cluster/feed/fork-choice/publish-queue.ts'
+import type { Heartbeat, FeedRecord, RecordBody } from '#cluster/feed/records/records.ts'
+import { splitFrame } from '#cluster/feed/codec/frame.ts'
+import { encodeRecord } from '#cluster/feed/codec/record.ts'
+import { orAborted } from '#base/lib/abort.ts'
 import type { Notify } from '#master/notify.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'

@@ -5,7 +5,7 @@
  * There is nothing to wait for if the holder announced its shutdown, or ran in this data directory, whose lock this
  * process now holds. A restart is therefore not delayed.
  */
-import { openScope } from '#lib/scope.ts'
+import { openScope } from '#base/lib/scope.ts'
 import type { FeedLink } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Session } from '#master/session/session.ts'

@@ -3,7 +3,7 @@
  * appear in `drover maintain --status` and are logged when they change. A method that the node
  * does not support is reported here, not as an error of the master.
  */
-import type { Fields, Logger } from '#io/logger.ts'
+import type { Fields, Logger } from '#base/io/logger.ts'
 
 export type ClientCareTask = 'flush control' | 'peering' | 'engine catch-up'
 

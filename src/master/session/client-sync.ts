@@ -5,7 +5,7 @@
  * `eth_syncing` does not show every case. A node without peers knows no target, and then looks like a new dev
  * chain. On a public chain, a head at block 0 therefore counts as syncing too.
  */
-import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { publicBlockTimeMs } from '#ethereum/chain/fork/public-chains.ts'
 import { fetchChainId, fetchGenesisHeader, fetchRef } from '#master/client/fetch.ts'
 import { describeSync } from '#master/profile/probe.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'

@@ -3,8 +3,8 @@
  * the feed still delivers records, such as the master's own heartbeats. A node that lags only briefly is
  * not reported.
  */
-import { notReadyReason } from '#telemetry/condition-table.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { notReadyReason } from '#base/telemetry/condition-table.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 import { explainNoState } from '#master/profile/remedies.ts'
 import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'

@@ -2,7 +2,7 @@
  * Reports on the chain's rules: an upcoming fork for which this release has no trusted rules, as soon as the master
  * learns of it, and why the rules at the head are not trusted.
  */
-import { describeFork, isTimeFork } from '#chain/fork/rules.ts'
+import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { type Session } from './session.ts'
 

@@ -2,7 +2,7 @@
  * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually strikes all masters
  * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart in turn.
  */
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 import { type Session, setPhase } from './session.ts'
 

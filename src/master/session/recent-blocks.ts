@@ -1,6 +1,6 @@
 /** When this master received and published its latest blocks, for the dashboard's timeline. */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { RecordBody } from '#feed/records/records.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { RecordBody } from '#cluster/feed/records/records.ts'
 import type { ClientHead } from '#master/client/fetch.ts'
 
 const BLOCKS_KEPT = 24

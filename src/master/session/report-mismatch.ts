@@ -2,9 +2,9 @@
  * Raises `feed/masters-differ` once the feed has two frames of one block with different changes. Fork choice has only
  * the hashes of both deltas, so the master reads the frames to find the first key that differs.
  */
-import { describeMismatch } from '#feed/fork-choice/mismatch.ts'
-import { waitForTick } from '#io/ticks.ts'
-import { faultCode } from '#lib/fault.ts'
+import { describeMismatch } from '#cluster/feed/fork-choice/mismatch.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import type { Session } from './session.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'

@@ -1,7 +1,7 @@
 /** Retries the steps of a master's startup for as long as its node is unavailable. */
-import { createProblemLog } from '#io/logger.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { createProblemLog } from '#base/io/logger.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { isRefusal, type Session } from './session.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { SafeReports } from './safe-reports.ts'
 
 const block = (number: number) => ({ number, hash: `0x${number}` as BlockHash })

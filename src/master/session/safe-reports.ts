@@ -5,7 +5,7 @@
  * So the first report on a connection is withheld if it is below the feed's safe block, for as long as it is repeated.
  * A node that has also lost blocks passes through older safe blocks while it imports them again, which are withheld too.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 
 type Heads = Readonly<Record<'head' | 'safe', BlockRef>>
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { silent } from '#io/logger.ts'
-import { PHASES } from '#feed/records/records.ts'
+import { silent } from '#base/io/logger.ts'
+import { PHASES } from '#cluster/feed/records/records.ts'
 import { type Session, setPhase } from './session.ts'
 
 test('setPhase never leaves draining', () => {

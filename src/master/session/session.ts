@@ -2,16 +2,16 @@
  * The follower's options and dependencies, and the `Session`: the mutable state that its loops share for the
  * lifetime of the master.
  */
-import type { TraceFormat } from '#chain/trace-format.ts'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Source as FrameSource } from '#chain/block/frame.ts'
-import { faultCode } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Random } from '#io/random.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { Disk } from '#io/storage/disk.ts'
-import type { Phase } from '#feed/records/records.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Source as FrameSource } from '#ethereum/chain/block/frame.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import type { Disk } from '#base/io/storage/disk.ts'
+import type { Phase } from '#cluster/feed/records/records.ts'
 import { type ClientCareTracker, createClientCareTracker } from './client-care-status.ts'
 import { AnnouncedHeads } from '#master/announced-heads.ts'
 import { createNotify, type Notify } from '#master/notify.ts'
@@ -20,13 +20,13 @@ import type { ClientHead } from '#master/client/fetch.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
-import type { ChainSource } from '#master/source/chain-source.ts'
+import type { ChainSource } from '#master/chain/chain-source.ts'
 import { createMasterConditions, type MasterConditions, type MasterMetrics } from '#master/metrics.ts'
-import type { StopReport, UntrustedRules } from '#link/codec/master-status.ts'
-import type { RulesTracker } from '#master/source/chain-config.ts'
+import type { StopReport, UntrustedRules } from '#cluster/link/codec/master-status.ts'
+import type { RulesTracker } from '#master/rules/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { SharedFinality } from './shared-finality.ts'
-import type { ClientChain } from '#chain/block/client-chain.ts'
+import type { ClientChain } from '#ethereum/chain/block/client-chain.ts'
 import type { MasterOptions } from '#master/options.ts'
 import { RecentBlocks } from './recent-blocks.ts'
 
@@ -109,7 +109,7 @@ export interface Session {
   finality?: SharedFinality
   /** The node's settings and fee suggestions. Those of a dev node are not followed. */
   settings?: SettingsTracker
-  /** True for a dev node, which can change its state without a block (source/dev-node.ts). */
+  /** True for a dev node, which can change its state without a block (chain/dev-node.ts). */
   isDevNode: boolean
   /** The node's head as last seen. */
   clientHead?: BlockRef

@@ -6,7 +6,7 @@
  * epoch begins if it is not, if the node's finality has moved back, or if the connection is a new one. What the
  * node has said in an earlier epoch may no longer hold.
  */
-import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 

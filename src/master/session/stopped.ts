@@ -1,5 +1,5 @@
 /** Reports a block that no source proves: in the master's conditions, its heartbeats and its status. */
-import type { StopReport } from '#link/codec/master-status.ts'
+import type { StopReport } from '#cluster/link/codec/master-status.ts'
 import type { Session } from './session.ts'
 
 /** Sets `fork/stopped`, or clears it if `report` is undefined. */

@@ -1,5 +1,5 @@
 /** The default options of a master, which the simulator and tests override as they need. */
-import { defaultsOf } from '#lib/testing/option-defaults.ts'
+import { defaultsOf } from '#base/lib/testing/option-defaults.ts'
 import { masterOptions } from '#master/options.ts'
 
 export const MASTER_DEFAULTS = { ...defaultsOf(masterOptions), id: 'test' }

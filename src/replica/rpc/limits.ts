@@ -1,10 +1,10 @@
 /** Limits of a replica's JSON-RPC handling. Those that an operator chooses are options. */
-import { RUN_MEMORY_BYTES } from '#wasm/evm-codec.ts'
-import type { LimitTable } from '#lib/limit.ts'
-import { filterLimits } from '#link/filter-records.ts'
-import { linkServerLimits } from '#link/limits.ts'
+import { RUN_MEMORY_BYTES } from '#ethereum/revm/evm-codec.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import { filterLimits } from '#cluster/link/filter-records.ts'
+import { linkServerLimits } from '#cluster/link/limits.ts'
 import { REMOVED_BLOCKS_MAX, REMOVED_SECONDS_MAX } from '#store/progress/removed-blocks.ts'
-import { spoolLimits } from '#io/storage/spools.ts'
+import { spoolLimits } from '#base/io/storage/spools.ts'
 
 export const replicaRpcLimits = {
   computeQueueBytesMax: {

@@ -1,12 +1,12 @@
 /** Options of `drover replica`. */
-import { PARTS } from '#chain/part.ts'
-import { memoryOptions } from '#io/memory-guard.ts'
-import { floorOptions } from '#io/storage/disk-floor.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { vhostOptions } from '#io/net/ports.ts'
-import { gateOptions } from '#rpc/gate.ts'
-import { rpcSettingsOptions } from '#rpc/settings.ts'
-import { responseSizeOptions } from '#io/storage/spools.ts'
+import { PARTS } from '#ethereum/chain/part.ts'
+import { memoryOptions } from '#base/io/memory-guard.ts'
+import { floorOptions } from '#base/io/storage/disk-floor.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { vhostOptions } from '#base/io/net/ports.ts'
+import { gateOptions } from '#ethereum/rpc/server/gate.ts'
+import { rpcSettingsOptions } from '#ethereum/rpc/server/settings.ts'
+import { responseSizeOptions } from '#base/io/storage/spools.ts'
 
 export const replicaOptions = {
   id: {

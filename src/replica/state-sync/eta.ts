@@ -4,7 +4,7 @@
  * however, so three kinds of contract are counted separately: those whose size was sampled in advance, the
  * one being synced, and the largest other one so far.
  */
-import { compareBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
+import { compareBytes, equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { isEnd, NO_SLOT, type Range, fractionBelow, splitKey } from '#store/base-state/entries.ts'
 
 /**

@@ -2,11 +2,11 @@
  * Failover between the sources of state sync. Each source backs off on its own, so one that keeps failing
  * neither delays the others nor receives many requests. The failures also explain why state sync is stalled.
  */
-import { Backoff } from '#lib/backoff.ts'
-import type { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import { isFarther } from '#net/distance.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import type { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { isFarther } from '#cluster/net/distance.ts'
 import { SYNC_BACKOFF_MAX_MS } from './limits.ts'
 import type { SourceCandidate } from './source.ts'
 

@@ -6,17 +6,17 @@
  * changes in between. In that case all rows of the other store are first fetched into an overlay
  * (store/base-state/local-layer.ts), which is then merged into each range.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
-import { equalBytes, utf8 } from '#lib/bytes.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
-import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import { equalBytes, utf8 } from '#base/lib/bytes.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import { type KeyValue, reading, type ReadTx } from '#base/io/storage/key-value.ts'
 import { recordReadBlock, decodeRange } from '#store/base-state/synced-state.ts'
 import { FIRST_ROW, applyOverlay, clearOverlay, putOverlay } from '#store/base-state/local-layer.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
-import type { StateRequester } from '#link/codec/state-sync.ts'
+import type { StateRequester } from '#cluster/link/codec/state-sync.ts'
 import type { Source } from './source.ts'
 import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 

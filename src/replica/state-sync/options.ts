@@ -1,5 +1,5 @@
 /** State sync options: how a replica obtains the state from before its feed. */
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 
 export const stateSyncOptions = {
   stateMode: {

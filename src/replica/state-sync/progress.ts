@@ -1,13 +1,13 @@
 /** Reports the progress of state sync in metrics and log lines. */
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Meter } from '#io/meter.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
 import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
 import { type Store, inSnapshot } from '#store/store.ts'
-import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { compareBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { accountIn, Tag } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { EtaEstimator } from './eta.ts'
 import type { Source } from './source.ts'
 

@@ -2,12 +2,12 @@
  * The interface of a state sync source (a node's P2P port, another replica or an imported dump), and the
  * choice of the block at which state is read.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Header } from '#chain/header/header.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { RoundTripView } from '#net/round-trip.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { notReady } from './store-reads.ts'
 
 /** Every method throws a Fault if the source fails. The syncer then opens the next source. */

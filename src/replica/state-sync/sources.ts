@@ -3,31 +3,31 @@
  * P2P ports of nodes that the operator or a master names. Also fetches join points from
  * other replicas.
  */
-import { type Exchange, openExchange } from '#net/exchange.ts'
-import { toHex } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { anySignal } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { PeerAddress, PeerDialer } from '#io/net/peer.ts'
-import type { Transport } from '#io/net/transport.ts'
-import type { PeerTable } from '#net/peers.ts'
-import type { Random } from '#io/random.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import { type Exchange, openExchange } from '#cluster/net/exchange.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PeerAddress, PeerDialer } from '#base/io/net/peer.ts'
+import type { Transport } from '#base/io/net/transport.ts'
+import type { PeerTable } from '#cluster/net/peers.ts'
+import type { Random } from '#base/io/random.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
-import { measureMaster } from '#link/measure.ts'
-import { nearestFirst } from '#net/distance.ts'
-import type { RoundTripView } from '#net/round-trip.ts'
+import { type StateRequester, createStateRequester } from '#cluster/link/codec/state-sync.ts'
+import { measureMaster } from '#cluster/link/measure.ts'
+import { nearestFirst } from '#cluster/net/distance.ts'
+import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { PIPELINE_DEPTH } from './limits.ts'
 import { memberSource } from './member-source.ts'
 import { type StateSyncOptions, syncsFromNode } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
-import { dialClient } from '#devp2p/dial-client.ts'
-import { hostOfLink, parseEnode } from '#devp2p/enode.ts'
-import { dialSnap } from '#devp2p/peer.ts'
+import { dialClient } from '#ethereum/devp2p/dial-client.ts'
+import { hostOfLink, parseEnode } from '#ethereum/devp2p/enode.ts'
+import { dialSnap } from '#ethereum/devp2p/peer.ts'
 import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
@@ -82,7 +82,7 @@ export interface SourceDeps extends CallDeps {
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
- * spare the nodes. Of the replicas with `--state sync`, one uses the nodes and the others follow it (gossip/tasks/state-election.ts).
+ * spare the nodes. Of the replicas with `--state sync`, one uses the nodes and the others follow it (cluster/gossip/tasks/state-election.ts).
  */
 export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
   const { stateFrom, syncDutyCyclePercent } = options

@@ -3,11 +3,11 @@
  * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
  * docs/concepts/state-sync.md.
  */
-import type { Exchange } from '#net/exchange.ts'
-import { createConditions } from '#telemetry/conditions.ts'
-import type { LabelledGauge } from '#io/meter.ts'
-import type { Scope } from '#lib/scope.ts'
-import { reading } from '#io/storage/key-value.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
+import { createConditions } from '#base/telemetry/conditions.ts'
+import type { LabelledGauge } from '#base/io/meter.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { reading } from '#base/io/storage/key-value.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
@@ -16,9 +16,9 @@ import { createStateServer } from './serve/state-server.ts'
 import { JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
 import { notReady } from './store-reads.ts'
-import type { StateHandlers } from '#link/codec/state-sync.ts'
+import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { syncsFromNode } from './options.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
 /** Gossip offers a source at most this often. */

@@ -2,12 +2,12 @@
  * Guarded store reads for state sync, which runs concurrently with the applier: each checks that the synced
  * state still matches the store's chain.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { Fault } from '#lib/fault.ts'
-import { decodeState } from '#feed/fork-choice/machine-state.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { decodeState } from '#cluster/feed/fork-choice/machine-state.ts'
 import { hasApplied, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 

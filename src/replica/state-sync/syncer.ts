@@ -8,17 +8,17 @@
  * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
  * canonical in this store.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
-import type { SpaceClaim } from '#io/storage/disk-floor.ts'
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
-import { Fault } from '#lib/fault.ts'
-import { anySignal } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Meter } from '#io/meter.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state/synced-state.ts'
 import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
@@ -32,7 +32,7 @@ import { createProgress, type Progress } from './progress.ts'
 import type { Source, SourceCandidate } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
 /** How often the join point is looked after once the state is complete. */

@@ -1,5 +1,5 @@
 /** Limits of a replica's sync from the feed. Those that an operator chooses are options. */
-import type { LimitTable } from '#lib/limit.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
 
 export const syncLimits = {
   replicaLagTimeoutMs: {

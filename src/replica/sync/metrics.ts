@@ -1,7 +1,7 @@
 /** Metrics and health conditions of a replica's sync from the feed. */
-import type { ConditionCode } from '#telemetry/condition-table.ts'
-import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
-import type { Meter } from '#io/meter.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+import { LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
+import type { Meter } from '#base/io/meter.ts'
 
 /** The health conditions that a replica can enter. `/ready` reports the first active one. */
 export const REPLICA_CONDITIONS = [

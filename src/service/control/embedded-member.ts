@@ -1,12 +1,12 @@
 /** The member of the built-in control store that a gateway with `--control-datadir` runs in its own process. */
-import { preparePort, type ProcessPort } from '#runtime/port.ts'
-import { identifyMember, maintainMembership } from '#control/client/bootstrap.ts'
-import { recoverMemberId } from '#control/server/disk/data-dir.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { Scope } from '#lib/scope.ts'
-import { USUAL_PORTS } from '#net/options.ts'
+import { preparePort, type ProcessPort } from '#service/runtime/port.ts'
+import { identifyMember, maintainMembership } from '#cluster/control/client/bootstrap.ts'
+import { recoverMemberId } from '#cluster/control/server/disk/data-dir.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { USUAL_PORTS } from '#cluster/net/options.ts'
 import { connectToMembers, type MemberValues, prepareMember } from './member.ts'
-import { controlOptionError, parseAddress } from '#options/roles/control.ts'
+import { controlOptionError, parseAddress } from '#service/options/roles/control.ts'
 
 /** How long a new gateway delays its start until it is a voter. It serves without being one, too. */
 const JOIN_MS_MAX = 10_000

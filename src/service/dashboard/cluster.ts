@@ -1,9 +1,9 @@
 /** How `drover dashboard` and `drover status` reach a cluster. */
-import type { ClusterContext } from '#cluster-file/machine.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import type { ClusterDeps } from '#dashboard/follow.ts'
-import { type ExpectedMember, REPORTING_ROLES } from '#dashboard/reports/member-report.ts'
-import { createReportRequester } from '#dashboard/reports/service.ts'
+import type { ClusterContext } from '#service/cluster-file/machine.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import type { ClusterDeps } from '#cluster/status/follow.ts'
+import { type ExpectedMember, REPORTING_ROLES } from '#cluster/status/reports/member-report.ts'
+import { createReportRequester } from '#cluster/status/reports/service.ts'
 import { fetchReports } from './collect.ts'
 
 /** Lists the members that a cluster file describes. */

@@ -1,13 +1,13 @@
 /** Obtains the reports of all members for `drover status`, from the members themselves or from a gateway. */
-import { httpRequest } from '#runtime/http-request.ts'
-import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
-import { type TlsSettings, transportFor } from '#runtime/tls.ts'
-import { COLLECT_TIMEOUT_MS, collectReports } from '#dashboard/reports/collect.ts'
-import { type ClusterReports, parseClusterReports } from '#dashboard/reports/member-report.ts'
-import { createReportRequester } from '#dashboard/reports/service.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import { Fault } from '#lib/fault.ts'
+import { httpRequest } from '#service/runtime/http-request.ts'
+import { resolveSecret, type SecretSettings } from '#service/runtime/secret.ts'
+import { type TlsSettings, transportFor } from '#service/runtime/tls.ts'
+import { COLLECT_TIMEOUT_MS, collectReports } from '#cluster/status/reports/collect.ts'
+import { type ClusterReports, parseClusterReports } from '#cluster/status/reports/member-report.ts'
+import { createReportRequester } from '#cluster/status/reports/service.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { noGateway } from './gateway-status.ts'
 
 /** Time that a gateway gets to collect the reports and send them. */

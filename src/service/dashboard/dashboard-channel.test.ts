@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import type { ChannelMailbox, ChannelMessage } from '#io/channel.ts'
+import type { DevCommand } from '#cluster/status/page/dev-commands.ts'
+import type { ChannelMailbox, ChannelMessage } from '#base/io/channel.ts'
 import { serveDevCommands, connectDevControl } from './dashboard-channel.ts'
 
 /** Returns both ends of an in-memory channel. */

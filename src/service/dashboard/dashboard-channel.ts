@@ -2,9 +2,9 @@
  * The IPC protocol between `drover dev` and its dashboard. `drover dev` announces which faults it can inject,
  * and the dashboard sends commands to trigger them. Only a child process of `drover dev` has this channel.
  */
-import type { DevCapabilities } from '#dashboard/contract.ts'
-import type { DevControl, DevCommand } from '#dashboard/page/dev-commands.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import type { DevCapabilities } from '#cluster/status/contract.ts'
+import type { DevControl, DevCommand } from '#cluster/status/page/dev-commands.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 
 interface DashboardMethods {
   announce(capabilities: DevCapabilities): void

@@ -1,17 +1,17 @@
 /** Wires up the dashboard's process, which joins the cluster and serves its status over HTTP. */
-import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import { connectDevControl } from './dashboard-channel.ts'
-import { createRuntime } from '#runtime/runtime.ts'
-import { runService } from '#runtime/service.ts'
+import { createRuntime } from '#service/runtime/runtime.ts'
+import { runService } from '#service/runtime/service.ts'
 import { serveReports } from '#service/reports.ts'
-import { preparePort } from '#runtime/port.ts'
+import { preparePort } from '#service/runtime/port.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
-import { urlOf } from '#lib/url-format.ts'
-import { startDashboard } from '#dashboard/dashboard.ts'
-import { loadAccess, dashboardCommandOptions } from '#options/roles/dashboard.ts'
+import { urlOf } from '#base/lib/url-format.ts'
+import { startDashboard } from '#cluster/status/dashboard.ts'
+import { loadAccess, dashboardCommandOptions } from '#service/options/roles/dashboard.ts'
 import { clusterDeps, expectedMembers } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
-import type { Invocation } from '#cluster-file/machine.ts'
+import type { Invocation } from '#service/cluster-file/machine.ts'
 
 /** Largest request body that the dashboard accepts. */
 const REQUEST_BYTES_MAX = 1_024

@@ -1,8 +1,8 @@
 /** Fetches a gateway's status, and facts about the chain through the gateway. */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { httpRequest, jsonOf } from '#runtime/http-request.ts'
-import type { ScheduledFork } from '#chain/fork/rules.ts'
+import { httpRequest, jsonOf } from '#service/runtime/http-request.ts'
+import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 
 const TIMEOUT_MS = 5_000
 const FORKS_TIMEOUT_MS = 2_000

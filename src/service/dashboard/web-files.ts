@@ -4,9 +4,9 @@
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { extname } from 'node:path'
-import { ownRelease } from '#runtime/release.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { PageFile } from '#dashboard/page/handler.ts'
+import { ownRelease } from '#service/runtime/release.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { PageFile } from '#cluster/status/page/handler.ts'
 
 const WEB_DIRECTORY = new URL('../../../web/', import.meta.url)
 const GUIDE = new URL('../../../docs/operations/dashboard.md', import.meta.url)

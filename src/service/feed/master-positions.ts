@@ -2,11 +2,11 @@
  * Reads the feed positions of masters from their HTTP ports. Retention must keep the records that they need
  * after a restart.
  */
-import { sendAdminRequest, describeAuthFailure } from '#runtime/master-port.ts'
-import { messageOf } from '#lib/fault.ts'
-import type { OptionTable } from '#lib/options.ts'
+import { sendAdminRequest, describeAuthFailure } from '#service/runtime/master-port.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { OptionTable } from '#base/lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
-import { jsonOf, type TextResponse } from '#runtime/http-request.ts'
+import { jsonOf, type TextResponse } from '#service/runtime/http-request.ts'
 
 /** The `--master` option. */
 export const mastersOptions = {
@@ -33,7 +33,7 @@ export type MasterPosition =
       readonly states: Readonly<Record<string, string>>
       /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
-      /** Codes of its active conditions (telemetry/condition-table.ts). */
+      /** Codes of its active conditions (base/telemetry/condition-table.ts). */
       readonly conditions: readonly string[]
     }
   | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
-import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
+import { recordsBetween } from '#cluster/snapshot/repository/feed-coverage.ts'
 import { readAll } from './read-all.ts'
 
 /** Returns a feed that reports one record, but has lost it. */

@@ -1,7 +1,7 @@
 /** Reads a feed up to its current end, with a progress bar on a terminal. */
-import { progressBar, startProgress, timeLeft } from '#runtime/progress.ts'
-import { readRange } from '#io/record-log/read-range.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import { progressBar, startProgress, timeLeft } from '#service/runtime/progress.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 
 /**
  * Passes the feed's records to `onRecords` in batches, up to the end that the feed had when the call began.

@@ -1,10 +1,10 @@
 /** Decides whether a feed may switch to a newer record schema. */
-import { assert } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import type { FeedRecord } from '#cluster/feed/records/records.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 /**
  * Reads the feed's cluster ID and current schema.

@@ -1,13 +1,13 @@
 /** Validates the records of a feed, for `drover feed verify`. */
-import { describeBlock } from '#chain/block/block-ref.ts'
-import { concatBytes } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
-import { checkFrame } from '#feed/codec/frame-check.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import { createFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
+import type { FeedRecord } from '#cluster/feed/records/records.ts'
+import { checkFrame } from '#cluster/feed/codec/frame-check.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 /** Creates a verifier that replays records through fork choice and checks each complete frame. */
 export function createVerifier() {

@@ -7,8 +7,8 @@
  *
  * Only SIGTERM comes from something that manages traffic. After Ctrl-C there is no delay and a short timeout.
  */
-import type { Runtime } from '#runtime/runtime.ts'
-import type { EdgeOptions } from '#options/roles/gateway.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import type { EdgeOptions } from '#service/options/roles/gateway.ts'
 import type { Serving } from './serving.ts'
 
 /** Time for a request that is already in transit on an idle connection. */

@@ -1,12 +1,12 @@
 /** Connects a gateway to servers outside the cluster: its upstreams and private relays. */
-import { createHttpClient } from '#io/node/http/client.ts'
-import type { OptionValues } from '#lib/options.ts'
-import type { Scope } from '#lib/scope.ts'
+import { createHttpClient } from '#base/io/node/http/client.ts'
+import type { OptionValues } from '#base/lib/options.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { GatewayDeps } from '#gateway/deps.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
-import type { memoryOptions } from '#io/memory-guard.ts'
-import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
-import type { responseSizeOptions } from '#io/storage/spools.ts'
+import type { memoryOptions } from '#base/io/memory-guard.ts'
+import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import type { responseSizeOptions } from '#base/io/storage/spools.ts'
 
 /** Returns the URLs of the upstreams and relays, with an HTTP client that closes with `scope`. */
 export function openExternalEndpoints(

@@ -1,24 +1,24 @@
 /** Wires up a gateway, which serves requests in this process or, with `--processes`, in worker processes. */
-import { createRuntime, type Runtime } from '#runtime/runtime.ts'
+import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { serveReports } from '#service/reports.ts'
-import { preparePort, type ProcessPort } from '#runtime/port.ts'
-import { runService } from '#runtime/service.ts'
-import { openDirectory } from '#runtime/members.ts'
+import { preparePort, type ProcessPort } from '#service/runtime/port.ts'
+import { runService } from '#service/runtime/service.ts'
+import { openDirectory } from '#service/runtime/members.ts'
 import { followDirectory, publishTrends, warnOfOtherGateways } from '#service/gossip/gateway.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { checkRpcPrefix } from '#gateway/auth/caller.ts'
-import { parseCorsOrigins } from '#rpc/cors.ts'
-import { Fault } from '#lib/fault.ts'
+import { parseCorsOrigins } from '#ethereum/rpc/server/cors.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
-import type { ReportPart } from '#dashboard/reports/member-report.ts'
+import type { ReportPart } from '#cluster/status/reports/member-report.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { splitThread } from '#io/net/transport.ts'
+import { splitThread } from '#base/io/net/transport.ts'
 import { drainGateway } from './drain.ts'
-import { commandOptions, type GatewayValues } from '#options/roles/gateway.ts'
+import { commandOptions, type GatewayValues } from '#service/options/roles/gateway.ts'
 import { openPorts } from './ports.ts'
 import { startPrimary } from '#service/gateway/processes/primary.ts'
-import { checkProcesses } from '#options/roles/gateway-workers.ts'
+import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
 import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
 import {
   checkGroupAddress,
@@ -27,7 +27,7 @@ import {
   openGroupConfig,
 } from '#service/control/gateway-group.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
-import type { Invocation } from '#cluster-file/machine.ts'
+import type { Invocation } from '#service/cluster-file/machine.ts'
 
 /** Runs a gateway until the process is stopped. */
 export async function runGateway(

@@ -5,10 +5,10 @@
 import { resolve } from 'node:path'
 import * as v from 'valibot'
 import type { ControlSettings } from '#service/control/open.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import { type ApiKey, type ApiKeys, watchApiKeys, validateApiKey } from '#control/client/api-keys.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { readKeys, keysOptionError } from '#options/key-file.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { type ApiKey, type ApiKeys, watchApiKeys, validateApiKey } from '#cluster/control/client/api-keys.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { readKeys, keysOptionError } from '#service/options/key-file.ts'
 import { watchFiles } from '#service/watch-files.ts'
 
 const entryShape = v.pipe(

@@ -1,27 +1,27 @@
 /** Starts the part of a gateway that serves requests, in the gateway's only process or in one of its workers. */
-import type { ProcessPort } from '#runtime/port.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import { tracerFor } from '#runtime/traces.ts'
+import type { ProcessPort } from '#service/runtime/port.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { tracerFor } from '#service/runtime/traces.ts'
 import type { GatewayDeps } from '#gateway/deps.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { startMemoryGuard } from '#io/memory-guard.ts'
-import type { HttpListener } from '#io/net/http.ts'
+import { startMemoryGuard } from '#base/io/memory-guard.ts'
+import type { HttpListener } from '#base/io/net/http.ts'
 import {
   createHeapMemory,
   createProcessMemory,
   joinMemories,
   reduceGcFrequency,
-} from '#io/node/memory/memory.ts'
-import { lowerPriority, POOL } from '#io/node/thread/priority.ts'
-import { openScope } from '#lib/scope.ts'
+} from '#base/io/node/memory/memory.ts'
+import { lowerPriority, POOL } from '#base/io/node/thread/priority.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { openExternalEndpoints } from './external-endpoints.ts'
-import type { GatewayValues } from '#options/roles/gateway.ts'
+import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { shareOf } from '#gateway/routing/shared-slots.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
 
 /**
  * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.

@@ -3,7 +3,7 @@
  * threads.
  */
 import { BroadcastChannel } from 'node:worker_threads'
-import type { Scope } from '#lib/scope.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 
 const CHANNEL = 'discovered peers'

@@ -2,14 +2,14 @@
  * Gossip integration of a gateway: discovers replicas and masters, and publishes which methods and contracts
  * its callers use most.
  */
-import type { Runtime } from '#runtime/runtime.ts'
-import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { createDirectory, type Directory, type MemberRole, type Members } from '#cluster/link/directory.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { directoryOf } from '#gossip/membership/discovery.ts'
-import { trendOf } from '#gossip/membership/trending.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Member } from '#gossip/member.ts'
+import { directoryOf } from '#cluster/gossip/membership/discovery.ts'
+import { trendOf } from '#cluster/gossip/membership/trending.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Member } from '#cluster/gossip/member.ts'
 
 const TREND_EVERY_MS = 10_000
 /** How long a member that gossip has forgotten stays in the directory after its link goes down. */

@@ -2,9 +2,9 @@
  * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
  * have the full state or a snapshot.
  */
-import { toJsonInteger } from '#lib/json-integer.ts'
-import { genesisTextReader } from '#runtime/genesis-file.ts'
-import type { Runtime } from '#runtime/runtime.ts'
+import { toJsonInteger } from '#base/lib/json-integer.ts'
+import { genesisTextReader } from '#service/runtime/genesis-file.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
 import type { Master } from '#master/master.ts'
 import type { MasterOptions } from '#master/options.ts'
 import {
@@ -13,20 +13,20 @@ import {
   linksOf,
   snapshotServers,
   stateServers,
-} from '#gossip/membership/discovery.ts'
-import { holdStateSlot, type StateSyncClient } from '#gossip/tasks/state-slot.ts'
-import type { Scope } from '#lib/scope.ts'
+} from '#cluster/gossip/membership/discovery.ts'
+import { holdStateSlot, type StateSyncClient } from '#cluster/gossip/tasks/state-slot.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import { type StateSyncOptions, syncsFromNode, syncsFromReplicas } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import type { RepositoryOptions } from '#snapshot/options.ts'
-import type { Member } from '#gossip/member.ts'
-import { absolute, isWildcard, withHost } from '#runtime/addresses.ts'
-import { isLocal } from '#io/net/transport.ts'
-import { ignoreFault } from '#gossip/net/requests.ts'
-import type { ProcessPort } from '#runtime/port.ts'
-import type { GossipOptions } from '#gossip/options.ts'
+import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
+import type { Member } from '#cluster/gossip/member.ts'
+import { absolute, isWildcard, withHost } from '#service/runtime/addresses.ts'
+import { isLocal } from '#base/io/net/transport.ts'
+import { ignoreFault } from '#cluster/gossip/net/requests.ts'
+import type { ProcessPort } from '#service/runtime/port.ts'
+import type { GossipOptions } from '#cluster/gossip/options.ts'
 import type { Join } from './join.ts'
-import { orAborted } from '#lib/abort.ts'
+import { orAborted } from '#base/lib/abort.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000

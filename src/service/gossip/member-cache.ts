@@ -4,14 +4,14 @@
  */
 import { join } from 'node:path'
 import * as v from 'valibot'
-import type { Runtime } from '#runtime/runtime.ts'
-import { floorOf } from '#io/storage/disk-floor.ts'
-import { messageOf } from '#lib/fault.ts'
-import { createDisk } from '#io/node/disk/disk.ts'
-import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
-import { boundedArray } from '#lib/schema.ts'
-import { readCheckedFile } from '#io/node/disk/small-file.ts'
-import { encodeChecked } from '#io/storage/checked-file.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#cluster/gossip/codec/facts.ts'
+import { boundedArray } from '#base/lib/schema.ts'
+import { readCheckedFile } from '#base/io/node/disk/small-file.ts'
+import { encodeChecked } from '#base/io/storage/checked-file.ts'
 
 const FILE = 'gossip-cache'
 const addresses = boundedArray(addressSchema, MEMBERS_MAX)

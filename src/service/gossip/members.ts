@@ -1,12 +1,12 @@
 /** `drover status --members`: queries one gossip member for its settings and trends, without joining the cluster. */
 import { checkGossipAddress } from './join.ts'
-import { resolveSecret, type SecretSettings } from '#runtime/secret.ts'
-import { type TlsSettings, transportFor } from '#runtime/tls.ts'
-import { Fault } from '#lib/fault.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { type GossipReport, inspectGossip } from '#gossip/inspect.ts'
+import { resolveSecret, type SecretSettings } from '#service/runtime/secret.ts'
+import { type TlsSettings, transportFor } from '#service/runtime/tls.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { type GossipReport, inspectGossip } from '#cluster/gossip/inspect.ts'
 
 const QUERY_TIMEOUT_MS = 1_000
 

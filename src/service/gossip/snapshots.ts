@@ -1,9 +1,9 @@
 /** Announces the snapshots that a member can serve in its member record, and keeps that list up to date. */
-import type { Runtime } from '#runtime/runtime.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { Member } from '#gossip/member.ts'
-import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
-import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Member } from '#cluster/gossip/member.ts'
+import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
+import { type SnapshotOffer, OFFERS_MAX } from '#cluster/gossip/codec/facts.ts'
 
 const POLL_INTERVAL_MS = 1_000
 

@@ -1,10 +1,10 @@
 /** The thread that recovers the senders of transactions ahead of a master's executor. */
 import { availableParallelism } from 'node:os'
 import type { SenderMethods } from '#service/master/workers/senders.ts'
-import type { Scope } from '#lib/scope.ts'
-import { ThreadPool } from '#runtime/thread-pool.ts'
-import type { Logger } from '#io/logger.ts'
-import { messageOf } from '#lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { ThreadPool } from '#service/runtime/thread-pool.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import type { SendersRequest } from '#master/execute/shared-senders.ts'
 
 const entry = new URL('./workers/senders.ts', import.meta.url)

@@ -7,9 +7,9 @@
  */
 import { statSync } from 'node:fs'
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'
-import { Fault, faultCode } from '#lib/fault.ts'
-import { raiseSignal } from '#runtime/exit.ts'
-import { reportFatal } from '#runtime/fatal.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import { raiseSignal } from '#service/runtime/exit.ts'
+import { reportFatal } from '#service/runtime/fatal.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from '#store/lmdb/key-value.ts'
 import { markDamaged, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'

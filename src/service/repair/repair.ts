@@ -8,11 +8,11 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { conditionGauge } from '#replica/sync/metrics.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import { openThread } from '#runtime/worker.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { openThread } from '#service/runtime/worker.ts'
 import { basePath } from '#service/replica/missing-state.ts'
 import { importPaths, syncedStatePath } from '#service/replica/synced-state.ts'
 import { forwardDamagedChunks } from '#service/snapshot/locations.ts'
@@ -27,10 +27,10 @@ import {
   setAsideIfDamaged,
 } from '#store/lmdb/set-aside.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { createConditions } from '#telemetry/conditions.ts'
-import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { createConditions } from '#base/telemetry/conditions.ts'
+import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import type { ScrubThreadData } from './workers/scrub.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
 /** The condition outlasts a repair by this long, so that monitoring sees even a quick one. */

@@ -1,6 +1,6 @@
 /** Decides when a scrub reads, so that it takes a bounded share of the disk. */
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { Runtime } from '#runtime/runtime.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
 
 /** For all stores of a process together, 4 MB/s: about 1,000 reads a second, and a terabyte in three days. */
 const BYTES_PER_MS = 4_000

@@ -6,7 +6,7 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { markDamaged, repairReason } from '#store/lmdb/set-aside.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'

@@ -4,13 +4,13 @@
  */
 import { availableParallelism } from 'node:os'
 import type { BackfillThreadData, BackfillMethods } from '#service/replica/workers/backfill.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { RangeWorkers } from '#replica/sync/backfill/backfill.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { RangeWorkers } from '#replica/backfill/backfill.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
-import { unlessClosed } from '#io/channel.ts'
-import { ThreadPool } from '#runtime/thread-pool.ts'
+import { unlessClosed } from '#base/io/channel.ts'
+import { ThreadPool } from '#service/runtime/thread-pool.ts'
 
 /** The applier needs about a sixth of their time to store the rows, and must keep most of its own for new blocks. */
 const THREADS_MAX = 4

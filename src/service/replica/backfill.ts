@@ -2,15 +2,15 @@
  * Starts the block backfill (`--block-history`). The applier thread coordinates it, because that is the only
  * writer of the store.
  */
-import type { FeedSettings } from '#runtime/feed.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { GenesisSettings } from '#runtime/genesis-file.ts'
-import type { Scope } from '#lib/scope.ts'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { floorOf } from '#io/storage/disk-floor.ts'
+import type { FeedSettings } from '#service/runtime/feed.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { GenesisSettings } from '#service/runtime/genesis-file.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
-import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/sync/backfill/options.ts'
+import { runBackfill, type BackfillDeps } from '#replica/backfill/backfill.ts'
+import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { inSnapshot, type Store } from '#store/store.ts'

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { silent } from '#io/logger.ts'
+import { silent } from '#base/io/logger.ts'
 import { listenForDrain } from './drain-request.ts'
 
 test('listenForDrain survives a command file that it cannot write or read', async () => {

@@ -5,10 +5,10 @@
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import type { Runtime } from '#runtime/runtime.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import { freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { floorOf } from '#io/storage/disk-floor.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
+import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
@@ -18,7 +18,7 @@ import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
-import { createThreadRoomCheck } from '#io/node/memory/memory.ts'
+import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
 
 /** Size and number of the pooled buffers that hold responses from masters. */
 const CHUNK_BYTES = 65_536

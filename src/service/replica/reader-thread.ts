@@ -4,8 +4,8 @@
  */
 import { MessageChannel } from 'node:worker_threads'
 import type { ReaderThreadData } from '#service/replica/workers/reader.ts'
-import { messageOf } from '#lib/fault.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import {
   interleaveReaders,
   type ReaderBatch,
@@ -14,7 +14,7 @@ import {
 } from '#replica/sync/read-ahead/reader.ts'
 import type { Reader, StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restart-reader.ts'
-import { openThread } from '#runtime/worker.ts'
+import { openThread } from '#service/runtime/worker.ts'
 
 /**
  * Two readers are enough: while they work, the applier needs only a quarter of a CPU core, and while the

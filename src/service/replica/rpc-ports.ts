@@ -3,8 +3,8 @@
  * which can be replaced at any time.
  */
 import type { MessagePort } from 'node:worker_threads'
-import type { Scope } from '#lib/scope.ts'
-import type { ThreadCommand } from '#runtime/worker.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { ThreadCommand } from '#service/runtime/worker.ts'
 
 /**
  * Returns a command handler that passes the port of each new RPC thread to `onPort`. All ports are closed

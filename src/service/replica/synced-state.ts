@@ -4,16 +4,16 @@
  */
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { floorOf, type FloorOptions } from '#io/storage/disk-floor.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { floorOf, type FloorOptions } from '#base/io/storage/disk-floor.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
-import type { Scope } from '#lib/scope.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
-import { checkEnodes } from '#options/roles/replica.ts'
+import { checkEnodes } from '#service/options/roles/replica.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Fault } from '#lib/fault.ts'
-import { silent } from '#io/logger.ts'
-import { openScope } from '#lib/scope.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { silent } from '#base/io/logger.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { RestartPolicy } from '#lib/restart-policy.ts'
+import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { THREAD_RESTART, openThreadSlot } from './thread-slot.ts'
-import type { Thread } from '#runtime/worker.ts'
+import type { Thread } from '#service/runtime/worker.ts'
 
 const FIRST_PAUSE_MS = 50
 const MAX = replicaRpcLimits.threadRestartsMax.value

@@ -5,12 +5,12 @@
  * would only repeat, such as a port in use or a corrupt store, have their own fault codes and stop the
  * process immediately.
  */
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { Thread } from '#runtime/worker.ts'
-import type { RestartPolicy } from '#lib/restart-policy.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { Thread } from '#service/runtime/worker.ts'
+import type { RestartPolicy } from '#base/lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
 const CRASH_CODE = 'thread/failed'

@@ -4,10 +4,10 @@
  */
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
-import type { Runtime } from '#runtime/runtime.ts'
-import { spawnThread, type Thread, type ThreadSpec } from '#runtime/worker.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { spawnThread, type Thread, type ThreadSpec } from '#service/runtime/worker.ts'
 import { usesSnapshots } from '#service/snapshot/locations.ts'
-import { wantsBackfill } from '#replica/sync/backfill/options.ts'
+import { wantsBackfill } from '#replica/backfill/options.ts'
 import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 
 /** Starts the writer threads in parallel, without waiting for them. They stop with the scope. */

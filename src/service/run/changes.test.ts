@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { loadCommands } from '#cli/command.ts'
 import { registry } from '#cli/commands.ts'
-import { parseClusterFile } from '#cluster-file/cluster-file.ts'
+import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
 
 const FILE = `cluster: eu

@@ -1,7 +1,7 @@
 /** Decides which changes of the cluster file restart a process, and which of those may interrupt the run of a scheduled job. */
-import type { ClusterFile } from '#cluster-file/cluster-file.ts'
-import { tryReadText } from '#io/node/memory/cgroup.ts'
-import { type Process, snapshotOptions } from '#cluster-file/processes.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { tryReadText } from '#base/io/node/memory/cgroup.ts'
+import { type Process, snapshotOptions } from '#service/cluster-file/processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
 import { liveMasterOptions } from '#master/options.ts'
 

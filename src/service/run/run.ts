@@ -3,15 +3,15 @@
  * start together, because each waits for what it needs.
  */
 import { isatty } from 'node:tty'
-import { readChainId } from '#runtime/expected-chain.ts'
-import { writeLogLine } from '#runtime/fatal.ts'
-import { loggerFor, type LogSettings } from '#runtime/logging.ts'
-import { runService, STOP_ALL_MS } from '#runtime/service.ts'
-import { Fault } from '#lib/fault.ts'
-import { openScope } from '#lib/scope.ts'
-import { saveAccepted } from '#cluster-file/accepted.ts'
-import { checkMachine, checkReload } from '#cluster-file/inputs.ts'
-import { type ClusterContext, openCluster } from '#cluster-file/machine.ts'
+import { readChainId } from '#service/runtime/expected-chain.ts'
+import { writeLogLine } from '#service/runtime/fatal.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
+import { runService, STOP_ALL_MS } from '#service/runtime/service.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { saveAccepted } from '#service/cluster-file/accepted.ts'
+import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
+import { type ClusterContext, openCluster } from '#service/cluster-file/machine.ts'
 import { Processes, stopMsOf } from './processes.ts'
 
 /** Runs this machine's part of a cluster until it is signalled. @throws Fault options/machine, options/config-file */

@@ -15,7 +15,7 @@ import {
   unlinkSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { makeDirectory, syncDirectory } from '#io/node/disk/make-directory.ts'
+import { makeDirectory, syncDirectory } from '#base/io/node/disk/make-directory.ts'
 
 /** What a replica itself creates in its chunk directory. */
 const OWN_ENTRY = /^(chunks|manifests|damaged|scrub-cursor|owned-by-replica|writer\.lock)$/

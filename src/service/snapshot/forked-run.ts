@@ -4,10 +4,10 @@
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { ownRelease } from '#runtime/release.ts'
-import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { Job } from '#snapshot/repository/lock.ts'
+import { ownRelease } from '#service/runtime/release.ts'
+import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { Job } from '#cluster/snapshot/repository/lock.ts'
 
 const ENTRY = new URL('./scheduled-run.ts', import.meta.url)
 

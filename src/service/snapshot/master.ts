@@ -1,11 +1,11 @@
 /** Snapshot support for masters: builds and restores the feed checkpoint. */
-import type { Runtime } from '#runtime/runtime.ts'
-import { Fault } from '#lib/fault.ts'
-import { floorOf } from '#io/storage/disk-floor.ts'
-import { createDisk } from '#io/node/disk/disk.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { openScope } from '#lib/scope.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import type { MasterOptions } from '#master/options.ts'
 import {
@@ -16,9 +16,9 @@ import {
   readCheckpoint,
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
-import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
-import type { ProgressCallback } from '#snapshot/repository/verify.ts'
-import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
+import { recordsBetween } from '#cluster/snapshot/repository/feed-coverage.ts'
+import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
+import { restoreIfNeeded } from '#cluster/snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openRepository, type LocationSettings } from './locations.ts'

@@ -1,13 +1,13 @@
 /** Metrics of the snapshot commands that run on a schedule, served on `--metrics-port`. */
-import { httpServerFor } from '#runtime/http.ts'
-import { urlOf } from '#lib/url-format.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Meter, ScrapableMeter } from '#io/meter.ts'
-import { createMetricsHandler } from '#telemetry/metrics/endpoints.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { MetricsOptions } from '#telemetry/metrics/options.ts'
-import type { Job } from '#snapshot/repository/lock.ts'
-import type { Repository } from '#snapshot/repository/repository.ts'
+import { httpServerFor } from '#service/runtime/http.ts'
+import { urlOf } from '#base/lib/url-format.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter, ScrapableMeter } from '#base/io/meter.ts'
+import { createMetricsHandler } from '#base/telemetry/metrics/endpoints.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { MetricsOptions } from '#base/telemetry/metrics/options.ts'
+import type { Job } from '#cluster/snapshot/repository/lock.ts'
+import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 
 /**
  * Serves metrics until the scope closes. Does nothing without `--metrics-port`.

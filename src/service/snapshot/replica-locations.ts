@@ -2,16 +2,16 @@
  * Opens the snapshot locations of a replica. Unlike a command, a replica waits for a download slot at busy
  * peers, and can discover peers through gossip.
  */
-import { Fault } from '#lib/fault.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
-import { sha256 } from '#io/node/checksum/sha256.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { ObjectStore } from '#io/storage/object-store.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import { sha256 } from '#base/io/node/checksum/sha256.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import { GOSSIP_LOCATION } from '#snapshot/options.ts'
-import { Repository } from '#snapshot/repository/repository.ts'
+import { GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
+import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { openPeer, openLocation, type LocationSettings, processName } from './locations.ts'
 
 const SLOT_PAUSE_MS = 1_000

@@ -1,5 +1,5 @@
 /** The record of the last test restore, which is kept in the repository. */
-import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 
 /** Name of the repository object that records the last test restore. */
 export const TEST_RESTORE_KEY = 'trials/last'

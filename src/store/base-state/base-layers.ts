@@ -5,11 +5,11 @@
  * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
  * demand. The first two are skipped while they are known to be wrong.
  */
-import type { Hash32 } from '#chain/block/block-ref.ts'
-import { wordKey } from '#chain/codec/map-key.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { equalBytes } from '#lib/bytes.ts'
-import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
+import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import type { KeyValue, ReadTx } from '#base/io/storage/key-value.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'

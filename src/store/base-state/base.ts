@@ -10,11 +10,11 @@
  * Callers decide what is fetched, so the store has a size limit. It evicts in key order, which is random eviction
  * because keys are hashes, frees whole pages, and needs no write for a read.
  */
-import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { assert } from '#lib/assert.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { type KeyValue, reading, type ReadTx, type Table, type WriteTx } from '#io/storage/key-value.ts'
+import type { Address, BlockHash, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { assert } from '#base/lib/assert.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { type KeyValue, reading, type ReadTx, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
 import { getParts, insertParts } from '#store/parts.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'

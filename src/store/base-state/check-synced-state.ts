@@ -2,10 +2,10 @@
  * Verifies a partial-state store whose state sync is complete. It recomputes the head's state root from the
  * local rows and the synced state below them, in one pass over the synced state.
  */
-import { equalBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { reading } from '#io/storage/key-value.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { reading } from '#base/io/storage/key-value.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { CheckDeps, CheckResult } from '#store/trie/check.ts'
 import { difference } from '#store/trie/check-trie.ts'
 import { computeStateRoot } from '#store/trie/compute-root.ts'

@@ -1,6 +1,6 @@
 /** Clears the tables of a key-value store, optionally keeping its metadata. */
-import { equalBytes } from '#lib/bytes.ts'
-import { type KeyValue, type Table, TABLES } from '#io/storage/key-value.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import { type KeyValue, type Table, TABLES } from '#base/io/storage/key-value.ts'
 
 /**
  * Removes all rows of `kv`, in one transaction per table.

@@ -3,8 +3,8 @@
  * address, followed by its slots by their hashes. An account key has 32 bytes and a slot key has 64, so a
  * single key can describe the progress of a sync.
  */
-import { assert } from '#lib/assert.ts'
-import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import { assert } from '#base/lib/assert.ts'
+import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
 
 export const HASH_BYTES = 32
 export const FIRST_KEY: Uint8Array = new Uint8Array(HASH_BYTES)

@@ -2,8 +2,8 @@
  * Builds the hashed keys of the state (entries.ts) without allocating. A result is valid until the next
  * call of the same function.
  */
-import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { transientKeccak256 } from '#wasm/keccak.ts'
+import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { transientKeccak256 } from '#ethereum/revm/keccak.ts'
 import { FixedCache } from '#store/fixed-cache.ts'
 import { HASH_BYTES } from './entries.ts'
 

@@ -3,7 +3,7 @@
  * position, without any account state: the head, the fork-choice state and the side-chain frames. The new
  * store cannot undo that head, so a join point is served only once its head is finalized.
  */
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import {
   rlpBlockRef,
   rlpBytes,
@@ -12,9 +12,9 @@ import {
   rlpOf,
   rlpOfBlockRef,
   rlpPairs,
-} from '#chain/codec/rlp-fields.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import type { ReadTx, Row } from '#io/storage/key-value.ts'
+} from '#ethereum/chain/codec/rlp-fields.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import type { ReadTx, Row } from '#base/io/storage/key-value.ts'
 import type { StoreStartBlock, StoreIdentity } from '#store/identity.ts'
 import {
   decodeIdentity,
@@ -36,7 +36,7 @@ import { HASH_BYTES } from './entries.ts'
 const SIDE_ROWS_MAX = 16_384
 /**
  * Fork choice tracks 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
- * (feed/fork-choice/tree.ts).
+ * (cluster/feed/fork-choice/tree.ts).
  */
 export const HASHES_BELOW_MIN = 2_048
 const HASHES_BELOW_MAX = 65_536

@@ -3,9 +3,9 @@
  * has changed since. Its rows are first copied to an overlay, because they may come from another replica, and
  * because the store may prune the block before the last range is read.
  */
-import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { type KeyValue, reading, type ReadTx, type Row, type WriteTx } from '#io/storage/key-value.ts'
+import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type KeyValue, reading, type ReadTx, type Row, type WriteTx } from '#base/io/storage/key-value.ts'
 import { clearedAt } from '#store/cleared-storage.ts'
 import { keysInLayers } from '#store/diff-layers/diff-layers.ts'
 import { localValue, type StatePosition } from '#store/flat-state.ts'

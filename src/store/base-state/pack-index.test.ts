@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { compareBytes, toHex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import { compareBytes, toHex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { indexPacks, packNumber } from './pack-index.ts'
 

@@ -7,7 +7,7 @@
  *
  *   row = number of its first pack u32 ‖ for each further pack: shared 1 ‖ length 1 ‖ rest of the separator
  */
-import { type ReadTx, INLINE_VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
+import { type ReadTx, INLINE_VALUE_BYTES_MAX, type WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { HASH_BYTES } from './entries.ts'
 import { sharedBytes } from '#store/chunks/page.ts'

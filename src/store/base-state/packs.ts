@@ -7,9 +7,9 @@
  * An account item without a value only identifies the owner of the slots that follow. Every pack starts with
  * an account.
  */
-import { equalBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { INLINE_VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { INLINE_VALUE_BYTES_MAX } from '#base/io/storage/key-value.ts'
 import { ACCOUNT_VALUE_BYTES_MAX } from '#store/rows/rows.ts'
 import { type Entry, HASH_BYTES, NO_SLOT } from './entries.ts'
 

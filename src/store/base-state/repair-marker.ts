@@ -2,8 +2,8 @@
  * The repair marker: the row that records whether the store's state can be trusted, and which copies of the base
  * state have been discarded because the state trie showed them to be wrong.
  */
-import { utf8 } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 import type { Status } from '#store/meta.ts'
 

@@ -2,10 +2,10 @@
  * The state sync marker: a single row that records which keys the synced state covers and for which chain it
  * is valid.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 /**

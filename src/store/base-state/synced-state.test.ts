@@ -1,10 +1,10 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { compareBytes, concatBytes } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { compareBytes, concatBytes } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import {
   addRange,

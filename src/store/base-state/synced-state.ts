@@ -7,12 +7,12 @@
  * in memory, a read costs one disk page. Searching the packs themselves would often load a neighbouring page
  * too.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type KeyValue, reading, type ReadTx, type WriteTx } from '#base/io/storage/key-value.ts'
 import { ByteWriter, putU32, u32 } from '#store/codec/bytes.ts'
 import { insertParts, partKey } from '#store/parts.ts'
 import { type StateSyncMarker, SYNC_MARKER_KEY, putSyncMarker, readSyncMarker } from './sync-marker.ts'

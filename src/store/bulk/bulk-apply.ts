@@ -12,13 +12,13 @@
  * blocks, or these and later ones, are applied again. The same holds for its state trie
  * (trie/bulk-trie.ts).
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { updateHashedState } from '#chain/trie/state-trie.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import { type KeyValue, reading, type Row, type WriteTx } from '#io/storage/key-value.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { updateHashedState } from '#ethereum/chain/trie/state-trie.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { equalBytes, fromHex, release, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { type KeyValue, reading, type Row, type WriteTx } from '#base/io/storage/key-value.ts'
 import { readBlockHash, readHeader, removeBlock } from '#store/rows/chain-rows.ts'
 import { readStoredReceipts } from '#store/stored-block.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#store/rows/block-rows.ts'

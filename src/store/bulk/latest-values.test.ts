@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { LatestValues } from './latest-values.ts'
 import { ValuePacker } from '#store/rows/packed-rows.ts'
 

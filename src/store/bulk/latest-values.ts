@@ -4,8 +4,8 @@
  * short keys would cost more than the writes that it saves. All buffers have the same size, so growing never
  * copies them.
  */
-import { assert } from '#lib/assert.ts'
-import { release } from '#lib/bytes.ts'
+import { assert } from '#base/lib/assert.ts'
+import { release } from '#base/lib/bytes.ts'
 
 /** Maximum number of changes. The index of a change must fit in 21 bits. */
 export const CHANGES_MAX = 2 ** 21

@@ -3,9 +3,9 @@
  * store has the snapshot's value at every block from `sweptAt` on. A snapshot of any such block can therefore
  * replace the base in a single transaction.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 export const BASE_KEY = utf8('base')

@@ -8,10 +8,10 @@
  * The manifest holds the pointer to the root, so a reader can verify one page without reading the whole
  * chunk. Pages of small rows do not cross a multiple of their size, so each lies within one page of the disk.
  */
-import { compareBytes, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { assert } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { compareBytes, concatBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { ByteWriter, getU32, u32 } from '#store/codec/bytes.ts'
 import { decodePage, encodePage, sharedBytes } from './page.ts'
 

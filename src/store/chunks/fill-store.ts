@@ -2,10 +2,10 @@
  * Initialises a store from a snapshot. The identity is written last, so a store whose initialisation was
  * interrupted counts as empty.
  */
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { KeyValue, Row, WriteTx } from '#io/storage/key-value.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { KeyValue, Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import type { JoinPoint } from '#store/base-state/join-point.ts'
 import {
@@ -25,7 +25,7 @@ import { putTrie } from '#store/trie/trie-status.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { setBaseSnapshot } from './sweep.ts'
-import { fromHex } from '#lib/bytes.ts'
+import { fromHex } from '#base/lib/bytes.ts'
 import { u32 } from '#store/codec/bytes.ts'
 
 /** Starts an empty local layer on top of the snapshot with this id. A store of the same feed retains its blocks. */

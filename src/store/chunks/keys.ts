@@ -2,8 +2,8 @@
  * Key encoding of a snapshot's state. Account and slot keys are hashed as in store/base-state/entries.ts, and
  * code keys sort among them.
  */
-import { concatBytes } from '#lib/bytes.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { splitPreimage } from '#store/preimages.ts'
 

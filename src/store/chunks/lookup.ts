@@ -2,10 +2,10 @@
  * Lookups in a snapshot: reads single keys and short ranges directly from its chunk files. Each page is verified
  * against its checksum before use.
  */
-import { compareBytes, concatBytes, equalBytes, fromHex, shortLived } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
-import type { Row } from '#io/storage/key-value.ts'
-import type { ObjectFiles } from '#io/storage/object-store.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex, shortLived } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import type { ObjectFiles } from '#base/io/storage/object-store.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { type Checksum, type Chunk, isPageOf, lengthOf, mayContain, offsetOf } from './chunk.ts'
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'

@@ -2,10 +2,10 @@
  * The snapshot manifest: a JSON document that lists a snapshot's chunks. Its id is the keccak-256 hash of its
  * bytes. See docs/internals/snapshots.md for the format.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { Blob, Chunk } from './chunk.ts'
 
 /** Format version of manifests and chunks. It is independent of the store's schema. */

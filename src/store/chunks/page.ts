@@ -4,7 +4,7 @@
  *
  *   row = shared 1 ‖ length of the rest 1 ‖ rest of the key ‖ length of the value (LEB128) ‖ value
  */
-import type { Row } from '#io/storage/key-value.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { ByteWriter } from '#store/codec/bytes.ts'
 
 export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWriter {

@@ -2,8 +2,8 @@
  * Merges and compares streams of rows that are sorted by key. Rows arrive in batches, because a promise per
  * row would cost more than processing the row.
  */
-import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 
 export type SortedRows = AsyncIterable<readonly Row[]> | Iterable<readonly Row[]>
 

@@ -2,12 +2,12 @@
  * Verifies a snapshot's rows against its state root in a single pass. Only the code hashes are held in
  * memory.
  */
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { RootBuilder } from '#chain/trie/root-builder.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { RootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { encodeAccountLeaf } from '#store/trie/compute-root.ts'

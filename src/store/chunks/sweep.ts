@@ -3,9 +3,9 @@
  * then deletes, in small steps, every local row whose value the snapshot also has. No step changes the result
  * of a read, so the sweep can stop at any point.
  */
-import { assert } from '#lib/assert.ts'
-import { concatBytes, equalBytes } from '#lib/bytes.ts'
-import type { Row, WriteTx } from '#io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import { concatBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { trustNewBase } from '#store/base-state/repair-marker.ts'
 import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { clearedAt } from '#store/cleared-storage.ts'

@@ -2,7 +2,7 @@
  * Derives a snapshot's trie from its state. The rows of the storage tries and those of the account trie come out
  * of one pass over the state, as two sorted streams.
  */
-import type { Row } from '#io/storage/key-value.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { type Entry, splitKey } from '#store/base-state/entries.ts'
 import { TrieRowStream } from '#store/trie/row-stream.ts'
 import { kindOf, splitPlainKey } from './keys.ts'

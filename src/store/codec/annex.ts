@@ -6,12 +6,12 @@
  *     header row  = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
  *     transaction = JSON for the transaction ‖ newline ‖ JSON for its receipt
  */
-import type { BlockJsonChanges, FieldChanges } from '#chain/block/client-json.ts'
-import type { BlockFrame } from '#chain/block/frame.ts'
-import { hasUnknownParts } from '#chain/block/opaque.ts'
-import { payloadTo } from '#chain/codec/rlp-scan.ts'
-import { isOpaque } from '#chain/transaction/transaction.ts'
-import { concatBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
+import type { BlockJsonChanges, FieldChanges } from '#ethereum/chain/block/client-json.ts'
+import type { BlockFrame } from '#ethereum/chain/block/frame.ts'
+import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
+import { payloadTo } from '#ethereum/chain/codec/rlp-scan.ts'
+import { isOpaque } from '#ethereum/chain/transaction/transaction.ts'
+import { concatBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 
 export interface BlockAnnex {
   readonly withoutRules: boolean

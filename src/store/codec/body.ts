@@ -3,8 +3,8 @@
  * withdrawals. All other fields are derived from these. An opaque block continues with the annexes of its
  * transactions and its extra elements.
  */
-import type { Address } from '#chain/block/block-ref.ts'
-import type { Block, Withdrawal } from '#chain/block/frame.ts'
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
 import { ByteReader, ByteWriter, getU32 } from './bytes.ts'
 
 /** A body before its transactions and ommers are decoded. */

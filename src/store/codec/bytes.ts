@@ -2,7 +2,7 @@
  * Binary encoding primitives of the store: big-endian integers, and byte strings with a four-byte length
  * prefix.
  */
-import { assert, assertStored } from '#lib/assert.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
 
 /** Encodes an unsigned 32-bit integer, such as a block number or index, as four big-endian bytes. */
 export function u32(value: number): Uint8Array {

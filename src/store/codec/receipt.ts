@@ -4,10 +4,10 @@
  *
  *   log row = topic count 1 ‖ transaction index 4 ‖ address 20 ‖ topics ‖ data
  */
-import type { Address } from '#chain/block/block-ref.ts'
-import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { assertStored } from '#lib/assert.ts'
-import { shortLived } from '#lib/bytes.ts'
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { shortLived } from '#base/lib/bytes.ts'
 import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
 
 const STATE_ROOT = 2

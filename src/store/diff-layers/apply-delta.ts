@@ -2,13 +2,13 @@
  * Writes the delta of a new head block as a diff layer. No state is read for this, unless the block clears an
  * account's storage.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
-import { row } from '#chain/delta/delta-builder.ts'
-import { assert } from '#lib/assert.ts'
-import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import type { WriteTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
+import { row } from '#ethereum/chain/delta/delta-builder.ts'
+import { assert } from '#base/lib/assert.ts'
+import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { WriteTx } from '#base/io/storage/key-value.ts'
 import { clearedAt, markCleared, NO_ROW } from '#store/cleared-storage.ts'
 import { ChangesWriter, Entry } from '#store/history/history.ts'
 import type { Status } from '#store/meta.ts'

@@ -6,9 +6,9 @@
  * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before ‖ length 1 ‖ preimage`. Only a
  * partial-state store fills in the values before, and only a store with the full state the preimages of slots.
  */
-import { assertStored } from '#lib/assert.ts'
-import { concatBytes, utf8 } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { concatBytes, utf8 } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { partKey, appendParts, removeParts } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'

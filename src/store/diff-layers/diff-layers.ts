@@ -2,8 +2,8 @@
  * Reads state from diff layers. As in geth, the newest blocks are served from their own lists of changes, and
  * are merged into the state tables later in batches (README.md).
  */
-import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { mergedTo, type Status } from '#store/meta.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { rowIn } from '#store/history/runs.ts'

@@ -3,9 +3,9 @@
  * rows of its keys, their history and the next key in one transaction, so no merge progress is kept in
  * memory.
  */
-import { equalBytes } from '#lib/bytes.ts'
-import type { Prefetcher } from '#lib/prefetcher.ts'
-import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import type { Prefetcher } from '#base/lib/prefetcher.ts'
+import { type KeyValue, reading, type WriteTx } from '#base/io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
 import { PreimageWriter, prunePreimages, VISITS_PER_DELETION } from '#store/preimages.ts'

@@ -2,11 +2,11 @@
  * Reverts the state changes of the head block and rebuilds its original delta. If the block is still a diff
  * layer, the layer is dropped. If it has been merged, the state tables are restored from history.
  */
-import { wordKey } from '#chain/codec/map-key.ts'
-import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { WriteTx } from '#io/storage/key-value.ts'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { WriteTx } from '#base/io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { isNoRow, unmarkCleared } from '#store/cleared-storage.ts'
 import { u32 } from '#store/codec/bytes.ts'

@@ -2,10 +2,10 @@
  * Prunes blocks, oldest first, with their receipts, logs and index entries. A block is deleted in the transaction that
  * moves the store's oldest block past it, so a reader sees all of it or nothing.
  */
-import type { Compressor } from '#io/compress.ts'
-import type { WriteTx } from '#io/storage/key-value.ts'
-import { assert } from '#lib/assert.ts'
-import { fromHex } from '#lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { WriteTx } from '#base/io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import { fromHex } from '#base/lib/bytes.ts'
 import { HASHES_BELOW_MIN } from '#store/base-state/join-point.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { prunePostings } from '#store/log-index/log-postings.ts'

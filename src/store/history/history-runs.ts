@@ -6,8 +6,8 @@
  *
  * The value of a state history row is a list of entries.
  */
-import { compareBytes, concatBytes } from '#lib/bytes.ts'
-import type { ReadTx, Row } from '#io/storage/key-value.ts'
+import { compareBytes, concatBytes } from '#base/lib/bytes.ts'
+import type { ReadTx, Row } from '#base/io/storage/key-value.ts'
 import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'

@@ -3,12 +3,12 @@
  * their previous values. Undo reads both, and pruning (pruning.ts) deletes both. Every row of `changes` can
  * be decoded on its own.
  */
-import type { DeltaPreimages } from '#chain/delta/delta.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { DeltaPreimages } from '#ethereum/chain/delta/delta.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES, partKey } from '#store/parts.ts'
-import type { ChangedKeys } from '#store/snapshot.ts'
+import type { ChangedKeys } from '#store/store-view.ts'
 import { columnOf } from '#store/rows/delta-columns.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 

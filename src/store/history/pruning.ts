@@ -3,7 +3,7 @@
  * is pruned in bounded steps. Previous state values are deleted once their whole segment is outside the
  * history window.
  */
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { removeHistory, findPrunableRow } from './segments.ts'
 import { mergedTo, type Status } from '#store/meta.ts'

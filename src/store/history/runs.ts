@@ -6,7 +6,7 @@
  * A row's key is the run's prefix followed by the row's *last* entry, so a single seek finds the row with the
  * first entry at or after any key.
  */
-import type { ReadTx, Row, Table, WriteTx } from '#io/storage/key-value.ts'
+import type { ReadTx, Row, Table, WriteTx } from '#base/io/storage/key-value.ts'
 
 export interface RunLayout<Entry> {
   readonly table: Table

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import { equalBytes, toHex, utf8 } from '#lib/bytes.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
+import { equalBytes, toHex, utf8 } from '#base/lib/bytes.ts'
 import {
   countSegments,
   findPrunableRow,

@@ -8,8 +8,8 @@
  * still (widening). A reader then searches a few short segments near the head and a few wide ones further
  * back. A key's older changes move first, so during a move a reader checks the wider segment first.
  */
-import { assert } from '#lib/assert.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { findEntry, STATE_HISTORY, TRIE_HISTORY, valueOf } from './history-runs.ts'
 import { moveToRun } from './runs.ts'

@@ -5,8 +5,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
-import { reading } from '#io/storage/key-value.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { reading } from '#base/io/storage/key-value.ts'
+import { utf8 } from '#base/lib/bytes.ts'
 import { openLmdb } from './key-value.ts'
 import { isPatched } from './load.ts'
 
@@ -75,7 +75,7 @@ test('--map-size reaches the stores of a command', OWN_BUILD, () => {
 })
 
 test('WebAssembly memories that exhaust the address space are an error', OWN_BUILD, () => {
-  const code = `const { KeccakStream } = await import(${JSON.stringify(import.meta.resolve('#wasm/keccak-stream.ts'))})
+  const code = `const { KeccakStream } = await import(${JSON.stringify(import.meta.resolve('#ethereum/revm/keccak-stream.ts'))})
     try {
       Array.from({ length: 100 }, () => new KeccakStream())
     } catch (error) {

@@ -5,8 +5,8 @@
 import { closeSync, fstatSync, openSync, readSync, rmSync, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { checksum } from '#io/node/checksum/crc32c.ts'
-import { Fault } from '#lib/fault.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { isPatched } from './load.ts'
 
 export const PAGE_BYTES = 4_096

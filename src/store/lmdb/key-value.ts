@@ -7,11 +7,11 @@ import { accessSync, constants, existsSync, fstatSync, fsyncSync, statfsSync, st
 import { constants as osConstants } from 'node:os'
 import { dirname } from 'node:path'
 import type { RootDatabase, RootDatabaseOptions } from 'lmdb'
-import { assert } from '#lib/assert.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
-import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import { addressSpaceBytes, chosenMapSize } from '#io/node/memory/address-space.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
+import { lockDirectory } from '#base/io/node/disk/directory-lock.ts'
+import { addressSpaceBytes, chosenMapSize } from '#base/io/node/memory/address-space.ts'
 import { Checkpoints, findCheckpoint, NO_COMMIT, settle } from './checkpoints.ts'
 import {
   checkFormat,
@@ -31,8 +31,8 @@ import { isPatched, lmdb } from './load.ts'
 import { pageCache } from './page-loader.ts'
 import { storeLimits } from './limits.ts'
 import { halvings, mapSizeFor } from './map-size.ts'
-import { warnOfFallback } from '#io/node/process/native-modules.ts'
-import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { warnOfFallback } from '#base/io/node/process/native-modules.ts'
+import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 
 export interface LmdbOptions {
   readonly path: string
@@ -49,7 +49,7 @@ export interface LmdbOptions {
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
    */
   readonly access?: 'random'
-  /** Disk space that a writer must leave free (io/storage/disk-floor.ts). */
+  /** Disk space that a writer must leave free (base/io/storage/disk-floor.ts). */
   readonly floorBytes?: number
   /** Overrides the size of the memory map, which follows from `--map-size`, or else from the disk. */
   readonly mapBytes?: number

@@ -1,5 +1,5 @@
 /** Limits of an LMDB store. */
-import type { LimitTable } from '#lib/limit.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
 
 export const storeLimits = {
   diskReserveBytes: {

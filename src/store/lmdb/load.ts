@@ -4,7 +4,7 @@
  */
 import { createRequire } from 'node:module'
 import type * as Lmdb from 'lmdb'
-import { LMDB_PREBUILD, loadNative } from '#io/node/process/native-modules.ts'
+import { LMDB_PREBUILD, loadNative } from '#base/io/node/process/native-modules.ts'
 
 const require = createRequire(import.meta.url)
 

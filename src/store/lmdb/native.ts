@@ -7,8 +7,8 @@
  * transactions. Their contents are valid until the next call.
  */
 import type { Database } from 'lmdb'
-import { assert } from '#lib/assert.ts'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#base/io/storage/key-value.ts'
 import { lmdb } from './load.ts'
 
 export interface Cursor {

@@ -6,7 +6,7 @@ import { closeSync, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'
 
 const KEY = Uint8Array.of(1)

@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { reading, type ReadTx, type Row } from '#io/storage/key-value.ts'
-import { Trials, WOULD_BLOCK } from '#io/storage/page-cache.ts'
-import { toHex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import { reading, type ReadTx, type Row } from '#base/io/storage/key-value.ts'
+import { Trials, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { dataFile } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
 import { isPatched } from './load.ts'
@@ -140,7 +140,7 @@ test('a worker can be terminated while its loads are in flight', options, async 
   const source = `
     import { parentPort } from 'node:worker_threads'
     import { pageCache } from '${import.meta.resolve('./page-loader.ts')}'
-    import { Trials } from '${import.meta.resolve('#io/storage/page-cache.ts')}'
+    import { Trials } from '${import.meta.resolve('#base/io/storage/page-cache.ts')}'
     const ranges = Array.from({ length: 50_000 }, (_, offset) => ({ file: ${file.fd}, offset, length: 1e6 }))
     try { pageCache.run(new Trials(), () => pageCache.miss(ranges)) } catch { parentPort.postMessage(0) }`
   for (let i = 0; i < 3; i++) {

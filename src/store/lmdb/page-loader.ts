@@ -3,9 +3,9 @@
  * With another build, all reads block.
  */
 import { closeSync, existsSync, openSync, readSync } from 'node:fs'
-import { PageCache, type PageLoader } from '#io/storage/page-cache.ts'
-import { loadNative } from '#io/node/process/native-modules.ts'
-import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { PageCache, type PageLoader } from '#base/io/storage/page-cache.ts'
+import { loadNative } from '#base/io/node/process/native-modules.ts'
+import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { PAGE_BYTES } from './data-file.ts'
 
 interface NativeLoader {

@@ -8,9 +8,9 @@
  */
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { constants } from 'node:os'
-import { Fault } from '#lib/fault.ts'
-import { findShortage, freeDiskBytes } from '#io/node/disk/free-space.ts'
-import type { WriteSpace } from '#io/storage/key-value.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { findShortage, freeDiskBytes } from '#base/io/node/disk/free-space.ts'
+import type { WriteSpace } from '#base/io/storage/key-value.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { storeLimits } from './limits.ts'
 

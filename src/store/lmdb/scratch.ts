@@ -4,12 +4,12 @@
  */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { lockDirectory } from '#io/node/disk/directory-lock.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { lockDirectory } from '#base/io/node/disk/directory-lock.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'
-import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 
 /**
  * Opens an empty scratch store under `path`, and removes the directory when `scope` closes. The caller may

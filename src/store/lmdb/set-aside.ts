@@ -20,7 +20,7 @@ import {
 } from 'node:fs'
 import { constants } from 'node:os'
 import { basename, join } from 'node:path'
-import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { lockDirectory } from '#base/io/node/disk/directory-lock.ts'
 import {
   bytesOnDisk,
   damaged,
@@ -32,7 +32,7 @@ import {
   readAt,
   withFile,
 } from './data-file.ts'
-import { ifPossible } from '#io/node/disk/if-possible.ts'
+import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 
 /** The last is Linux's EUCLEAN. File systems return it, or EBADMSG, if their own records of a file are damaged. */
 const UNREADABLE = [constants.errno.EIO, constants.errno.EBADMSG, 117]

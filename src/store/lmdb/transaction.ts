@@ -2,8 +2,14 @@
  * An LMDB transaction over all tables: either a reader's snapshot, or the writer's transaction, which sees
  * its own writes.
  */
-import { assert, lastRead } from '#lib/assert.ts'
-import { KEY_BYTES_MAX, type Row, type Table, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
+import { assert, lastRead } from '#base/lib/assert.ts'
+import {
+  KEY_BYTES_MAX,
+  type Row,
+  type Table,
+  VALUE_BYTES_MAX,
+  type WriteTx,
+} from '#base/io/storage/key-value.ts'
 import {
   type Buffers,
   type Cursor,

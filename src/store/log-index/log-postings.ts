@@ -3,8 +3,8 @@
  * up to `Status.indexed`. Each block first gets a run of its own. Runs are later joined into wider ones, so
  * that a query needs one search per 128 blocks.
  */
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import type { ReadTx, Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
 import type { Status } from '#store/meta.ts'

@@ -3,14 +3,14 @@
  * returns few, so every log is read into the same buffer and its fields are exposed as offsets instead of
  * being decoded.
  */
-import type { Log } from '#chain/transaction/receipt.ts'
-import { assertStored } from '#lib/assert.ts'
-import { copyOf, release } from '#lib/bytes.ts'
-import type { ReadTx, Row } from '#io/storage/key-value.ts'
+import type { Log } from '#ethereum/chain/transaction/receipt.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { copyOf, release } from '#base/lib/bytes.ts'
+import type { ReadTx, Row } from '#base/io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
 import { PART_BYTES } from '#store/parts.ts'
-import type { StoredLog } from '#store/snapshot.ts'
+import type { StoredLog } from '#store/store-view.ts'
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
 

@@ -3,8 +3,8 @@
  * (address or topic) that has been most selective so far is read first, and the others only for the remaining
  * blocks. The cost of a query therefore depends on its matches, not on its most common term.
  */
-import { type Pace, unpaced } from '#lib/pace.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { ANY_LOG, type BlockRange, EPOCH_BLOCKS, runsOf, visitPostings } from './posting-runs.ts'
 import { ADDRESS, termHash } from './log-term.ts'
 

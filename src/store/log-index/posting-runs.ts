@@ -6,8 +6,8 @@
  *     posting (53 bits) = term 30 ‖ block within the epoch 7 ‖ log index 16
  *     row key (bytes)   = 0xf0 + level ‖ first block 4 ‖ last posting 8
  */
-import { concatBytes } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'

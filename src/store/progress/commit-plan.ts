@@ -6,9 +6,9 @@
  * later transaction undoes or applies some blocks, and the last one removes the plan. The store's head shows
  * the progress. A writer that finds a plan completes it before any other work.
  */
-import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { Heads } from '#store/identity.ts'
 
 export interface CommitPlan {

@@ -2,7 +2,7 @@
  * Estimates how many rows applying or undoing a block writes. Commits are limited by rows because a
  * transaction keeps its dirty pages in memory.
  */
-import type { Frame } from '#chain/block/frame.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
 
 /** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
 export const BATCHED_ROWS_MAX = 4_000

@@ -2,7 +2,7 @@
  * Encodes the feed progress that the applier stores with every block: where it is in the feed, and the
  * fork-choice state at that point.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 
 export interface FeedProgress {
   /** Feed position of the record that decided the store's head, safe and finalized blocks. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { toHex } from '#lib/bytes.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import {
   pruneRemoved,
   retainRemoved,

@@ -5,10 +5,10 @@
  *
  * The copies are stored in the side-chain table, with a queue that lists them in order of removal.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { Header } from '#chain/header/header.ts'
-import { assertStored } from '#lib/assert.ts'
-import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 
 export const REMOVED_SECONDS_MAX = 86_400
 export const REMOVED_BLOCKS_MAX = 4_096

@@ -2,9 +2,9 @@
  * The part of a replica's shared status that describes the nodes: their settings, and the priority fee
  * that they suggested at each recent block. The applier writes it, and RPC and compute threads read it.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { CLIENT_SETTINGS, type ClientSettings } from '#chain/client-settings.ts'
-import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { CLIENT_SETTINGS, type ClientSettings } from '#ethereum/chain/client-settings.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 const NAMES = [...CLIENT_SETTINGS, 'highestGasCap'] as const
 type Learned = ClientSettings & { readonly highestGasCap?: number }

@@ -5,17 +5,17 @@
  * Correctness depends on the commit sequence, which the applier increments *before* it commits. A reader
  * whose snapshot has an older sequence can therefore detect that a newer commit may exist.
  */
-import type { HeadMove } from '#chain/block/head-move.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import {
   type ConditionCode,
   conditionBits,
   conditionsIn,
   PUBLIC_CONDITIONS,
   notReadyReason,
-} from '#telemetry/condition-table.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
+} from '#base/telemetry/condition-table.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
-import type { Rollbacks } from '#chain/block/decided-head.ts'
+import type { Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 
 const FIELDS = {
   sequence: 0,

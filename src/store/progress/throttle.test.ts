@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createThrottle, pauseAfter } from './throttle.ts'
 
 test('createThrottle limits requests and response processing to the duty cycle', async () => {

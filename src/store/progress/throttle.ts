@@ -3,7 +3,7 @@
  * a pause proportional to their duration, so a source that is busy or has a slow disk receives fewer
  * requests. Local work counts too, because it often runs on the same machine as the source.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 /**
  * No request takes longer than this. A longer interval means that the process was suspended, which caused no

@@ -3,10 +3,10 @@
  * another thread can prepare the rows and the single writer only has to write them. All fields are plain data
  * that can be transferred between threads.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
-import { row } from '#chain/delta/delta-builder.ts'
-import type { Compressor } from '#io/compress.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Frame, type Level, refOf } from '#ethereum/chain/block/frame.ts'
+import { row } from '#ethereum/chain/delta/delta-builder.ts'
+import type { Compressor } from '#base/io/compress.ts'
 import { putBlock } from './chain-rows.ts'
 import { accountRow, fillAccountKey, fillSlotKey, slotRow } from './delta-columns.ts'
 import { RowPacker, ValuePacker } from './packed-rows.ts'

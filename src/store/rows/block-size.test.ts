@@ -1,9 +1,9 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import type { Block } from '#chain/block/frame.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
 import { blockSize } from './block-size.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 

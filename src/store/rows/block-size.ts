@@ -2,11 +2,11 @@
  * Computes the `size` field of eth_getBlock responses, the length of the block's RLP, without encoding the
  * block.
  */
-import { isOwnRlp } from '#chain/block/block-rlp.ts'
-import { isUntyped } from '#chain/block/envelope.ts'
-import type { Block, Withdrawal } from '#chain/block/frame.ts'
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpOf } from '#chain/codec/rlp-fields.ts'
+import { isOwnRlp } from '#ethereum/chain/block/block-rlp.ts'
+import { isUntyped } from '#ethereum/chain/block/envelope.ts'
+import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
 
 export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals' | 'extraElements'> & {
   /** Each transaction in its canonical encoding. */

@@ -10,11 +10,11 @@
  * A small body is `provenance 35 ‖ its only group`. Earlier releases wrote no index, and had transactions in the last
  * group. They follow the offsets, and so can read this layout too.
  */
-import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
-import { assertStored } from '#lib/assert.ts'
-import { concatBytes, copyOf } from '#lib/bytes.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import { type Block, type Frame, LEVELS, SOURCES } from '#ethereum/chain/block/frame.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { concatBytes, copyOf } from '#base/lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { type Body, decodeBody, encodeBody } from '#store/codec/body.ts'
 import { ByteReader, ByteWriter, getU32, u32 } from '#store/codec/bytes.ts'
 import { FIRST_RECEIPT, type ReceiptPosition, skipReceipts } from '#store/codec/receipt.ts'

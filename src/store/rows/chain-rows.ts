@@ -3,15 +3,15 @@
  * block hash and transaction hash. A `blockHashes` row holds the block's own hash, followed by its
  * transaction hashes. BLOCKHASH and responses without full transactions read only this row.
  */
-import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
-import { contractAddressOf } from '#chain/transaction/sender.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import type { Header } from '#chain/header/header.ts'
-import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import { concatBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { Address, BlockHash, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { contractAddressOf } from '#ethereum/chain/transaction/sender.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromRlp, timestampIn } from '#ethereum/chain/header/header-rlp.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { concatBytes, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import {
   decodeReceipt,

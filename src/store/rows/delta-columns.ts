@@ -2,7 +2,7 @@
  * Converts the columns of a delta to store rows. It copies with loops instead of creating views, because keys
  * are short and a block has thousands of them.
  */
-import type { AccountColumns, SlotColumns } from '#chain/delta/delta.ts'
+import type { AccountColumns, SlotColumns } from '#ethereum/chain/delta/delta.ts'
 import { encodeAccount, encodeSlot } from './rows.ts'
 
 const ABSENT = new Uint8Array()

@@ -2,10 +2,10 @@
  * Precomputes the store rows of a block from before the feed, including those of the log index. This needs no
  * access to the store, so another thread can do it. All fields are plain data.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type BlockFrame, refOf } from '#chain/block/frame.ts'
-import type { Compressor } from '#io/compress.ts'
-import { concatBytes } from '#lib/bytes.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type BlockFrame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
 import { indexReceipts } from '#store/log-index/log-postings.ts'
 import { type BlockSink, putBlock } from './chain-rows.ts'
 import { RowPacker } from './packed-rows.ts'

@@ -6,8 +6,8 @@
  *   row          = kind 1 ‖ table 1 ‖ key length 2 ‖ value length 2 ‖ key ‖ value
  *   latest value = key ‖ value length 1 ‖ value
  */
-import { assert, assertStored } from '#lib/assert.ts'
-import { TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { TABLES, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
 import { addLocation, type BlockSink } from './chain-rows.ts'
 
 const KINDS = ['put', 'append', 'insert', 'location'] as const

@@ -3,9 +3,9 @@
  * keccak-256, as in Ethereum's tries. History and change lists mix both kinds of keys, so there each key
  * is prefixed with a tag.
  */
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { assertStored } from '#lib/assert.ts'
-import { concatBytes, copyOf, fromHex } from '#lib/bytes.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { concatBytes, copyOf, fromHex } from '#base/lib/bytes.ts'
 
 /**
  * A tagged key is `tag ‖ account hash` or `tag ‖ account hash ‖ slot hash`. `changes` and `history` contain the same

@@ -3,10 +3,10 @@
  * applied, undone and kept on a side chain like any other. It does not match the roots in its header, and
  * must never leave the replica.
  */
-import type { Frame } from '#chain/block/frame.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
-import type { Part } from '#chain/part.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import type { Part } from '#ethereum/chain/part.ts'
 
 const NONE = new Uint8Array(0)
 const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }

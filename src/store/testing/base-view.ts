@@ -1,5 +1,5 @@
 /** Reads a base store by plain keys, for tests and checkers. */
-import type { StateView } from '#chain/state-view.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
 import type { BaseReader } from '#store/base-state/base.ts'
 import { transientAccountKey, transientSlotKey } from '#store/base-state/hashed-keys.ts'
 import { lookUpAccount, lookUpSlot } from '#store/rows/rows.ts'

@@ -1,6 +1,6 @@
 /** Test helper that dumps the rows of a store as text, so that two stores can be compared table by table. */
-import { toHex } from '#lib/bytes.ts'
-import { type KeyValue, reading, type Row, TABLES, type Table } from '#io/storage/key-value.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { type KeyValue, reading, type Row, TABLES, type Table } from '#base/io/storage/key-value.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { prune } from '#store/history/pruning.ts'
 import { EPOCH_BLOCKS, POSTINGS } from '#store/log-index/posting-runs.ts'

@@ -3,22 +3,22 @@
  * consistent. The blocks are never executed, so the roots in their headers are meaningless. To build a fork,
  * pass an explicit `parent` and a different `extra`.
  */
-import type { Address, BlockHash } from '#chain/block/block-ref.ts'
-import { logsBloom } from '#chain/transaction/bloom.ts'
-import type { AccountChange, Code, SlotChange } from '#chain/delta/delta.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
-import type { Frame, Level, Withdrawal } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import type { Header } from '#chain/header/header.ts'
-import { headerFromFields } from '#chain/header/header-rlp.ts'
-import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { bigintTo, toHex, trimZeros, utf8 } from '#lib/bytes.ts'
+import type { Address, BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { logsBloom } from '#ethereum/chain/transaction/bloom.ts'
+import type { AccountChange, Code, SlotChange } from '#ethereum/chain/delta/delta.ts'
+import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import type { Frame, Level, Withdrawal } from '#ethereum/chain/block/frame.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
+import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { bigintTo, toHex, trimZeros, utf8 } from '#base/lib/bytes.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
+import { ETHEREUM } from '#ethereum/chain/ethereum/rule-set.ts'
 
 const CHAIN_ID = 31_337n
 const GAS = 21_000n

@@ -1,5 +1,5 @@
 /** Test helper that simulates a process being killed between two store transactions. */
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 
 export class Killed extends Error {}
 

@@ -1,4 +1,4 @@
-import { keyValueContract } from '#io/storage/key-value.contract.ts'
+import { keyValueContract } from '#base/io/storage/key-value.contract.ts'
 import { memoryKeyValue } from './memory-key-value.ts'
 
 keyValueContract({ name: 'memory', open: memoryKeyValue, numRuns: 100 })

@@ -3,10 +3,10 @@
  * committed, so a snapshot is just a reference. Like LMDB's shared buffer, a returned value is overwritten by
  * the next call, so tests catch callers that hold on to one.
  */
-import { assert } from '#lib/assert.ts'
-import { compareBytes } from '#lib/bytes.ts'
-import type { KeyValue, ReadTx, Row, Table, WriteTx } from '#io/storage/key-value.ts'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import { compareBytes } from '#base/lib/bytes.ts'
+import type { KeyValue, ReadTx, Row, Table, WriteTx } from '#base/io/storage/key-value.ts'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#base/io/storage/key-value.ts'
 
 const CHUNK_ROWS_MAX = 64
 const POISON = 0xee

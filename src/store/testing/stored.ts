@@ -1,6 +1,6 @@
 /** A no-op `Compressor` implementation for tests and the simulation. */
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
 
 export const stored: Compressor = {
   codec: 'stored',

@@ -1,8 +1,8 @@
 /** Test fixtures for the trie's build: a world's entries in hash order, and base states that hold them. */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, compareBytes, toHex } from '#lib/bytes.ts'
-import type { KeyValue, Row } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, compareBytes, toHex } from '#base/lib/bytes.ts'
+import type { KeyValue, Row } from '#base/io/storage/key-value.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY, keyOf, NO_SLOT } from '#store/base-state/entries.ts'
 import { addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
 import { type Chunk, ChunkWriter } from '#store/chunks/chunk.ts'

@@ -2,10 +2,10 @@
  * Fixtures for trie tests: small world states, and chains between them with correct deltas and state roots.
  */
 import fc from 'fast-check'
-import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
-import { stateRoot } from '#chain/block/roots.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { bigintTo, fromHex } from '#lib/bytes.ts'
+import type { AccountChange, SlotChange } from '#ethereum/chain/delta/delta.ts'
+import { stateRoot } from '#ethereum/chain/block/roots.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { bigintTo, fromHex } from '#base/lib/bytes.ts'
 import { createChainBuilder, type ChainBuilder, makeAddress } from './frame-builder.ts'
 
 export const ADDRESSES = Array.from({ length: 24 }, (_, i) => makeAddress(i + 1))

@@ -2,10 +2,10 @@
  * Computes the changes that make one range of a trie equal to the base state. In a first build the trie has no
  * leaves there. When a range is built again, the leaves that the base state lacks must also be removed.
  */
-import { leavesFrom } from '#chain/trie/leaves.ts'
-import { ACCOUNTS, accountOfRow, storageOwner } from '#chain/trie/rows.ts'
-import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import { leavesFrom } from '#ethereum/chain/trie/leaves.ts'
+import { ACCOUNTS, accountOfRow, storageOwner } from '#ethereum/chain/trie/rows.ts'
+import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { ReadTx } from '#base/io/storage/key-value.ts'
 import {
   afterAccount,
   compareEntries,

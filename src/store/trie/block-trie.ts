@@ -1,17 +1,17 @@
 /**
  * Updates the stored state trie block by block. The `trie` table holds the rows of the latest state
- * (chain/trie/rows.ts), and `trieChanges` holds the references that each block replaced (change-sets.ts).
+ * (ethereum/chain/trie/rows.ts), and `trieChanges` holds the references that each block replaced (change-sets.ts).
  * Undo restores these without hashing.
  */
-import type { Delta } from '#chain/delta/delta.ts'
-import { decodeBranch, encodeBranch } from '#chain/trie/branch-row.ts'
-import { emptyBranch } from '#chain/trie/reference.ts'
-import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from '#chain/trie/rows.ts'
-import { updateStateTrie } from '#chain/trie/state-trie.ts'
-import { trieRootOf } from '#chain/trie/update.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { Prefetcher } from '#lib/prefetcher.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { Delta } from '#ethereum/chain/delta/delta.ts'
+import { decodeBranch, encodeBranch } from '#ethereum/chain/trie/branch-row.ts'
+import { emptyBranch } from '#ethereum/chain/trie/reference.ts'
+import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from '#ethereum/chain/trie/rows.ts'
+import { updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
+import { trieRootOf } from '#ethereum/chain/trie/update.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { Prefetcher } from '#base/lib/prefetcher.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { historyKey, keyedTo, type Widening } from '#store/history/segments.ts'
 import {
   type Entry,

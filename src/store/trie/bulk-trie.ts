@@ -6,10 +6,10 @@
  * Each transaction writes a whole batch of leaves, so after a crash the rows still form a trie. Some of its
  * leaves are then newer than the head, and applying the same blocks again overwrites them.
  */
-import { ACCOUNTS, rootKey, storageOwner, type TrieRows } from '#chain/trie/rows.ts'
-import { noChanges, updateHashedState } from '#chain/trie/state-trie.ts'
-import { trieRootOf } from '#chain/trie/update.ts'
-import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
+import { ACCOUNTS, rootKey, storageOwner, type TrieRows } from '#ethereum/chain/trie/rows.ts'
+import { noChanges, updateHashedState } from '#ethereum/chain/trie/state-trie.ts'
+import { trieRootOf } from '#ethereum/chain/trie/update.ts'
+import { type KeyValue, reading, type Row } from '#base/io/storage/key-value.ts'
 import { trieReader } from './block-trie.ts'
 import { RowBuffer, type RowWrite } from './row-buffer.ts'
 import { changesOfRows } from './state-changes.ts'

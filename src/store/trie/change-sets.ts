@@ -11,10 +11,10 @@
  * old blocks therefore move to `trieHistory`, one row each, where history/segments.ts compacts them further.
  * The rows here then only list the moved references, so that these can be pruned.
  */
-import { type Reference, referenceBytes } from '#chain/trie/reference.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { compareBytes, concatBytes } from '#lib/bytes.ts'
-import { type ReadTx, type Row, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
+import { type Reference, referenceBytes } from '#ethereum/chain/trie/reference.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { compareBytes, concatBytes } from '#base/lib/bytes.ts'
+import { type ReadTx, type Row, VALUE_BYTES_MAX, type WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 

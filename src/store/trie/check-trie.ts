@@ -2,8 +2,8 @@
  * Verifies the rows of a state trie by hashing every leaf and branch again. Only the branches of one path are held
  * in memory.
  */
-import { decodeBranch } from '#chain/trie/branch-row.ts'
-import { setNibble } from '#chain/trie/nibbles.ts'
+import { decodeBranch } from '#ethereum/chain/trie/branch-row.ts'
+import { setNibble } from '#ethereum/chain/trie/nibbles.ts'
 import {
   branchReference,
   branchRlp,
@@ -14,13 +14,20 @@ import {
   leafReference,
   leafValueOf,
   type Reference,
-} from '#chain/trie/reference.ts'
-import { ACCOUNTS, branchKey, type Owner, rootKey, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import { storageRootIn } from '#chain/trie/state-trie.ts'
-import { rootHash } from '#chain/trie/update.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
+} from '#ethereum/chain/trie/reference.ts'
+import {
+  ACCOUNTS,
+  branchKey,
+  type Owner,
+  rootKey,
+  storageOwner,
+  type TrieReader,
+} from '#ethereum/chain/trie/rows.ts'
+import { storageRootIn } from '#ethereum/chain/trie/state-trie.ts'
+import { rootHash } from '#ethereum/chain/trie/update.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 
 /** Number of leaves between two progress reports. */
 const PROGRESS_INTERVAL = 10_000

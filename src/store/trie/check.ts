@@ -3,13 +3,13 @@
  * against the head's header and compared with the flat state, which identifies the first key that differs.
  * Otherwise only the root of the flat state is compared.
  */
-import { leafValue } from '#chain/trie/leaves.ts'
-import { ACCOUNTS, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import { accountRlp, type HashedChanges } from '#chain/trie/state-trie.ts'
-import { trieRootOf } from '#chain/trie/update.ts'
-import { assert } from '#lib/assert.ts'
-import { compareBytes, equalBytes, toHex } from '#lib/bytes.ts'
-import type { KeyValue, ReadTx, Row } from '#io/storage/key-value.ts'
+import { leafValue } from '#ethereum/chain/trie/leaves.ts'
+import { ACCOUNTS, storageOwner, type TrieReader } from '#ethereum/chain/trie/rows.ts'
+import { accountRlp, type HashedChanges } from '#ethereum/chain/trie/state-trie.ts'
+import { trieRootOf } from '#ethereum/chain/trie/update.ts'
+import { assert } from '#base/lib/assert.ts'
+import { compareBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
+import type { KeyValue, ReadTx, Row } from '#base/io/storage/key-value.ts'
 import { type Entry, FIRST_KEY, keyOf, NO_SLOT, splitKey } from '#store/base-state/entries.ts'
 import { readHeader } from '#store/rows/chain-rows.ts'
 import { readStatus } from '#store/meta.ts'

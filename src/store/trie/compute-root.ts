@@ -1,8 +1,8 @@
 /** Computes a state root from the state's entries in key order, without storing a trie. */
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { RootBuilder } from '#chain/trie/root-builder.ts'
-import { equalBytes, toHex, trimZeros } from '#lib/bytes.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { RootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import { equalBytes, toHex, trimZeros } from '#base/lib/bytes.ts'
 import type { Entry } from '#store/base-state/entries.ts'
 import { codeHashIn, decodeAccount } from '#store/rows/rows.ts'
 import { type Difference, difference } from './check-trie.ts'

@@ -1,15 +1,15 @@
-/** Reads nodes of a store's trie for a master that heals a gap (master/publish/healer.ts). */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { Header } from '#chain/header/header.ts'
-import { prove } from '#chain/trie/proof.ts'
-import { ACCOUNTS, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { trieRootOf } from '#chain/trie/update.ts'
-import type { Row } from '#io/storage/key-value.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
+/** Reads nodes of a store's trie for a master that heals a gap (master/gaps/healer.ts). */
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { prove } from '#ethereum/chain/trie/proof.ts'
+import { ACCOUNTS, storageOwner, type TrieReader } from '#ethereum/chain/trie/rows.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { trieRootOf } from '#ethereum/chain/trie/update.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { splitKey } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 /** Nodes in one request, which keeps the read short. */
 export const TRIE_NODES_MAX = 256

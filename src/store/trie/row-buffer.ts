@@ -1,7 +1,7 @@
 /** Holds writes to the trie in memory, so that a root can be computed before anything is stored. */
-import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
-import { equalBytes, shortLivedCopy } from '#lib/bytes.ts'
-import type { WriteTx } from '#io/storage/key-value.ts'
+import type { TrieReader, TrieRows } from '#ethereum/chain/trie/rows.ts'
+import { equalBytes, shortLivedCopy } from '#base/lib/bytes.ts'
+import type { WriteTx } from '#base/io/storage/key-value.ts'
 
 export interface RowWrite {
   readonly key: Uint8Array

@@ -10,12 +10,12 @@ import {
   rootKey,
   storageOwner,
   type TrieReader,
-} from '#chain/trie/rows.ts'
-import { type HashedChanges, updateHashedState } from '#chain/trie/state-trie.ts'
-import { KEY_NIBBLES } from '#chain/trie/root-builder.ts'
-import { BranchRows, trieRootOf } from '#chain/trie/update.ts'
-import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import type { Row } from '#io/storage/key-value.ts'
+} from '#ethereum/chain/trie/rows.ts'
+import { type HashedChanges, updateHashedState } from '#ethereum/chain/trie/state-trie.ts'
+import { KEY_NIBBLES } from '#ethereum/chain/trie/root-builder.ts'
+import { BranchRows, trieRootOf } from '#ethereum/chain/trie/update.ts'
+import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import type { Entry } from '#store/base-state/entries.ts'
 import { RowBuffer } from './row-buffer.ts'
 import { changesOfEntries } from './state-changes.ts'

@@ -1,9 +1,9 @@
 /** Converts the store's encodings of accounts and slots (rows/rows.ts) into changes to the state trie. */
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { type HashedChanges, noChanges } from '#chain/trie/state-trie.ts'
-import { equalBytes, shortLived } from '#lib/bytes.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { type HashedChanges, noChanges } from '#ethereum/chain/trie/state-trie.ts'
+import { equalBytes, shortLived } from '#base/lib/bytes.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
 import { compareEntries, type Entry, splitKey } from '#store/base-state/entries.ts'
 import { decodeAccount } from '#store/rows/rows.ts'
 

@@ -2,9 +2,9 @@
  * The status of a store's state trie: whether there is one, how far its build has come (build.ts), and from which
  * block it can be used. It is one row of `meta`, written in the same transaction as the rows that it describes.
  */
-import type { Hash32 } from '#chain/block/block-ref.ts'
-import { compareBytes, equalBytes, utf8 } from '#lib/bytes.ts'
-import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { compareBytes, equalBytes, utf8 } from '#base/lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { END_KEY, FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 import { putStatus, type Status } from '#store/meta.ts'

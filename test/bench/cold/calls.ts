@@ -6,7 +6,7 @@
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import { compareResponses, type ServerResponse } from '#test/bench/workload/compare.ts'

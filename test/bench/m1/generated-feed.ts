@@ -2,10 +2,10 @@
  * Generates feed records without a node: the records that a master would append for each
  * synthetic block, starting at genesis.
  */
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { toHex } from '#lib/bytes.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { createBlocks, type Profile } from './blocks.ts'
 import { record, recordsOf } from './replica.ts'
 import { createWorld } from './world.ts'

@@ -1,9 +1,9 @@
 /** Computes the state root after a generated block, which is never executed. */
-import type { Frame } from '#chain/block/frame.ts'
-import { fromHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 
 /**

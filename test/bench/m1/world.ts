@@ -3,7 +3,7 @@
  * Zipf's law. Slots and accounts are derived from their indices, so ten million of them take no memory, and a
  * block can write an old slot without reading the store.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 
 const ADDRESS_SEED = 7
 const KEY_SEED = 1_000

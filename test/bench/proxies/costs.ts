@@ -1,7 +1,7 @@
 /** What a setup costs: CPU time for each request, and disk space. */
 import { execFileSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { median } from '#test/bench/load.ts'
 import { compareResponses, type ServerResponse } from '#test/bench/workload/compare.ts'
 import { runTurn } from '#test/bench/workload/cpu.ts'

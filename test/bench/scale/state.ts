@@ -5,12 +5,12 @@
  * Contracts of the same size have the same storage. Only one storage root for each size is therefore computed,
  * which makes the state several times cheaper to generate. Nothing in a store or a snapshot shares such storage.
  */
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { RootBuilder } from '#chain/trie/root-builder.ts'
-import { keccak256, transientKeccak256 } from '#wasm/keccak.ts'
-import { bigintTo, compareBytes, fromHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { RootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import { keccak256, transientKeccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, compareBytes, fromHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { type Entry, HASH_BYTES, NO_SLOT } from '#store/base-state/entries.ts'
 import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'

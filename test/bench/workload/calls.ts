@@ -1,6 +1,6 @@
 /** The contract calls of the workload. They are encoded by hand, because a run needs hundreds of thousands. */
 import { toFunctionSelector } from 'viem'
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import { POOL_FEE, token, type World } from './world.ts'
 
 export interface Call {

@@ -1,7 +1,7 @@
 /** Builds the workload's chain on a geth: deploys the contracts, fills the markets, and produces blocks of traffic. */
 import { getContractAddress, toFunctionSelector } from 'viem'
-import type { Hex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { BuildOptions, BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { type TransactionRequest, Wallet } from '#test/e2e/geth/wallet.ts'

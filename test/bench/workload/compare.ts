@@ -1,7 +1,7 @@
 /** The checks without which a measurement would mean nothing: of responses, and of published frames. */
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
-import type { Frame, Source } from '#chain/block/frame.ts'
+import type { Frame, Source } from '#ethereum/chain/block/frame.ts'
 import type { RawResponse } from '#test/support/post-text.ts'
 
 const EXCERPT = { before: 100, after: 300 }

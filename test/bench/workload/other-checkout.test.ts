@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { createCallerHandshake, createServerHandshake } from '#net/handshake-machine.ts'
-import { LINK_VERSIONS, rangeText } from '#net/versions.ts'
+import { createCallerHandshake, createServerHandshake } from '#cluster/net/handshake-machine.ts'
+import { LINK_VERSIONS, rangeText } from '#cluster/net/versions.ts'
 import { INCOMPATIBLE, incompatibleFormats } from './other-checkout.ts'
 
 test('incompatibleFormats names a protocol without a common version', async (t) => {

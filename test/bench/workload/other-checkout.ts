@@ -1,7 +1,7 @@
 /** Adapts a command to another checkout, whose options may differ. Its CLI reference lists them. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import * as ownVersions from '#net/versions.ts'
+import * as ownVersions from '#cluster/net/versions.ts'
 
 /** What a process logs about a peer or a feed of a release that it cannot work with. It would retry forever. */
 export const INCOMPATIBLE =

@@ -1,7 +1,7 @@
 /** The kinds of requests, and a provider's mix of them. Each request is drawn with new arguments. */
 import { toEventSelector } from 'viem'
-import type { Hex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { arithmetic, balanceOf, type Call, multicall, quote, swapV3, word } from './calls.ts'
 import {
   amount,

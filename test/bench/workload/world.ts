@@ -1,7 +1,7 @@
 /** The accounts and contracts of the workload's chain, and the distributions from which its traffic is drawn. */
 import { hash } from 'node:crypto'
-import type { Hex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 
 export const TOKENS = 16
 /** Tokens 1 to MARKETS each have a Uniswap V2 pair and a V3 pool with token 0. */

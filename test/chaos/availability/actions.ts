@@ -1,7 +1,7 @@
 /** The steps of which faults consist. Each records what it impairs, and registers what heals it. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SETTLE_MS } from '#gateway/head/machine/follow-node.ts'
-import { USUAL_PORTS } from '#net/options.ts'
+import { USUAL_PORTS } from '#cluster/net/options.ts'
 import type { Drop } from '#test/chaos/hosts/network.ts'
 import { SERVICE_PORTS } from '#test/chaos/hosts/services.ts'
 import { BLOCK_MS, type Cluster, type Role, rolesOn, until } from './cluster.ts'

@@ -4,7 +4,7 @@
  * The two faults of a pair have different subjects, and begin in the order of the table. So services fail first, and the
  * second fault picks its victim among the processes that still run.
  */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { Stack } from '#test/chaos/chaos.ts'
 import * as act from './actions.ts'
 import type { Cluster } from './cluster.ts'

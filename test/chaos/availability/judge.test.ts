@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ClusterStatus, Level, Service } from '#dashboard/contract.ts'
+import type { ClusterStatus, Level, Service } from '#cluster/status/contract.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'
 import type { Stack } from '#test/chaos/chaos.ts'
 import { EventChecker } from './event-checker.ts'

@@ -2,7 +2,7 @@
  * The rules of the availability rig, as pure functions: which failures of callers count against Drover, which are
  * exceptions to P9, and when `drover status` contradicts the truth.
  */
-import type { ClusterStatus } from '#dashboard/contract.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
 import type { Stack } from '#test/chaos/chaos.ts'
 
 export const MACHINES = ['node1', 'node2', 'node3'] as const

@@ -5,8 +5,8 @@
  * then healed, and the callers go on until the replicas serve the head again.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClusterStatus } from '#dashboard/contract.ts'
-import { messageOf } from '#lib/fault.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import { HeadWatch } from '#test/chaos/head-watch.ts'
 import { describeStatus, isWell } from '#test/chaos/hosts/trial.ts'
 import type { Entry } from '#test/consistency/checker.ts'

@@ -3,12 +3,12 @@
  * three real members, which are killed and paused.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createPrng, type Prng } from '#lib/prng.ts'
-import { createClock } from '#io/node/clock/clock.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
 import { type User, Workload } from '#sim/control/workload.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { scaled } from '#test/support/wait.ts'
-import { faultCode } from '#lib/fault.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import type { Context, Violations } from '#test/chaos/chaos.ts'
 import { sized } from '#test/support/size.ts'
 

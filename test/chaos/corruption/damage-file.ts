@@ -1,6 +1,6 @@
 /** The faults of a bad disk. They change a file in place, so a process that has it open or mapped sees them too. */
 import { closeSync, ftruncateSync, openSync, readFileSync, writeSync } from 'node:fs'
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { withFile } from '#store/lmdb/data-file.ts'
 
 export const FAULTS = ['flipped bit', 'zeroed page', 'truncated file'] as const

@@ -1,7 +1,7 @@
 /** Checks that an installation runs every role, and that its replica follows the chain and executes calls. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DEV_ACCOUNTS } from '#dev/genesis.ts'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { type Installation, startDev } from '#test/support/installed-package.ts'
 import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'

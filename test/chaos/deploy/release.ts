@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ownRelease } from '#runtime/release.ts'
+import { ownRelease } from '#service/runtime/release.ts'
 import { BINARIES } from '#tools/release/binaries.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 

@@ -2,19 +2,19 @@
  * Child process of `npm run test:chaos -- gossip`: runs the production gossip member on real sockets, without
  * any other role, and executes commands that the parent sends over IPC.
  */
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { createPrng } from '#lib/prng.ts'
-import { toHex } from '#lib/bytes.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { createTransport } from '#io/node/net/transport.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import { type Fields, silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { openScope } from '#lib/scope.ts'
-import { aggregate, holders } from '#gossip/membership/query-results.ts'
-import { trending, trendOf } from '#gossip/membership/trending.ts'
-import { type Member, startMember } from '#gossip/member.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createTransport } from '#base/io/node/net/transport.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { type Fields, silent } from '#base/io/logger.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { aggregate, holders } from '#cluster/gossip/membership/query-results.ts'
+import { trending, trendOf } from '#cluster/gossip/membership/trending.ts'
+import { type Member, startMember } from '#cluster/gossip/member.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
 /** The member's view of the cluster, sent to the parent whenever it changes. */
 export interface View {

@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
-import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
+import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
 import type { Commands, View } from './member-process.ts'
 
 export class RemoteMember {

@@ -1,6 +1,6 @@
 /** The faults of the rig of several hosts, each with what it may cost: a fixed list, and faults that are drawn from a seed. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { holder } from './chain.ts'

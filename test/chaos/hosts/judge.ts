@@ -3,7 +3,7 @@
  * back and wrong answers; these checks cover availability, readiness, subscriptions, transactions and `drover status`.
  * All times are `performance.now()` of the test.
  */
-import type { ClusterStatus } from '#dashboard/contract.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
 import { type Cut, describeEnd, type End } from './cuts.ts'
 
 export interface Read {

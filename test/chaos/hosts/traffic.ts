@@ -6,7 +6,7 @@
 import { Agent, get } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { keccak256 } from 'viem'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import type { Entry, Verdict } from '#test/consistency/checker.ts'
 import { Clients, usesWebSocket } from '#test/consistency/clients.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'

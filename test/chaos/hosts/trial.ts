@@ -4,8 +4,8 @@
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClusterStatus } from '#dashboard/contract.ts'
-import { messageOf } from '#lib/fault.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import { VIOLATIONS } from '#test/consistency/checker.ts'
 import { scaled } from '#test/support/wait.ts'
 import { BLOCK_MS } from './chain.ts'

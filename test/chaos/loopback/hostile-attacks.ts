@@ -2,8 +2,8 @@
  * The attacks of the fault `hostile`. Each sends a given number of requests to one process and
  * validates the responses.
  */
-import { messageOf } from '#lib/fault.ts'
-import type { Prng } from '#lib/prng.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { createHostileRequests, type HostileRequest, validateResponse } from './hostile-bodies.ts'
 import type { HostileCall, HostileCalls } from './hostile-calls.ts'
 import { openHostileSocket } from './hostile-socket.ts'

@@ -2,9 +2,9 @@
  * Generates calls for the fault `hostile` from the method table, so a new method is attacked without
  * a change here. Parameters have valid types and extreme values, which gets them past the decoders.
  */
-import type { Prng } from '#lib/prng.ts'
-import { METHODS } from '#rpc/method-table.ts'
-import { type Signature, signatureOf, type TypeName } from '#rpc/signature.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { type Signature, signatureOf, type TypeName } from '#ethereum/rpc/methods/signature.ts'
 import { HOLDERS, TOKEN } from '#test/e2e/clients/token-chain.ts'
 
 export interface HostileCall {

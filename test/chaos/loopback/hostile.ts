@@ -8,8 +8,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Hex, keccak256 } from 'viem'
-import { messageOf } from '#lib/fault.ts'
-import { createPrng } from '#lib/prng.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { HOLDERS, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
@@ -44,7 +44,7 @@ const PEAK_BYTES_MAX = 1_024 * MIB
 /**
  * Allowed growth of each category of memory, from the first half of the rounds to the last two. Objects
  * include filters, which are kept for ten minutes. A thread lets its EVMs grow by 128 MiB before it drops
- * them (io/node/memory/idle-release.ts). The total is not checked, because V8's spare pages fluctuate by 110
+ * them (base/io/node/memory/idle-release.ts). The total is not checked, because V8's spare pages fluctuate by 110
  * MiB per thread.
  */
 const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB }
@@ -52,7 +52,7 @@ type MemoryCategory = keyof typeof GROWTH_BYTES_MAX
 const MEMORY_CATEGORIES = Object.keys(GROWTH_BYTES_MAX) as MemoryCategory[]
 const ARENA_BYTES = 64 * MIB
 const SETTLE_MS = 1_000
-/** A process returns freed pages every five seconds (io/node/memory/allocator.ts). */
+/** A process returns freed pages every five seconds (base/io/node/memory/allocator.ts). */
 const TRIMMED_MS = 6_000
 const READ_EVERY_MS = 250
 /** Client libraries retry about this many times. */

@@ -1,5 +1,5 @@
 /** The ten power cuts. The table says what loses power and when, and a seed decides the details. */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { WriteBack } from './disk.ts'
 
 /** `broker` runs the feed, and `storage` holds the snapshots. */

@@ -5,7 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { keccak256 } from 'viem'
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { percentile } from '#test/bench/load.ts'
 import { BLOCK_MS, type Chain, holder, HOLDERS, TOKEN, transactionsOf } from '#test/chaos/hosts/chain.ts'
 import { checkSubscriber, counted, type Read } from '#test/chaos/hosts/judge.ts'

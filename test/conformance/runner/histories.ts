@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import { checkHistory, type Operation } from '#sim/control/linearizability.ts'
 import type { Verdict } from './run.ts'
 

@@ -2,8 +2,8 @@
  * The corpus of chain objects from which requests are generated. Hot objects occur in blocks since the
  * cluster started, so the feed has delivered them. Cold objects date from genesis, and only a node has them.
  */
-import type { Hex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { World } from '#test/e2e/geth/attached/world.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'

@@ -2,7 +2,7 @@
  * Disrupts the chain and the cluster while requests are compared. Events come one at a time, at intervals
  * counted in blocks.
  */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 
 export interface DisruptionOptions {

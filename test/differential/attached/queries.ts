@@ -2,7 +2,7 @@
  * Generates random queries about a growing chain, for every method on state, blocks, logs, receipts, fees and
  * proofs.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import * as draw from '#test/differential/draw.ts'
 import type { Facts } from '#test/differential/facts.ts'
 import { Fields, fields } from '#test/differential/json-text.ts'

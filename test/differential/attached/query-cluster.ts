@@ -3,7 +3,7 @@
  * it was forwarded to a node.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { parseExactly } from '#test/conformance/runner/compare.ts'

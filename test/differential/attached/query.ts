@@ -4,7 +4,7 @@
  * The cluster receives it first, with the tags and numbers that users write, and reports its head in the
  * response. The archive then receives the same request, pinned to exactly that block.
  */
-import type { Hex } from '#lib/bytes.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { Fields, fields } from '#test/differential/json-text.ts'
 import type { Request } from '#test/differential/requests.ts'

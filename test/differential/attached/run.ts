@@ -3,8 +3,8 @@
  * different, or forwarded to a node.
  */
 import assert from 'node:assert/strict'
-import type { Hex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import type { Deviations } from '#test/differential/deviations.ts'
 import { requestText } from '#test/differential/requests.ts'

@@ -4,7 +4,7 @@
  * subscriber to all logs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
 import { firstDifference } from '#test/conformance/runner/compare.ts'

@@ -2,7 +2,7 @@
  * Starts geth and a cluster whose head moves on command. A second geth builds the blocks, because building a
  * fork requires a rewind.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { type BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'

@@ -3,7 +3,7 @@
  * options that change who answers, and compares the gateway with geth: in requests at the node's limits, in random
  * requests, and in sequences of calls with side effects.
  */
-import { createPrng } from '#lib/prng.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { accountsAtHead, exitLogs } from '#test/differential/chain.ts'
 import { WITHOUT_REPLICAS } from '#test/differential/deviations.ts'
 import { readFacts } from '#test/differential/facts.ts'

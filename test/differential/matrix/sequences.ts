@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fromRlp, keccak256, toRlp } from 'viem'
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
 import type { RpcReply } from '#test/differential/deviations.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'

@@ -2,7 +2,7 @@
  * Draws contracts and transactions for comparing `trace_*`. The contracts call and create one another in every
  * way, and end in every way that a frame can.
  */
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 

@@ -1,9 +1,9 @@
 /** The requests of the second-node mode: each method of the tables at blocks of every age, and sends of every verdict. */
 import { keccak256 } from 'viem'
-import { createPrng } from '#lib/prng.ts'
-import { type Block, exampleCalls, METHOD_NAMES } from '#rpc/compare/example-calls.ts'
-import { hasTrait, isSubmission, methodOf } from '#rpc/method-table.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { type Block, exampleCalls, METHOD_NAMES } from '#ethereum/rpc/compare/example-calls.ts'
+import { hasTrait, isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { type JsonRpcResponse, rpcCall } from '#test/support/json-rpc.ts'
 import { type Bed, BUSY, HEAD, type Senders } from './bed.ts'

@@ -9,10 +9,10 @@
  * A reference that says that data is pruned may also become the archive's result, since a node that is behind has older state.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
-import { hasTrait } from '#rpc/method-table.ts'
-import { needOf } from '#rpc/need.ts'
+import { classifyError, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { scaled } from '#test/support/wait.ts'
 import {

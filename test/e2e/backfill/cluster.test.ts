@@ -5,34 +5,30 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import { headerFromFields } from '#chain/header/header-rlp.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { encodeBlockFrame } from '#feed/codec/frame.ts'
-import { type Logger, silent } from '#io/logger.ts'
-import { mailboxPair } from '#io/testing/mailbox-pair.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { createPrng } from '#lib/prng.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
+import { type Logger, silent } from '#base/io/logger.ts'
+import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import {
   type BlockRange,
   type BlockResponse,
   createStateRequester,
   createStateResponder,
-} from '#link/codec/state-sync.ts'
-import type { Exchange } from '#net/exchange.ts'
-import {
-  connectBlockSource,
-  createBlockSource,
-  serveBlockSource,
-} from '#replica/state-sync/backfill/block-source.ts'
-import { PeerBlocks } from '#replica/state-sync/backfill/peer-blocks.ts'
+} from '#cluster/link/codec/state-sync.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
+import { connectBlockSource, createBlockSource, serveBlockSource } from '#replica/backfill/block-source.ts'
+import { PeerBlocks } from '#replica/backfill/peer-blocks.ts'
 import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
-import { runBackfill } from '#replica/sync/backfill/backfill.ts'
-import type { CallClient } from '#replica/sync/backfill/fetch-block.ts'
-import { createRangePreparer } from '#replica/sync/backfill/prepare-range.ts'
+import { runBackfill } from '#replica/backfill/backfill.ts'
+import type { CallClient } from '#replica/backfill/fetch-block.ts'
+import { createRangePreparer } from '#replica/backfill/prepare-range.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -40,9 +36,9 @@ import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import type { ChannelMessage } from '#io/channel.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { ChannelMessage } from '#base/io/channel.ts'
 
 /** The feed's start block. */
 const START = 100

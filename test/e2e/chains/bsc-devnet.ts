@@ -16,7 +16,7 @@ import {
   size,
   toFunctionSelector,
 } from 'viem'
-import { assemble } from '#evm/portable/assemble.ts'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import { type Alloc, genesisJson, type Hex } from '#test/e2e/geth/devnet.ts'
 import type { Json } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'

@@ -8,9 +8,9 @@
  * - Denim: five blocks with one timestamp, and the milliseconds in `timestampMs` and `blockTimestampMs`.
  */
 import { concat, fromRlp, hexToBytes, keccak256, toHex, toRlp } from 'viem'
-import { OP_FORKS } from '#chain/op-stack/forks.ts'
-import { opConfig } from '#chain/testing/other-configs.ts'
-import { orderedTrieRoot } from '#chain/trie/trie-root.ts'
+import { OP_FORKS } from '#ethereum/chain/op-stack/forks.ts'
+import { opConfig } from '#ethereum/chain/testing/other-configs.ts'
+import { orderedTrieRoot } from '#ethereum/chain/trie/trie-root.ts'
 import { DEVNET_CHAIN_ID, type Hex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode, Json } from '#test/e2e/geth/node.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'

@@ -2,10 +2,10 @@
 import { createECDH } from 'node:crypto'
 import { concat, type Hex, serializeTransaction, toHex, type TransactionSerializable } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
-import { DEPOSIT } from '#chain/op-stack/deposit.ts'
-import { address } from '#evm/testing/world.ts'
-import { code } from '#evm/testing/bytecode.ts'
-import type { Prng } from '#lib/prng.ts'
+import { DEPOSIT } from '#ethereum/chain/op-stack/deposit.ts'
+import { address } from '#ethereum/evm/testing/world.ts'
+import { code } from '#ethereum/evm/testing/bytecode.ts'
+import type { Prng } from '#base/lib/prng.ts'
 
 export const CHAIN_ID = 10
 const GAS_CAP = 2 ** 24

@@ -7,9 +7,9 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isAtLeast, OP_FORKS, type OpFork } from '#chain/op-stack/forks.ts'
-import { opConfig } from '#chain/testing/other-configs.ts'
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { isAtLeast, OP_FORKS, type OpFork } from '#ethereum/chain/op-stack/forks.ts'
+import { opConfig } from '#ethereum/chain/testing/other-configs.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import {
   type Alloc,
   type BlockProducer,

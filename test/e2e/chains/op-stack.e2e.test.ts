@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createZstd } from '#io/node/compress/zstd.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import type { GethNode, Json } from '#test/e2e/geth/node.ts'

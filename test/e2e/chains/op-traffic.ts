@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { concat, toHex, toRlp } from 'viem'
-import { isAtLeast, type OpFork } from '#chain/op-stack/forks.ts'
-import type { Prng } from '#lib/prng.ts'
+import { isAtLeast, type OpFork } from '#ethereum/chain/op-stack/forks.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 

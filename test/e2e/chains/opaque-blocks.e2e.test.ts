@@ -1,7 +1,7 @@
 /** Serves the blocks of real nodes as blocks without rules, and compares a replica's responses with theirs. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { JsonObject } from '#chain/codec/json-fields.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import { WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'

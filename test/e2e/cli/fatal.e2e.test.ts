@@ -7,7 +7,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { devGenesis } from '#dev/genesis.ts'
+import { devGenesis } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-fatal-'))
@@ -84,7 +84,7 @@ for (const [stage, flags, code] of [
   })
 
 test('reportFatal silences a thread that logs without pause, and escapes its message', () => {
-  const from = (file: string): string => JSON.stringify(import.meta.resolve(`#runtime/${file}.ts`))
+  const from = (file: string): string => JSON.stringify(import.meta.resolve(`#service/runtime/${file}.ts`))
   const [main, worker] = [join(dir, 'main.mjs'), join(dir, 'worker.mjs')]
   writeFileSync(
     worker,

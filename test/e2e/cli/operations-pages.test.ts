@@ -4,12 +4,12 @@ import { createECDH } from 'node:crypto'
 import { globSync, readFileSync } from 'node:fs'
 import test from 'node:test'
 import { parse } from 'yaml'
-import { parseClusterFile } from '#cluster-file/cluster-file.ts'
-import { optionsFor } from '#cluster-file/machine.ts'
+import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { optionsFor } from '#service/cluster-file/machine.ts'
 import { registry } from '#cli/commands.ts'
 import { requireCommand } from '#cli/program.ts'
-import { readsDefaultFile } from '#options/flags.ts'
-import { parseOptions } from '#options/parse.ts'
+import { readsDefaultFile } from '#service/options/flags.ts'
+import { parseOptions } from '#service/options/parse.ts'
 
 type Tree = Record<string, unknown>
 

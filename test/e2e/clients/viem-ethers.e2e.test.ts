@@ -26,8 +26,8 @@ import {
   webSocket,
 } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
-import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from '#dev/genesis.ts'
-import token from '#dev/token.json' with { type: 'json' }
+import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
+import token from '#cli/dev/token.json' with { type: 'json' }
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'

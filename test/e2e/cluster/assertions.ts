@@ -6,14 +6,14 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { DEV_ACCOUNTS } from '#dev/genesis.ts'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 const RECOVERY_MS = 60_000
 /** Comparisons to try before giving up, because stores may still be compacting. */

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { bundle, ROOT } from '#tools/release/bundle.ts'
 import { DEVNET_FORKS, type DevnetFork } from '#test/e2e/geth/devnet.ts'
 
-/** Matches the table of the newest versions in src/net/versions.ts. */
+/** Matches the table of the newest versions in src/cluster/net/versions.ts. */
 const NEWEST = /(?<=const NEWEST = \{)[^}]*/
 
 /**
@@ -17,7 +17,7 @@ const NEWEST = /(?<=const NEWEST = \{)[^}]*/
 export function makeLaterRelease(folder: string, releases: number): Promise<string> {
   const raise = (text: string): string =>
     text.replace(NEWEST, (table) => table.replaceAll(/\d+/g, (version) => String(Number(version) + releases)))
-  return makeRelease(folder, [['net/versions.ts', raise]])
+  return makeRelease(folder, [['cluster/net/versions.ts', raise]])
 }
 
 /** For each file below src/, the text that a fork has added to it. */
@@ -26,17 +26,20 @@ type Additions = Readonly<Record<string, RegExp>>
 /** The header fields of each fork that has added any, in the files that list them without naming the fork. */
 const HEADER_ADDITIONS: Partial<Record<DevnetFork, Additions>> = {
   amsterdam: {
-    'chain/header/header-rlp.ts': /\{ name: '(blockAccessListHash|slotNumber)'.*/g,
-    'chain/header/header-json.ts': /, '(blockAccessListHash|slotNumber)'/g,
-    'chain/header/header-rules.ts': /\['(blockAccessListHash|slotNumber)'.*/g,
-    'rpc/encode/new-head.ts': /, '(blockAccessListHash|slotNumber)'/g,
+    'ethereum/chain/header/header-rlp.ts': /\{ name: '(blockAccessListHash|slotNumber)'.*/g,
+    'ethereum/chain/header/header-json.ts': /, '(blockAccessListHash|slotNumber)'/g,
+    'ethereum/chain/header/header-rules.ts': /\['(blockAccessListHash|slotNumber)'.*/g,
+    'ethereum/rpc/encode/new-head.ts': /, '(blockAccessListHash|slotNumber)'/g,
   },
 }
 
 /** Writes a release that knows neither `fork` nor any later one into `folder`, which must not exist. */
 export function makeReleaseBefore(fork: DevnetFork, folder: string): Promise<string> {
   const forks = DEVNET_FORKS.slice(DEVNET_FORKS.indexOf(fork)).map(
-    (name): Additions => ({ 'chain/fork/rules.ts': new RegExp(`,\\s+'${name}'`), ...HEADER_ADDITIONS[name] }),
+    (name): Additions => ({
+      'ethereum/chain/fork/rules.ts': new RegExp(`,\\s+'${name}'`),
+      ...HEADER_ADDITIONS[name],
+    }),
   )
   return makeRelease(
     folder,

@@ -4,14 +4,14 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { createRandom } from '#io/node/random/random.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { formatLeaseId } from '#feed/records/records.ts'
-import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { formatLeaseId } from '#cluster/feed/records/records.ts'
+import type { LeaseEffect } from '#cluster/feed/fork-choice/leases.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled } from '#test/support/wait.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { KafkaRig } from './rig.ts'
 
 const READ_BYTES = 4e6

@@ -1,8 +1,8 @@
 /**
  * Counts the bytes that masters have published to a feed, split into useful, duplicate and incomplete frames.
  */
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 export interface PublishedStats {
   /** Total bytes of all frame parts. */

@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DEV_ACCOUNTS, devGenesis } from '#dev/genesis.ts'
+import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { createScenario } from '#test/e2e/geth/scenario.ts'

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { FeedRecord } from '#feed/records/records.ts'
+import type { FeedRecord } from '#cluster/feed/records/records.ts'
 import { recordsOf } from '#test/e2e/master/feed.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { loadAddon } from '#runtime/wasm.ts'
-import { SocketWriter } from '#io/node/http/connection/socket-writer.ts'
-import { batchShortWrites } from '#io/node/net/direct/short-writes.ts'
+import { loadAddon } from '#service/runtime/wasm.ts'
+import { SocketWriter } from '#base/io/node/http/connection/socket-writer.ts'
+import { batchShortWrites } from '#base/io/node/net/direct/short-writes.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 30_000

@@ -4,13 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createWorld } from '#evm/testing/world.ts'
-import { bigintFrom, bigintTo, concatBytes, toHex } from '#lib/bytes.ts'
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createWorld } from '#ethereum/evm/testing/world.ts'
+import { bigintFrom, bigintTo, concatBytes, toHex } from '#base/lib/bytes.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { callPrecompile, modexpInput } from '#test/conformance/runner/precompiles.ts'
 import { addon, NEEDS_ADDON, withNativeCode } from '#test/support/evm-builds.ts'
 import { sized } from '#test/support/size.ts'
-import { SPEC } from '#wasm/evm-values.ts'
+import { SPEC } from '#ethereum/revm/evm-values.ts'
 
 const [SHA256, MODEXP, ADD, MULTIPLY, PAIRING] = [2, 5, 6, 7, 8]
 const GAS = 50_000_000

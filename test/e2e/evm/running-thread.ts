@@ -1,9 +1,9 @@
 /** A worker thread that calls a contract on the thread's EVM, and reports its first poll or else the outcome. */
 import { parentPort, workerData } from 'node:worker_threads'
 import '#test/support/wasm.ts'
-import { environmentOf } from '#evm/environment.ts'
-import { address, createWorld } from '#evm/testing/world.ts'
-import { callEvm } from '#wasm/evm.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { address, createWorld } from '#ethereum/evm/testing/world.ts'
+import { callEvm } from '#ethereum/revm/evm.ts'
 
 export interface Task {
   readonly code: Uint8Array

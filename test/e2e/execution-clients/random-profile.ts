@@ -1,5 +1,5 @@
 /** Draws a node profile at random: any subset of methods, any way to refuse, any windows. */
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import type { Reply } from '#test/support/rpc-server.ts'
 import { CONFIG_FORMS, failure, type Profile, PROFILES } from './profiles.ts'
 

@@ -8,8 +8,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { GETH } from '#test/support/prerequisites.ts'
-import { type Fork, isActive, TIME_FORKS } from '#chain/fork/rules.ts'
-import { forksUpTo } from '#chain/fork/reported-rules.ts'
+import { type Fork, isActive, TIME_FORKS } from '#ethereum/chain/fork/rules.ts'
+import { forksUpTo } from '#ethereum/chain/fork/reported-rules.ts'
 import { GethNode, type Json, type NodeSettings } from './node.ts'
 
 export type Hex = `0x${string}`

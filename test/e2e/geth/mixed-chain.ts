@@ -2,7 +2,7 @@
  * Generates a devnet chain with advancing finality and reorgs. Each block mixes adversarial vectors with
  * ordinary transactions.
  */
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { mixture, combineVectors } from './adversarial/mixture.ts'
 import { createVectors, type VectorContent } from './adversarial/vectors.ts'
 import { type Alloc, type BuiltBlock, type BlockProducer, type Hex, toHex } from './devnet.ts'

@@ -413,7 +413,9 @@ async function checkGethMethods({ rig }: Stage): Promise<void> {
       if (error.code !== -32601) found.push(id)
     }
   }
-  const classified = readFileSync('src/rpc/pass-through/testdata/client-methods.txt', 'utf8').split(/\s+/)
+  const classified = readFileSync('src/ethereum/rpc/pass-through/testdata/client-methods.txt', 'utf8').split(
+    /\s+/,
+  )
   assert.ok(found.length > 120)
   assert.deepEqual(
     found.filter((method) => !classified.includes(method)),

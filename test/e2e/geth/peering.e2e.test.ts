@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/prerequisites.ts'

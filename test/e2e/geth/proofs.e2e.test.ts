@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createPrng } from '#lib/prng.ts'
-import { toHex as hexOf } from '#lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
+import { toHex as hexOf } from '#base/lib/bytes.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'

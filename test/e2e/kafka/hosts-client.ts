@@ -5,13 +5,13 @@
 import { renameSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openControl } from '#service/control/open.ts'
-import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
-import { silent } from '#io/logger.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
-import { PeerTable } from '#net/peers.ts'
+import { openKafkaRecordLog } from '#cluster/feed/kafka/record-log.ts'
+import { silent } from '#base/io/logger.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import { PeerTable } from '#cluster/net/peers.ts'
 
 const PAUSE_MS = 100
 const [brokers = '', etcd = '', topic = ''] = process.argv.slice(2)

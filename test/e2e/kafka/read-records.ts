@@ -1,6 +1,6 @@
 /** Reads the records of a feed as strings, for assertions. */
-import { fromUtf8 } from '#lib/bytes.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
 
 const READ_BYTES = 1e9
 

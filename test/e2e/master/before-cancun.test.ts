@@ -5,18 +5,24 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { deriveBlock } from '#evm/block/derive-block.ts'
-import { executeBlock } from '#evm/block/execute-block.ts'
-import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
-import { code, deploying } from '#evm/testing/bytecode.ts'
-import type { MapState } from '#evm/testing/map-state.ts'
-import { fullWitness, sealBlock } from '#evm/testing/witness.ts'
-import { address, createWorld, nextBlock, type World, type WorldTransaction } from '#evm/testing/world.ts'
-import { bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
+import { executeBlock } from '#ethereum/evm/block/execute-block.ts'
+import { deriveByProofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
+import { code, deploying } from '#ethereum/evm/testing/bytecode.ts'
+import type { MapState } from '#ethereum/evm/testing/map-state.ts'
+import { fullWitness, sealBlock } from '#ethereum/evm/testing/witness.ts'
+import {
+  address,
+  createWorld,
+  nextBlock,
+  type World,
+  type WorldTransaction,
+} from '#ethereum/evm/testing/world.ts'
+import { bigintTo, concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { LocalProver } from '#master/execute/local-prover.ts'
 import { compareEntries, END_KEY, FIRST_KEY, NO_SLOT } from '#store/base-state/entries.ts'
 import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
@@ -27,7 +33,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { sized } from '#test/support/size.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 const [SENDER, FACTORY, ZERO] = [address(1), address(2), new Uint8Array(32)]
 /** Destroys itself if it has no input, and otherwise stores its second word in the slot of its first. */

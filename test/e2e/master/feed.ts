@@ -1,12 +1,12 @@
 /** Test helpers that read a feed: they decode its records and reassemble its frames. */
-import type { Frame } from '#chain/block/frame.ts'
-import { concatBytes, toHex } from '#lib/bytes.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { FeedRecord, FramePart, RecordBody } from '#feed/records/records.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { concatBytes, toHex } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import type { FeedRecord, FramePart, RecordBody } from '#cluster/feed/records/records.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 export async function recordsOf(log: RecordLog): Promise<FeedRecord[]> {
   const { first, next } = await log.bounds()

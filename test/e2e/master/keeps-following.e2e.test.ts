@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import test from 'node:test'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
 import { type MasterSetup, provenPartOf, startMasters } from '#test/e2e/geth/dishonest/masters.ts'
 import type { Lie } from '#test/e2e/geth/dishonest/proxy.ts'
 import { inConfig, WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'

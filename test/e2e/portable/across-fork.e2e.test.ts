@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { assemble } from '#evm/portable/assemble.ts'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import { addressOf, token } from '#test/bench/workload/world.ts'
 import { Devnet, toHex } from '#test/e2e/geth/devnet.ts'
 import { callData, contract, fund } from '#test/e2e/geth/wallet.ts'

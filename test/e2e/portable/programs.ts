@@ -3,9 +3,9 @@
  * everything that it has observed.
  */
 import { toFunctionSelector } from 'viem'
-import { assemble } from '#evm/portable/assemble.ts'
-import type { Hex } from '#lib/bytes.ts'
-import { createPrng } from '#lib/prng.ts'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import { createPrng } from '#base/lib/prng.ts'
 import { word } from '#test/bench/workload/calls.ts'
 import { addressOf, below, token } from '#test/bench/workload/world.ts'
 import type { Alloc } from '#test/e2e/geth/devnet.ts'

@@ -2,18 +2,18 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import test from 'node:test'
-import { Fault } from '#lib/fault.ts'
-import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { ObjectStore } from '#io/storage/object-store.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import {
   objectReadHandlers,
   PEER_DOWNLOADS_MAX,
   peerObjects,
   PIECE_BYTES,
-} from '#snapshot/repository/peer.ts'
-import { Repository } from '#snapshot/repository/repository.ts'
-import { createStateResponder, createStateRequester } from '#link/codec/state-sync.ts'
+} from '#cluster/snapshot/repository/peer.ts'
+import { Repository } from '#cluster/snapshot/repository/repository.ts'
+import { createStateResponder, createStateRequester } from '#cluster/link/codec/state-sync.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 async function setUp() {

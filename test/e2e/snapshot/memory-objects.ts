@@ -1,8 +1,8 @@
 /** An in-memory snapshot repository for tests, with chunks of a few rows. */
 import { hash } from 'node:crypto'
-import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
-import { Repository } from '#snapshot/repository/repository.ts'
+import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import type { ObjectFiles, ObjectStore } from '#base/io/storage/object-store.ts'
+import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { openLookups } from '#store/chunks/lookup.ts'
 import { Killed } from '#store/testing/kill-after.ts'
 

@@ -4,7 +4,7 @@
  * Usage: `node catching-up-process.ts PATH TRANSACTIONS`
  */
 import { writeSync } from 'node:fs'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { farFeed, syncToEnd } from './far-behind.ts'
 

@@ -8,20 +8,20 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { checkDiskSpace, defaultFloorBeside } from '#doctor/disk-space.ts'
-import { createDisk } from '#io/node/disk/disk.ts'
-import { bytesToReach, claimedBytes, createSpaceClaim, freeDiskBytes } from '#io/node/disk/free-space.ts'
-import { directoryBytes } from '#io/node/process/usage.ts'
-import { reading } from '#io/storage/key-value.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { checkDiskSpace, defaultFloorBeside } from '#cli/doctor/disk-space.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { bytesToReach, claimedBytes, createSpaceClaim, freeDiskBytes } from '#base/io/node/disk/free-space.ts'
+import { directoryBytes } from '#base/io/node/process/usage.ts'
+import { reading } from '#base/io/storage/key-value.ts'
 import { type FetchedValue, openBaseStore } from '#store/base-state/base.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { createFloorCheck } from '#store/lmdb/reserve.ts'
-import { openLineFile } from '#telemetry/node/line-file.ts'
+import { openLineFile } from '#base/telemetry/node/line-file.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
-import { parseClusterFile } from '#cluster-file/cluster-file.ts'
-import { checkMachineResources } from '#doctor/machine.ts'
+import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { checkMachineResources } from '#cli/doctor/machine.ts'
 import { Replica, World } from '#replica/state-sync/testing/world.ts'
 
 const MIB = 2 ** 20
@@ -87,7 +87,7 @@ test('below the floor, the audit log counts the lines that it drops', async (t) 
 
 test("a copy counts another process's claim on its volume, until that process dies", { skip }, async (t) => {
   const [dir, elsewhere] = [directory(t, 100), directory(t, 100)]
-  const code = `import { createSpaceClaim } from '${import.meta.resolve('#io/node/disk/free-space.ts')}'
+  const code = `import { createSpaceClaim } from '${import.meta.resolve('#base/io/node/disk/free-space.ts')}'
     createSpaceClaim('${dir}/r1', 0).hold(${50 * MIB}); console.log(); process.stdin.resume()`
   const other = spawn(process.execPath, ['--input-type=module', '-e', code])
   t.after(() => other.kill())

@@ -3,11 +3,11 @@
  * replica on LMDB that applies a few blocks per batch.
  */
 import '#test/support/wasm.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import { type Logger, silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
+import { type Logger, silent } from '#base/io/logger.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'

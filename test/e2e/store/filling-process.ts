@@ -5,8 +5,8 @@
  * Arguments: the store's directory, and `durable` or `mapped`.
  */
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
 
 const ROWS = 30_000
 const VALUE_BYTES = 1_800

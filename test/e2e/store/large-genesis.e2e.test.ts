@@ -5,8 +5,8 @@ import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
-import { genesisLimits } from '#chain/fork/limits.ts'
-import { readGenesis } from '#runtime/genesis-file.ts'
+import { genesisLimits } from '#ethereum/chain/fork/limits.ts'
+import { readGenesis } from '#service/runtime/genesis-file.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 
 const ENTRIES = sized(100_000, genesisLimits.genesisEntriesMax.value)
@@ -15,8 +15,8 @@ const HEAP_MB = sized(64, 512)
 /** With a trie, the store also checks its state against the header's root. */
 const WRITER = `
   import '#test/support/wasm.ts'
-  import { readGenesis } from '#runtime/genesis-file.ts'
-  import { createZstd } from '#io/node/compress/zstd.ts'
+  import { readGenesis } from '#service/runtime/genesis-file.ts'
+  import { createZstd } from '#base/io/node/compress/zstd.ts'
   import { openLmdb } from '#store/lmdb/key-value.ts'
   import { openStore } from '#store/open-store.ts'
   const genesis = readGenesis(process.argv[1])

@@ -2,16 +2,16 @@
  * Tests the applier's read-ahead threads, started as in production, against a feed in another process. It
  * covers a complete run, and threads that exit midway and are restarted.
  */
-import { feedOpener } from '#runtime/feed.ts'
+import { feedOpener } from '#service/runtime/feed.ts'
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { readerStarter } from '#service/replica/reader-thread.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { type Logger, silent } from '#io/logger.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { type Logger, silent } from '#base/io/logger.ts'
 import type { Reader, StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { allRows } from '#replica/sync/testing/history.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'

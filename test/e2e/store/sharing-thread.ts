@@ -3,9 +3,9 @@
  * snapshot is older than a commit that another thread has already served.
  */
 import { workerData } from 'node:worker_threads'
-import { createClock } from '#io/node/clock/clock.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
-import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import { createSharedSnapshots } from '#replica/rpc/view/shared-view.ts'
 import { openCounting } from './counting-chain.ts'
 
 /**

@@ -3,7 +3,7 @@
  * and reports unhandled rejections as bugs.
  */
 import { readFileSync } from 'node:fs'
-import { installWasm } from '#wasm/module.ts'
+import { installWasm } from '#ethereum/revm/module.ts'
 import type { ScenarioOptions } from '#sim/scenario/options.ts'
 import { type Driver, runSeed, type SeedRun } from '#sim/scenario/run-seed.ts'
 import { Killed } from '#sim/world/incarnation.ts'

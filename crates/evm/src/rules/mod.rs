@@ -1,6 +1,6 @@
 //! Chain-specific rules that apply within a transaction. One revm `Handler` executes all transactions, and departs from
 //! mainnet behaviour where the environment's rule set requires it. The host resolves the fork schedule and supplies the
-//! parameters (`src/chain/fork/rule-set.ts`).
+//! parameters (`src/ethereum/chain/fork/rule-set.ts`).
 mod bor;
 mod op_stack;
 

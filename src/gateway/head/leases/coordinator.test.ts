@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { NO_ROLLBACKS } from '#chain/block/decided-head.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { NO_ROLLBACKS } from '#ethereum/chain/block/decided-head.ts'
 import { type CoordinatorInput, createCoordinator, lastKnown, stepCoordinator } from './coordinator.ts'
 import { type GroupHead, indexOf } from './messages.ts'
 

@@ -10,7 +10,7 @@ import {
   mayFollowNodeHead,
   type Rollbacks,
   sameHead,
-} from '#chain/block/decided-head.ts'
+} from '#ethereum/chain/block/decided-head.ts'
 import {
   compareRounds,
   continues,

@@ -3,7 +3,7 @@
  * binds requests to the leased head (rules G1 to G6 in README.md). All times are readings of this gateway's
  * monotonic clock.
  */
-import { sameHead } from '#chain/block/decided-head.ts'
+import { sameHead } from '#ethereum/chain/block/decided-head.ts'
 import {
   compareRounds,
   type GroupHead,

@@ -8,7 +8,7 @@ import {
   fallsShortOf,
   isNodeHead,
   NO_ROLLBACKS,
-} from '#chain/block/decided-head.ts'
+} from '#ethereum/chain/block/decided-head.ts'
 
 /**
  * A head of one of the group's feeds. Its `position` is an index (see `indexOf`), which also orders heads of

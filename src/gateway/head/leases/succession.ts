@@ -2,8 +2,8 @@
  * Safety check for a feed switch: decides whether a head of another feed may follow the served head. Two
  * feeds share no order of positions, so their blocks are compared.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 
 /**
  * Returns whether a block is on the chain of the other feed's head, or undefined if its replicas cannot

@@ -10,8 +10,8 @@
  * several decisions. Its vote still counts, because otherwise the correct groups could never become the
  * majority after a wrong start.
  */
-import { countVotes } from '#lib/quorum.ts'
-import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
+import { countVotes } from '#base/lib/quorum.ts'
+import { type DecidedHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
 
 /**
  * After one group reports a position, the others have this long to report it. A slower group has fallen

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type DecidedHead, isNodeHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import { chainAt } from '#gateway/testing/client-chain.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { FollowNode, type FollowPolicy, type Node } from './follow-node.ts'

@@ -4,7 +4,7 @@
  *
  * Invariant: every head that is returned may follow the served one (`mayFollowNodeHead`).
  */
-import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import {
   type DecidedHead,
   fallsShortOf,
@@ -13,8 +13,8 @@ import {
   mayFollowNodeHead,
   sameHead,
   stepAfter,
-} from '#chain/block/decided-head.ts'
-import { type ClientChain, hasBlock } from '#chain/block/client-chain.ts'
+} from '#ethereum/chain/block/decided-head.ts'
+import { type ClientChain, hasBlock } from '#ethereum/chain/block/client-chain.ts'
 
 export const FOLLOW_POLICIES = ['auto', 'always', 'never'] as const
 export type FollowPolicy = (typeof FOLLOW_POLICIES)[number]

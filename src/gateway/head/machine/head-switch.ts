@@ -7,7 +7,7 @@
  * A standalone gateway serves such a head at once. In a gateway group it is only a proposal, and the protocol
  * in `../leases/` switches all gateways together.
  */
-import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
+import { type DecidedHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
 
 export interface HeadSwitch {
   /** The first position that may be served; undefined until the feed's end is known and applied. */

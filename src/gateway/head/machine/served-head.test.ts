@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import { CLAIM_TIMEOUT_MS } from './claims.ts'
 import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './quorum-timeout.ts'
 import {

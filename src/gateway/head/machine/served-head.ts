@@ -8,9 +8,14 @@
  * A replica at a later position can also serve every earlier head from its history. If a reorg has removed
  * that head, the replica responds that it does not have it, and another replica is tried.
  */
-import { covers } from '#chain/part.ts'
+import { covers } from '#ethereum/chain/part.ts'
 import { type ClaimsEffect, stepClaims, CLAIM_TIMEOUT_MS } from './claims.ts'
-import { type DecidedHead, fallsShortOf, isNodeHead, type Rollbacks } from '#chain/block/decided-head.ts'
+import {
+  type DecidedHead,
+  fallsShortOf,
+  isNodeHead,
+  type Rollbacks,
+} from '#ethereum/chain/block/decided-head.ts'
 import { createHeadSwitch, type HeadSwitch, stepHeadSwitch } from './head-switch.ts'
 import { livenessTickMs, stepLiveness } from './liveness.ts'
 import {

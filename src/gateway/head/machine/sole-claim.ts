@@ -3,7 +3,7 @@
  * lost records reports that before it reads on. So if it reads on although it has been outvoted, or has itself gone back,
  * the feed has lost nothing, and the served head may move down as after a reorg.
  */
-import type { DecidedHead, Rollbacks } from '#chain/block/decided-head.ts'
+import type { DecidedHead, Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 import { isTrusted } from './claims.ts'
 import type { Streams } from './streams.ts'
 

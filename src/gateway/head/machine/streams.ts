@@ -2,7 +2,7 @@
  * Tracks the status streams from replicas and masters: which of them may vote on heads, and which may receive
  * requests.
  */
-import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
+import { type NeededPart, type Part, unionOf } from '#ethereum/chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
 import {
   type DecidedHead,
@@ -10,7 +10,7 @@ import {
   isNodeHead,
   type Rollbacks,
   sameHead,
-} from '#chain/block/decided-head.ts'
+} from '#ethereum/chain/block/decided-head.ts'
 import { createLiveness, isAlive, type Liveness, STATUS_TIMEOUT_MS, stepLiveness } from './liveness.ts'
 
 /**

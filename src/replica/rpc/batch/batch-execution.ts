@@ -11,23 +11,23 @@
  * A call runs at once, in time slices (compute/sliced-calls.ts) or on a compute thread. A batch has at most one
  * call in each of the last two places at a time.
  *
- * Calls on this thread are trials (io/storage/page-cache.ts). While one waits for the disk, the calls after it are tried too,
+ * Calls on this thread are trials (base/io/storage/page-cache.ts). While one waits for the disk, the calls after it are tried too,
  * so that their reads overlap. Those results are dropped, which keeps the order in which size limits apply.
  */
-import { assert } from '#lib/assert.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Semaphore } from '#lib/semaphore.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Meter } from '#io/meter.ts'
-import { MISSES_MAX, Trials } from '#io/storage/page-cache.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { MISSES_MAX, Trials } from '#base/io/storage/page-cache.ts'
 import { runTrial } from '#replica/rpc/call/trial.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
-import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
+import type { Body, BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { type CallResponse, failure, type Retry, retryLater, runCall } from '#replica/rpc/call/run-call.ts'
 import {
@@ -56,10 +56,10 @@ import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#r
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
-import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { SharedSnapshots } from '#replica/rpc/view/shared-view.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
-import { errorCodeIn } from '#rpc/response-error.ts'
+import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20

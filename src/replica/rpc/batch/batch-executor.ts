@@ -2,14 +2,14 @@
  * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
  * snapshots, the result cache, the suspended calls and the permits for long batches.
  */
-import { Semaphore } from '#lib/semaphore.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
-import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import { createSharedSnapshots } from '#replica/rpc/view/shared-view.ts'
 import {
   type BatchDeps,
   type Calls,

@@ -5,12 +5,12 @@
  * feed cannot change the result. Any other call (a tag, an unknown hash, a transaction by hash) may depend on
  * blocks that the replica has not reached yet (P3 and P4 in docs/internals/promises.md).
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Call } from '#rpc/envelope.ts'
-import { isExplicit, type NamedHash, needOf } from '#rpc/need.ts'
-import { methodOf } from '#rpc/method-table.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { isExplicit, type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import type { Calls } from './batch-execution.ts'
 
 /**

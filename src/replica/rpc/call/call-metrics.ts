@@ -1,8 +1,8 @@
 /** Per-method metrics of the JSON-RPC calls that a replica serves. */
-import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
-import type { Meter } from '#io/meter.ts'
-import { CODE } from '#rpc/errors.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { COARSE_LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
 /** Callers can send any method name, so only names from the method table get their own series. */
 const OTHER = { method: 'other' }

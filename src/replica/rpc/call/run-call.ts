@@ -1,11 +1,16 @@
 /** Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response. */
-import { covers } from '#chain/part.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { complete, type Steps } from '#lib/steps.ts'
-import type { Logger } from '#io/logger.ts'
-import { EncodedResult, type ForwardItem, type ResponseItem, type RetryItem } from '#rpc/response.ts'
-import type { Json } from '#rpc/encode/encode.ts'
-import type { Call } from '#rpc/envelope.ts'
+import { covers } from '#ethereum/chain/part.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { complete, type Steps } from '#base/lib/steps.ts'
+import type { Logger } from '#base/io/logger.ts'
+import {
+  EncodedResult,
+  type ForwardItem,
+  type ResponseItem,
+  type RetryItem,
+} from '#ethereum/rpc/server/response.ts'
+import type { Json } from '#ethereum/rpc/encode/encode.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import {
   CODE,
   errorText,
@@ -16,11 +21,11 @@ import {
   failed,
   TIMED_OUT,
   UnsupportedInput,
-} from '#rpc/errors.ts'
-import { checkParams, paramsErrorOf } from '#rpc/check-params.ts'
-import { unknownMethod } from '#rpc/unknown-method.ts'
-import { type NamedHash, type Need, needOf, partReadBy } from '#rpc/need.ts'
-import { hasTrait, methodOf } from '#rpc/method-table.ts'
+} from '#ethereum/rpc/server/errors.ts'
+import { checkParams, paramsErrorOf } from '#ethereum/rpc/methods/check-params.ts'
+import { unknownMethod } from '#ethereum/rpc/methods/unknown-method.ts'
+import { type NamedHash, type Need, needOf, partReadBy } from '#ethereum/rpc/methods/need.ts'
+import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import {
   BlockNotYetServed,
   DeadlineExceeded,
@@ -40,22 +45,22 @@ import {
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
 import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
-import { methodNotFound } from '#rpc/dialect/client-errors.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
-import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
+import { methodNotFound } from '#ethereum/rpc/dialect/client-errors.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
 import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
-import { blockSelector } from '#rpc/decode/params.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { fromHex } from '#lib/bytes.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { blockSelector } from '#ethereum/rpc/decode/params.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, PortableResult, type Result } from './handler.ts'
-import { hasTraceFormat } from '#rpc/dialect/trace-format.ts'
-import { TRACE_PARAMS } from '#rpc/decode/trace-params.ts'
+import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
+import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import type { Spool } from '#io/storage/spools.ts'
+import type { Spool } from '#base/io/storage/spools.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }

@@ -1,5 +1,5 @@
-/** Runs calls as trials, whose reads do not wait for the disk (io/storage/page-cache.ts). */
-import type { Trials } from '#io/storage/page-cache.ts'
+/** Runs calls as trials, whose reads do not wait for the disk (base/io/storage/page-cache.ts). */
+import type { Trials } from '#base/io/storage/page-cache.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { CallAttempt } from './run-call.ts'
 

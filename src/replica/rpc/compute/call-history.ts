@@ -3,8 +3,8 @@
  * a hint for choosing a thread: a wrong one costs time, and never a second run.
  */
 import { LRUCache } from 'lru-cache'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { Call } from '#rpc/envelope.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
 
 /**
  * A call is long if it needs more slices than this. The way to a compute thread would add a third to a call of 3 ms.

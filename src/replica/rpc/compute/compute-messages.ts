@@ -2,14 +2,14 @@
  * Messages between a replica's RPC threads, its compute queue and its compute workers. Each call carries the
  * head of its request, so that it reads the same block wherever it runs.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Call } from '#rpc/envelope.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
-import type { Spool } from '#io/storage/spools.ts'
+import type { Spool } from '#base/io/storage/spools.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. `resumed` continues a paused scan. */
 export type HeavyCall = Call & {

@@ -12,15 +12,15 @@
  *
  * The pool has one permanent worker. Extra ones are started while all are busy, and stop when they are not needed.
  */
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { messageOf } from '#lib/fault.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock, Timer } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
-import type { Meter } from '#io/meter.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Mailbox } from '#base/io/mailbox.ts'
+import type { Meter } from '#base/io/meter.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import {
   type OffloadOutcome,
   buffersOf,
@@ -40,8 +40,8 @@ import type {
 } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
-import { errorText } from '#rpc/errors.ts'
-import { NODE_LOST } from '#rpc/node-load/workload.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
+import { NODE_LOST } from '#ethereum/rpc/node-load/workload.ts'
 
 const QUEUE_BYTES_MAX = replicaRpcLimits.computeQueueBytesMax.value
 /** The least that a queued call counts for, since its request waits in memory too. */

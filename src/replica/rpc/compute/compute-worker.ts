@@ -3,13 +3,13 @@
  * of its request, with the full gas and time limits. The worker has no socket, and runs at a lower priority
  * than the threads that do.
  */
-import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { Clock } from '#io/clock.ts'
-import { createRunningClock } from '#io/pauses.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
-import type { Meter } from '#io/meter.ts'
-import { Trials } from '#io/storage/page-cache.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { createRunningClock } from '#base/io/pauses.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Mailbox } from '#base/io/mailbox.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { Trials } from '#base/io/storage/page-cache.ts'
 import { runTrial } from '#replica/rpc/call/trial.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
@@ -36,9 +36,9 @@ import {
 import { snapshotsForPage } from './streamed-pages.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
-import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
+import { openRenewingSnapshot } from '#replica/rpc/view/renewing-view.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 

@@ -1,13 +1,13 @@
 /** Offloads heavy calls from an RPC thread to the compute workers, which run them at the same head. */
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
-import type { Spools } from '#io/storage/spools.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { resultParts } from '#rpc/errors.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
+import type { Spools } from '#base/io/storage/spools.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+import { resultParts } from '#ethereum/rpc/server/errors.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import type { OffloadOutcome, HeavyCall, QueueMethods, OffloaderMethods } from './compute-messages.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 /** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
 export type Offload = (

@@ -9,17 +9,17 @@
  * Calls that have had only a few slices go first. The others run one after another, in the order of the compute queue:
  * if they all shared the thread, none would finish under overload.
  */
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Pace } from '#lib/pace.ts'
-import type { Steps } from '#lib/steps.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Meter } from '#io/meter.ts'
-import { createRunningClock } from '#io/pauses.ts'
-import type { Trials } from '#io/storage/page-cache.ts'
-import type { Call } from '#rpc/envelope.ts'
-import { TIMED_OUT } from '#rpc/errors.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { createRunningClock } from '#base/io/pauses.ts'
+import type { Trials } from '#base/io/storage/page-cache.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
@@ -29,9 +29,9 @@ import {
   openRenewingSnapshot,
   type RenewalDeps,
   type RenewingSnapshot,
-} from '#replica/rpc/view/renewing-snapshot.ts'
+} from '#replica/rpc/view/renewing-view.ts'
 import { DeadlineExceeded, HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import type { SharedSnapshots } from '#replica/rpc/view/shared-view.ts'
 import { CallHistory, LONG_SLICES, shapeOf } from './call-history.ts'
 import { MAY_OUTLAST_EVM_TIMEOUT } from './compute-queue.ts'
 import { WaitingJobs } from './waiting-jobs.ts'

@@ -3,12 +3,12 @@
  * between, so a slow reader holds neither a thread nor a snapshot. Every page is read at the head of the
  * first one, even after a reorg has removed that head, because a response that has begun cannot start over.
  */
-import type { ByteStream } from '#lib/byte-stream.ts'
-import { type ByteParts, release } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { type ByteParts, release } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import type { OffloadOutcome } from './compute-messages.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'

@@ -1,6 +1,6 @@
 /** The order in which long calls get a thread: round-robin over callers, then over a caller's methods, then FIFO. */
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { FairQueue } from '#lib/fairness/fair-queue.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { FairQueue } from '#base/lib/fairness/fair-queue.ts'
 
 interface Waiting {
   readonly client: CallerKey

@@ -1,14 +1,14 @@
 /** eth_createAccessList: computes the EIP-2930 access list of a call, as geth does. */
-import { findAccessList } from '#evm/call/access-list.ts'
-import type { CallContext, CallInput, CallOutcome, CallRunner } from '#evm/call/call.ts'
-import { overrideState } from '#evm/call/overrides.ts'
-import { fillFees } from '#evm/fill-fees.ts'
-import { nonceOf } from '#evm/pre-check.ts'
-import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
-import { toHex } from '#lib/bytes.ts'
-import { callObject, checkBlobFeeCap } from '#rpc/decode/call-object.ts'
-import type { StateOverrides } from '#chain/call-input.ts'
-import { stateOverrides } from '#rpc/decode/overrides.ts'
+import { findAccessList } from '#ethereum/evm/call/access-list.ts'
+import type { CallContext, CallInput, CallOutcome, CallRunner } from '#ethereum/evm/call/call.ts'
+import { overrideState } from '#ethereum/evm/call/overrides.ts'
+import { fillFees } from '#ethereum/evm/fill-fees.ts'
+import { nonceOf } from '#ethereum/evm/pre-check.ts'
+import { unsignedTransaction } from '#ethereum/evm/unsigned-transaction.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { callObject, checkBlobFeeCap } from '#ethereum/rpc/decode/call-object.ts'
+import type { StateOverrides } from '#ethereum/chain/call-input.ts'
+import { stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import {
   type BlockSelector,
   blockSelector,
@@ -16,9 +16,9 @@ import {
   optional,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
-import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { accessListJson, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { callFailure, evmPace, stateForCall } from './call-context.ts'

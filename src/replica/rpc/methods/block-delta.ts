@@ -2,19 +2,23 @@
  * Reads the keys that a block changed, and their values at any block. drover_getBlockDelta returns those of one block,
  * and drover_getStateChanges (state-changes.ts) builds its events from them.
  */
-import type { Address } from '#chain/block/block-ref.ts'
-import { row } from '#chain/delta/delta-builder.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assertStored } from '#lib/assert.ts'
-import { bigintFrom, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import type { Steps } from '#lib/steps.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
-import { emptyDelta, type StateDelta, type StateMatcher } from '#rpc/subscriptions/state-changes/change.ts'
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import { row } from '#ethereum/chain/delta/delta-builder.ts'
+import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { bigintFrom, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import {
+  emptyDelta,
+  type StateDelta,
+  type StateMatcher,
+} from '#ethereum/rpc/subscriptions/state-changes/change.ts'
 import { slotsOf } from '#store/preimages.ts'
 import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, Tag } from '#store/rows/rows.ts'
-import type { ChangedKeys } from '#store/snapshot.ts'
+import type { ChangedKeys } from '#store/store-view.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { notSynced, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 

@@ -3,7 +3,7 @@
  * read a sliding window of the same blocks, so tips are cached by block hash. They are read directly from the
  * stored bytes, because decoding the transactions costs ten times as much.
  */
-import { tipOf } from '#rpc/encode/transaction-bytes.ts'
+import { tipOf } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import { type RpcContext, headerAt, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
 

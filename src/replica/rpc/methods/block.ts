@@ -1,11 +1,11 @@
 /** JSON-RPC methods that return blocks, headers, uncles and block receipts. */
-import { blobBaseFee } from '#chain/block/fees.ts'
-import type { Rules } from '#chain/fork/rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import type { EncodedResult } from '#rpc/response.ts'
-import { type BlockWithHashes, encodedBlock } from '#rpc/encode/block-bytes.ts'
-import { headerJson, type Json, ommerJson, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import { type BlockWithHashes, encodedBlock } from '#ethereum/rpc/encode/block-bytes.ts'
+import { headerJson, type Json, ommerJson, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import {
   blockHash,
   type BlockSelector,
@@ -15,14 +15,18 @@ import {
   numberSelector,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
-import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
-import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
-import { createTransactionContext, type TransactionContext } from '#rpc/encode/transaction-bytes.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { encodedJson, type JsonBytes, jsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import {
+  type ReceiptContext,
+  createReceiptContext,
+  writeReceipt,
+} from '#ethereum/rpc/encode/receipt-bytes.ts'
+import { createTransactionContext, type TransactionContext } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import type { BlockAnnex } from '#store/codec/annex.ts'
 import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
-import type { BlockSummary, StoredReceipt } from '#store/snapshot.ts'
+import type { BlockSummary, StoredReceipt } from '#store/store-view.ts'
 import {
   forwardByRules,
   type RpcContext,

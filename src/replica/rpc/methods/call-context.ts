@@ -2,17 +2,17 @@
  * Helpers shared by the methods that run the EVM: they build the call environment with its overrides, enforce
  * the timeout, and map failures to geth's errors.
  */
-import { reportedSince } from '#chain/fork/reported-rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import type { CallContext, CallOutcome } from '#evm/call/call.ts'
-import { hasTransactionGasCap } from '#evm/call/estimate-gas.ts'
-import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
-import { environmentOf } from '#evm/environment.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Pace } from '#lib/pace.ts'
-import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import { revertMessage } from '#rpc/encode/revert.ts'
-import { failed, type RpcFailure } from '#rpc/errors.ts'
+import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { CallContext, CallOutcome } from '#ethereum/evm/call/call.ts'
+import { hasTransactionGasCap } from '#ethereum/evm/call/estimate-gas.ts'
+import { overrideEnvironment, overrideState } from '#ethereum/evm/call/overrides.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
+import { revertMessage } from '#ethereum/rpc/encode/revert.ts'
+import { failed, type RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import {
   type RpcContext,
   type ForwardRequired,

@@ -2,14 +2,14 @@
  * eth_callMany, with reth's results. geth lacks the method, so a forwarded call may find nobody to serve it. Calls
  * after a whole block therefore get their state as those of trace_callMany do, from the node if the store lacks it.
  */
-import { type BundleCallResult, callMany } from '#evm/call/call-many.ts'
-import { stateBeforeTransaction } from '#evm/trace/block-session.ts'
-import { toHex } from '#lib/bytes.ts'
-import { type CallManyRequest, callManyParams } from '#rpc/decode/bundles.ts'
-import type { Json } from '#rpc/encode/encode.ts'
-import { rethRevertMessage } from '#rpc/encode/revert.ts'
-import { CODE, failed, RpcFailure } from '#rpc/errors.ts'
-import { rpcLimits } from '#rpc/limits.ts'
+import { type BundleCallResult, callMany } from '#ethereum/evm/call/call-many.ts'
+import { stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { type CallManyRequest, callManyParams } from '#ethereum/rpc/decode/bundles.ts'
+import type { Json } from '#ethereum/rpc/encode/encode.ts'
+import { rethRevertMessage } from '#ethereum/rpc/encode/revert.ts'
+import { CODE, failed, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { replayOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'

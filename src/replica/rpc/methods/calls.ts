@@ -1,12 +1,12 @@
 /** Handlers for eth_call and eth_estimateGas. */
-import type { Header } from '#chain/header/header.ts'
-import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
-import { estimateGas } from '#evm/call/estimate-gas.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Steps } from '#lib/steps.ts'
-import { callObject, checkBlobFeeCap } from '#rpc/decode/call-object.ts'
-import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
-import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { CallContext, CallInput, CallRunner } from '#ethereum/evm/call/call.ts'
+import { estimateGas } from '#ethereum/evm/call/estimate-gas.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import { callObject, checkBlobFeeCap } from '#ethereum/rpc/decode/call-object.ts'
+import type { BlockOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
+import { blockOverrides, stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import {
   type BlockSelector,
   blockSelector,
@@ -14,9 +14,9 @@ import {
   optional,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
 import { type RpcContext, stateAt, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'

@@ -1,12 +1,12 @@
 /** eth_config (EIP-7910): returns the configuration of the chain's current, next and last known fork. */
-import { forkId } from '#chain/fork/fork-id.ts'
-import { trustedForksOf } from '#chain/fork/fork-schedule.ts'
-import type { Header } from '#chain/header/header.ts'
-import { precompilesOf, reportedSince, systemContractsOf } from '#chain/fork/reported-rules.ts'
-import type { TimeFork } from '#chain/fork/rules.ts'
-import { fromHex } from '#lib/bytes.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { readParams } from '#rpc/decode/params.ts'
+import { forkId } from '#ethereum/chain/fork/fork-id.ts'
+import { trustedForksOf } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { precompilesOf, reportedSince, systemContractsOf } from '#ethereum/chain/fork/reported-rules.ts'
+import type { TimeFork } from '#ethereum/chain/fork/rules.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { readParams } from '#ethereum/rpc/decode/params.ts'
 import {
   type RpcContext,
   forwardByRules,

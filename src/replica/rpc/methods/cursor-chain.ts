@@ -3,15 +3,15 @@
  * time, so the depth of the reorg does not matter. Those that the store lacks come from a node: a block that was served
  * while the head followed the node may never reach the feed.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { ForwardRequired, headerAt, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { INLINE_BLOCKS_MAX, sideBlock } from '#replica/rpc/view/side-chain.ts'
-import { rawFilter } from '#rpc/decode/filter.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
-import { unknownCursor } from '#rpc/subscriptions/resume/cursor.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
+import { unknownCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import type { Snapshot } from '#store/store-view.ts'
 
 /** Each block takes two calls, and a cursor may name two branches. */
 const NODE_BLOCKS_MAX = replicaRpcLimits.stateFetchesMax.value / 4

@@ -1,8 +1,8 @@
 /** Handlers for the drover_* namespace, which exposes data that no standard method returns. */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type BlockSelector, blockSelector, readParams, required } from '#rpc/decode/params.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { CODE, failed } from '#rpc/errors.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type BlockSelector, blockSelector, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import {
   findNumber,
@@ -15,8 +15,8 @@ import { offloadLargeBlock } from './block.ts'
 import { blockDelta } from './block-delta.ts'
 import { stateChanges } from './state-changes.ts'
 import { storageRange } from './storage-range.ts'
-import { forksAfter } from '#chain/fork/later-forks.ts'
-import { MISMATCH_KEY } from '#chain/fork/rules.ts'
+import { forksAfter } from '#ethereum/chain/fork/later-forks.ts'
+import { MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
 
 export const droverMethods = {
   drover_status(params, { head, snapshot, config }) {

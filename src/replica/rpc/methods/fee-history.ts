@@ -2,14 +2,14 @@
  * eth_feeHistory, following geth's eth/gasprice/feehistory.go. Values are cached per block, so a long history
  * is cheap.
  */
-import { blobBaseFee } from '#chain/block/fees.ts'
-import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Steps } from '#lib/steps.ts'
-import { EncodedResult } from '#rpc/response.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
-import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
+import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
+import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#ethereum/rpc/decode/fee-history.ts'
 import {
   type RpcContext,
   earliestNumber,

@@ -3,11 +3,11 @@
  * one, it comes from geth's gas price oracle (eth/gasprice) with its default settings. The fees of the next block are
  * computed from stored blocks.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { blobBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
-import type { Header } from '#chain/header/header.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { readParams } from '#rpc/decode/params.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { blobBaseFee, nextExcessBlobGas } from '#ethereum/chain/block/fees.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { readParams } from '#ethereum/rpc/decode/params.ts'
 import {
   type RpcContext,
   headerAt,

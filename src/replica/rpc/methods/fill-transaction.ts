@@ -3,14 +3,14 @@
  * forwarded if it has no nonce or carries blobs, because only a transaction pool knows the sender's next
  * nonce, and only a node computes blob commitments.
  */
-import type { CallRunner } from '#evm/call/call.ts'
-import { fillFees } from '#evm/fill-fees.ts'
-import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
-import { equalBytes } from '#lib/bytes.ts'
-import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
-import { LATEST, readParams, required } from '#rpc/decode/params.ts'
-import { filledTransactionJson } from '#rpc/encode/filled-transaction.ts'
-import { failed } from '#rpc/errors.ts'
+import type { CallRunner } from '#ethereum/evm/call/call.ts'
+import { fillFees } from '#ethereum/evm/fill-fees.ts'
+import { unsignedTransaction } from '#ethereum/evm/unsigned-transaction.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import { type CallObject, callObject } from '#ethereum/rpc/decode/call-object.ts'
+import { LATEST, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { filledTransactionJson } from '#ethereum/rpc/encode/filled-transaction.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, ForwardRequired, NO_CLIENT, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'

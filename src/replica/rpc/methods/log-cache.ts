@@ -4,9 +4,9 @@
  *
  * Invariant: an entry has all matches of its block.
  */
-import { toHex } from '#lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import type { LogFilter } from '#rpc/decode/filter.ts'
+import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
 
 /** A range that starts further below the head is a backfill, and a filter with more terms belongs to one caller. */
 const [DEPTH_MAX, TERMS_MAX] = [32, 8]

@@ -4,16 +4,28 @@
  * little more than it returns. A long search takes turns with other calls, until the request's deadline. Its first
  * turn is on the RPC thread, and a compute thread continues from there.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { assertStored } from '#lib/assert.ts'
-import { failed } from '#rpc/errors.ts'
-import { checkAlternatives, logFilter, type LogFilter, matches, mayMatch } from '#rpc/decode/filter.ts'
-import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
-import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
-import { type BlockSelector, LATEST, type NumberSelector, readParams, required } from '#rpc/decode/params.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import {
+  checkAlternatives,
+  logFilter,
+  type LogFilter,
+  matches,
+  mayMatch,
+} from '#ethereum/rpc/decode/filter.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import { createLogContext, writeRawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
+import {
+  type BlockSelector,
+  LATEST,
+  type NumberSelector,
+  readParams,
+  required,
+} from '#ethereum/rpc/decode/params.ts'
 import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
 import { EPOCH_BLOCKS } from '#store/log-index/posting-runs.ts'
-import type { LogContext, StoredLog } from '#store/snapshot.ts'
+import type { LogContext, StoredLog } from '#store/store-view.ts'
 import {
   type RpcContext,
   earliestNumber,
@@ -27,14 +39,14 @@ import {
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { exceeds } from '#chain/client-settings.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
 import {
   type BlockRange,
   logsTooLarge,
   overRangeLimit,
   tooManyBlocks,
   tooManyLogs,
-} from '#rpc/size-errors.ts'
+} from '#ethereum/rpc/server/size-errors.ts'
 import { type BlockLogs, type LogCache, logCacheFor } from './log-cache.ts'
 
 /** Size limit of an unpaged result. It leaves space for the other responses of its batch. */

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { checkParams } from '#rpc/check-params.ts'
-import { RpcFailure } from '#rpc/errors.ts'
-import { type Method, methodOf } from '#rpc/method-table.ts'
-import { signatureOf } from '#rpc/signature.ts'
+import { checkParams } from '#ethereum/rpc/methods/check-params.ts'
+import { RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { type Method, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { signatureOf } from '#ethereum/rpc/methods/signature.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import { complete } from '#lib/steps.ts'
+import { complete } from '#base/lib/steps.ts'
 import { isResumable } from '#replica/rpc/call/handler.ts'
 import { createMethods } from './methods.ts'
-import { TRACE_FORMATS, type TraceFormat } from '#chain/trace-format.ts'
+import { TRACE_FORMATS, type TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 const VALID: Readonly<Record<string, unknown>> = {
   address: `0x${'11'.repeat(20)}`,

@@ -3,10 +3,10 @@
  * `drover compare` checks the result against the node's. It is a method of its own, so that no cache or proxy can hand
  * that result to a caller of `eth_call`.
  */
-import { nearestConfig } from '#chain/fork/fork-schedule.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
-import { complete, type Steps } from '#lib/steps.ts'
-import { nearestRulesParams, type NearestRulesMethod } from '#rpc/decode/nearest-rules.ts'
+import { nearestConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import { complete, type Steps } from '#base/lib/steps.ts'
+import { nearestRulesParams, type NearestRulesMethod } from '#ethereum/rpc/decode/nearest-rules.ts'
 import type { Handler, Result } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, withNearestRules } from '#replica/rpc/view/rpc-context.ts'
 

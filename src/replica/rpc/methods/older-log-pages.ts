@@ -2,11 +2,16 @@
  * The pages of drover_getLogs for blocks that are older than the store. They are cut from the node's
  * eth_getLogs. Such blocks are final, so a page never has removed logs.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { rawFilter } from '#rpc/decode/filter.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { CODE } from '#rpc/errors.ts'
-import { type Cursor, cursorAt, cursorText, unknownCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import {
+  type Cursor,
+  cursorAt,
+  cursorText,
+  unknownCursor,
+} from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 

@@ -2,14 +2,14 @@
  * Encodes the headers, blocks, transactions and receipts of a block that has an annex (store/codec/annex.ts). No rule
  * is consulted: what does not follow from the block's bytes comes from the node's JSON in its frame.
  */
-import type { JsonObject } from '#chain/codec/json-fields.ts'
-import type { Header } from '#chain/header/header.ts'
-import { systemTypeOf } from '#chain/transaction/system-types.ts'
-import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { assert } from '#lib/assert.ts'
-import { equalBytes } from '#lib/bytes.ts'
-import type { Json } from '#rpc/encode/encode.ts'
-import { encodedJson, JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { assert } from '#base/lib/assert.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import type { Json } from '#ethereum/rpc/encode/encode.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import {
   addedMembers,
   ownBlock,
@@ -18,16 +18,16 @@ import {
   ownReceipt,
   ownTransaction,
   withChanges,
-} from '#rpc/encode/opaque-json.ts'
-import { type BlockWithHashes, writeHashes } from '#rpc/encode/block-bytes.ts'
-import { type ReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+} from '#ethereum/rpc/encode/opaque-json.ts'
+import { type BlockWithHashes, writeHashes } from '#ethereum/rpc/encode/block-bytes.ts'
+import { type ReceiptContext, writeReceipt } from '#ethereum/rpc/encode/receipt-bytes.ts'
 import {
   createTransactionContext,
   type StoredTransaction,
   type TransactionContext,
   writeTransaction,
-} from '#rpc/encode/transaction-bytes.ts'
-import type { EncodedResult } from '#rpc/response.ts'
+} from '#ethereum/rpc/encode/transaction-bytes.ts'
+import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import {
   type BlockAnnex,
   decodeTransactionAnnex,
@@ -35,9 +35,9 @@ import {
   type TransactionAnnex,
   withRawReceipt,
 } from '#store/codec/annex.ts'
-import type { BlockSummary, RawBlock, StoredReceipt } from '#store/snapshot.ts'
-import { isSystem } from '#chain/transaction/transaction.ts'
-import type { Pace } from '#lib/pace.ts'
+import type { BlockSummary, RawBlock, StoredReceipt } from '#store/store-view.ts'
+import { isSystem } from '#ethereum/chain/transaction/transaction.ts'
+import type { Pace } from '#base/lib/pace.ts'
 import { needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 
 export interface AnnexedHeader {

@@ -6,7 +6,7 @@
  * points into. It then reports the logs of reorged blocks as removed, oldest first, and continues along the
  * canonical chain.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import {
   AFTER_ALL_LOGS,
   type Cursor,
@@ -14,12 +14,12 @@ import {
   cursorParam,
   cursorText,
   unknownCursor,
-} from '#rpc/subscriptions/resume/cursor.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { EncodedResult } from '#rpc/response.ts'
-import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
-import { invalidArgument } from '#rpc/decode/geth-hex.ts'
+} from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import { checkAlternatives, type LogFilter, logFilter, matches } from '#ethereum/rpc/decode/filter.ts'
+import { invalidArgument } from '#ethereum/rpc/decode/geth-hex.ts'
 import {
   hexUint,
   LATEST,
@@ -28,17 +28,17 @@ import {
   readParams,
   required,
   string,
-} from '#rpc/decode/params.ts'
-import { encodedJson, type JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
-import { failed } from '#rpc/errors.ts'
-import type { LogContext } from '#store/snapshot.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { encodedJson, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import { createLogContext, writeRawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import type { LogContext } from '#store/store-view.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type Chain, chainOf } from './cursor-chain.ts'
 import { olderLogPage } from './older-log-pages.ts'
 import { hasCostlySearch, visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 /** The most logs or state changes in one page, and the most blocks. */

@@ -2,14 +2,14 @@
  * The source of trace_* at `pending`, beside a node that lacks reth's trace_*. It fetches the
  * node's pending block once, and replays it on the served head, so all reads see one version of that block.
  */
-import { blockFromJson } from '#chain/block/block-json.ts'
-import { jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { unverifiedHeaderFromJson } from '#chain/header/header-json.ts'
-import type { StateView } from '#chain/state-view.ts'
-import { type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
-import { faultCode } from '#lib/fault.ts'
-import type { BlockSelector } from '#rpc/decode/params.ts'
-import { CODE } from '#rpc/errors.ts'
+import { blockFromJson } from '#ethereum/chain/block/block-json.ts'
+import { jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { unverifiedHeaderFromJson } from '#ethereum/chain/header/header-json.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import { type ReplayedBlock, stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import type { BlockSelector } from '#ethereum/rpc/decode/params.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
@@ -25,7 +25,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { type TraceSource, withSource } from '#replica/rpc/tracers/parity-sources.ts'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
 /** A node that has trace_* returns null. */

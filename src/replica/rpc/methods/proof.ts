@@ -2,10 +2,10 @@
  * eth_getProof (EIP-1186) in geth's format: Merkle proofs of an account and its slots, at any block within
  * the state history.
  */
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
-import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
+import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { type Json, quantityOfBytes } from '#ethereum/rpc/encode/encode.ts'
 import {
   address,
   type BlockSelector,
@@ -16,7 +16,7 @@ import {
   readParams,
   required,
   strings,
-} from '#rpc/decode/params.ts'
+} from '#ethereum/rpc/decode/params.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
 import { missingState, noTrie, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'

@@ -1,10 +1,16 @@
 /** debug_getRaw…: blocks, headers, receipts and transactions in their consensus encoding. */
-import { encodeBlock } from '#chain/block/block-rlp.ts'
-import type { Receipt } from '#chain/transaction/receipt.ts'
-import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import { failed } from '#rpc/errors.ts'
-import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
+import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import {
+  type BlockSelector,
+  blockSelector,
+  hash32,
+  readParams,
+  required,
+} from '#ethereum/rpc/decode/params.ts'
 import { decodeTransactionAnnex, withRawReceipt } from '#store/codec/annex.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'

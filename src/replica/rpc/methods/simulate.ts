@@ -2,11 +2,11 @@
  * eth_simulateV1. Simulated blocks have real roots, which requires the state trie of the base block. A
  * replica without a trie forwards the call, because libraries reject a block that lacks a state root or hash.
  */
-import type { FailureCause } from '#evm/simulate/failure.ts'
-import { simulate } from '#evm/simulate/simulate.ts'
-import { EmptyBlockCache } from '#evm/simulate/empty-block-cache.ts'
-import type { Json } from '#rpc/encode/encode.ts'
-import { simulatedBlockJson } from '#rpc/encode/simulation.ts'
+import type { FailureCause } from '#ethereum/evm/simulate/failure.ts'
+import { simulate } from '#ethereum/evm/simulate/simulate.ts'
+import { EmptyBlockCache } from '#ethereum/evm/simulate/empty-block-cache.ts'
+import type { Json } from '#ethereum/rpc/encode/encode.ts'
+import { simulatedBlockJson } from '#ethereum/rpc/encode/simulation.ts'
 import {
   type BlockSelector,
   blockSelector,
@@ -14,10 +14,10 @@ import {
   optional,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
-import { checkSimulationSize, simulationRequest } from '#rpc/decode/simulation.ts'
-import { type CODE, failed, UnsupportedInput } from '#rpc/errors.ts'
-import { rpcLimits } from '#rpc/limits.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { checkSimulationSize, simulationRequest } from '#ethereum/rpc/decode/simulation.ts'
+import { type CODE, failed, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import {
   type RpcContext,
@@ -28,8 +28,8 @@ import {
   stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
-import { SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
-import type { Hex } from '#lib/bytes.ts'
+import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 
 const CODE_OF = {
   nonceTooLow: 'nonceTooLow',

@@ -6,16 +6,28 @@
  *
  * Invariant: a caller that writes each event's values over its copy has the state of the block that the event names.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Steps } from '#lib/steps.ts'
-import { invalidArgument } from '#rpc/decode/geth-hex.ts'
-import { hexUint, LATEST, type NumberSelector, optional, readParams, required } from '#rpc/decode/params.ts'
-import { checkStateFilter, stateQuery } from '#rpc/decode/state-filter.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { CODE, failed } from '#rpc/errors.ts'
-import { retryFailure } from '#rpc/retry-reasons.ts'
-import { type Cursor, cursorAt, cursorText, stateCursorParam } from '#rpc/subscriptions/resume/cursor.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import { invalidArgument } from '#ethereum/rpc/decode/geth-hex.ts'
+import {
+  hexUint,
+  LATEST,
+  type NumberSelector,
+  optional,
+  readParams,
+  required,
+} from '#ethereum/rpc/decode/params.ts'
+import { checkStateFilter, stateQuery } from '#ethereum/rpc/decode/state-filter.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
+import {
+  type Cursor,
+  cursorAt,
+  cursorText,
+  stateCursorParam,
+} from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import {
   matcherOf,
   narrow,
@@ -23,8 +35,8 @@ import {
   type StateDelta,
   type StateMatcher,
   type StatePage,
-} from '#rpc/subscriptions/state-changes/change.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+} from '#ethereum/rpc/subscriptions/state-changes/change.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import {
   ForwardRequired,

@@ -1,8 +1,8 @@
 /** JSON-RPC methods that read balances, nonces, code and storage at a block. */
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { EncodedResult } from '#rpc/response.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import {
   address,
   type BlockSelector,
@@ -15,9 +15,9 @@ import {
   slotsByAddress,
   storageKey,
   string,
-} from '#rpc/decode/params.ts'
-import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
-import { jsonBytes } from '#rpc/encode/json-bytes.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { type Json, quantityOfBytes } from '#ethereum/rpc/encode/encode.ts'
+import { jsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 

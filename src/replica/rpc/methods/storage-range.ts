@@ -1,8 +1,8 @@
 /** drover_getStorageRange: pages through an account's storage slots at a block, in key order. */
-import { Lookup } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { concatBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { invalidArgument } from '#rpc/decode/geth-hex.ts'
+import { Lookup } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { concatBytes, type Hex, toHex } from '#base/lib/bytes.ts'
+import { invalidArgument } from '#ethereum/rpc/decode/geth-hex.ts'
 import {
   address,
   type BlockSelector,
@@ -14,9 +14,9 @@ import {
   required,
   storageKey,
   string,
-} from '#rpc/decode/params.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import { slotsOf } from '#store/preimages.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type RpcContext, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'

@@ -3,13 +3,13 @@
  * under a tracer. A replayed transaction sees its original state, which is the parent's state plus the
  * block's earlier changes.
  */
-import { createCallRunner } from '#evm/call/call.ts'
-import { environmentOf } from '#evm/environment.ts'
-import { checkCallArgs } from '#evm/message.ts'
-import type { Replay } from '#evm/trace/block-session.ts'
-import { toHex } from '#lib/bytes.ts'
-import { anyBytes } from '#rpc/decode/geth-hex.ts'
-import { callObject } from '#rpc/decode/call-object.ts'
+import { createCallRunner } from '#ethereum/evm/call/call.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { checkCallArgs } from '#ethereum/evm/message.ts'
+import type { Replay } from '#ethereum/evm/trace/block-session.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { anyBytes } from '#ethereum/rpc/decode/geth-hex.ts'
+import { callObject } from '#ethereum/rpc/decode/call-object.ts'
 import {
   type BlockSelector,
   blockSelector,
@@ -18,15 +18,15 @@ import {
   optional,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
+} from '#ethereum/rpc/decode/params.ts'
 import {
   type TraceCallConfig,
   traceCallConfig,
   type TraceConfig,
   traceConfig,
-} from '#rpc/decode/trace-config.ts'
-import { CODE, failed } from '#rpc/errors.ts'
-import { clientTracersIn } from '#rpc/pass-through/tracers.ts'
+} from '#ethereum/rpc/decode/trace-config.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
+import { clientTracersIn } from '#ethereum/rpc/pass-through/tracers.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { ClientTracerRequired, createTracer } from '#replica/rpc/tracers/create-tracer.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'

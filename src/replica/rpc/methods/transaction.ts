@@ -1,9 +1,9 @@
 /** JSON-RPC methods that look up one transaction, by hash or by block and index. */
-import { keccak256 } from '#wasm/keccak.ts'
-import { toHex } from '#lib/bytes.ts'
-import { EncodedResult } from '#rpc/response.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { jsonBytes } from '#rpc/encode/json-bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { jsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import {
   type BlockSelector,
   hash32,
@@ -11,8 +11,8 @@ import {
   numberSelector,
   readParams,
   required,
-} from '#rpc/decode/params.ts'
-import { writeTransaction } from '#rpc/encode/transaction-bytes.ts'
+} from '#ethereum/rpc/decode/params.ts'
+import { writeTransaction } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import {
   type RpcContext,
   findNumber,
@@ -25,7 +25,7 @@ import {
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
 import { opaqueTransactionWriter } from './opaque-block.ts'
-import { PRUNED_HISTORY } from '#rpc/errors.ts'
+import { PRUNED_HISTORY } from '#ethereum/rpc/server/errors.ts'
 
 const NUMBER = required<BlockSelector>(numberSelector)
 const TRANSACTION = required(hash32)

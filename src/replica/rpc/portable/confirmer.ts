@@ -4,17 +4,17 @@
  * replica's check has refuted is dropped here too. It passes the threads' checks to the masters, and owns the facts.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import {
   type CheckRequest,
   PORTABLE_METHODS,
   type PortableReport,
   type ReportCursor,
-} from '#chain/call-profile.ts'
-import type { Clock } from '#io/clock.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
-import type { Scope } from '#lib/scope.ts'
-import { Semaphore } from '#lib/semaphore.ts'
+} from '#ethereum/chain/call-profile.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
 import type { ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import {
   type CheckList,

@@ -3,14 +3,14 @@
  * it. The replica's main thread owns this knowledge (confirmer.ts), and sends every change to every thread.
  */
 import { LRUCache } from 'lru-cache'
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { CallCheck, CallProfile } from '#chain/call-profile.ts'
-import type { Header } from '#chain/header/header.ts'
-import { type GuardedBlock, guardBlock } from '#evm/portable/guard.ts'
-import type { Clock } from '#io/clock.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
-import type { Random } from '#io/random.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { CallCheck, CallProfile } from '#ethereum/chain/call-profile.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { type GuardedBlock, guardBlock } from '#ethereum/evm/portable/guard.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
+import type { Random } from '#base/io/random.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
 /** The newest blocks at which calls can stay local without another request to a master. */
 export const PROFILES_MAX = 4_096

@@ -2,11 +2,11 @@
  * An RPC thread's side of the channel to the applier. It passes each commit on to the thread's listeners,
  * retains the recent moves of the head for gateways, and queries the end position of the feed.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { type HeadMove, RETAINED_MOVES_MAX } from '#chain/block/head-move.ts'
-import { Fault } from '#lib/fault.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { type HeadMove, RETAINED_MOVES_MAX } from '#ethereum/chain/block/head-move.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { ApplierMethods, RpcThreadMethods } from '#store/progress/shared-status.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 
 export interface ApplierClientOptions {
   /** Called for each commit with its head moves, after the listeners. */

@@ -5,12 +5,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
-import { silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { type HttpResponse, bodyToBytes } from '#io/net/http.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { fromUtf8, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
+import { silent } from '#base/io/logger.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { type HttpResponse, bodyToBytes } from '#base/io/net/http.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import {
   blockJson,
   type Json,
@@ -18,9 +18,9 @@ import {
   blockInfoOf,
   receiptJson,
   transactionJson,
-} from '#rpc/encode/encode.ts'
+} from '#ethereum/rpc/encode/encode.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'

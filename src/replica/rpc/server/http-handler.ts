@@ -1,11 +1,11 @@
 /** The replica's HTTP handler: serves JSON-RPC and the health and metrics endpoints. */
-import { assert } from '#lib/assert.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
-import type { Logger } from '#io/logger.ts'
-import type { RpcResponse, ResponseItem, ResponseText } from '#rpc/response.ts'
-import { CODE, errorText } from '#rpc/errors.ts'
+import { assert } from '#base/lib/assert.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { HttpHandler, HttpRequest } from '#base/io/net/http.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { RpcResponse, ResponseItem, ResponseText } from '#ethereum/rpc/server/response.ts'
+import { CODE, errorText } from '#ethereum/rpc/server/errors.ts'
 import {
   handleHttp,
   readyResponse,
@@ -15,11 +15,11 @@ import {
   type Endpoints,
   type RpcHttpResponse,
   type PublicCondition,
-} from '#rpc/http.ts'
+} from '#ethereum/rpc/server/http.ts'
 import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 import type { RpcHandlerResult, RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import type { RenderMetrics } from '#io/meter.ts'
-import type { RetryCounter } from '#rpc/retry-metrics.ts'
+import type { RenderMetrics } from '#base/io/meter.ts'
+import type { RetryCounter } from '#ethereum/rpc/server/retry-metrics.ts'
 
 export interface ReplicaHttpDeps {
   readonly rpcHandler: RpcHandler

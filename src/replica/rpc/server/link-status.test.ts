@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { indexProgress } from './link-status.ts'
 
 test('indexProgress reports progress and an estimate only while the log index is far behind', () => {

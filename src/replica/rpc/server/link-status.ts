@@ -2,16 +2,16 @@
  * Builds the status that a replica sends to its gateways on every change. Most importantly, it reports
  * whether the replica is ready for requests.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Clock } from '#io/clock.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { triePermille } from '#store/trie/trie-status.ts'
-import type { SyncProgress, ReplicaStatus } from '#link/codec/link.ts'
+import type { SyncProgress, ReplicaStatus } from '#cluster/link/codec/link.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { RpcSettings } from '#rpc/settings.ts'
+import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /** The log index always lags by a few blocks, which is not worth reporting. */

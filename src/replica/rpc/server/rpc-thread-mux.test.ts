@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Channel, type ChannelMailbox, type ChannelMessage } from '#io/channel.ts'
+import { Channel, type ChannelMailbox, type ChannelMessage } from '#base/io/channel.ts'
 import type { ApplierMethods, RpcThreadMethods, ApplierNotification } from '#store/progress/shared-status.ts'
 import { createRpcThreadMux } from './rpc-thread-mux.ts'
 

@@ -3,7 +3,7 @@
  * late is first notified if the store is already open.
  */
 import type { ApplierMethods, RpcThreadMethods, RpcThreads } from '#store/progress/shared-status.ts'
-import { Channel, type ChannelMailbox } from '#io/channel.ts'
+import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 
 export interface RpcThreadMux {
   readonly all: RpcThreads

@@ -4,13 +4,13 @@
  * old block still has the same value. The exceptions are the slots of a cleared account, replaced code, and side
  * chains.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
-import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assert } from '#base/lib/assert.ts'
+import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { MissingKey, MissingKeys } from './missing-keys.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)

@@ -2,9 +2,9 @@
  * State keys that a call read but this replica lacks. RPC threads and compute workers send them to the state
  * fetcher.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { Hex } from '#lib/bytes.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
 export interface MissingKeys {
   /** The store's start block, which identifies its base state. */

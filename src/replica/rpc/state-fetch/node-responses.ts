@@ -2,12 +2,12 @@
  * Weighs the responses of several nodes to one call of a replica. That data does not exist, or is pruned, counts only
  * from a node at the feed's head, and only if no unheard node may keep more (docs/internals/routing.md#whose-verdict-counts).
  */
-import { hasHead, keepsMore, lookupOf, oldestAt, type Read } from '#link/client-data.ts'
-import type { ClientStatus, HistoryMark, MasterStatus } from '#link/codec/master-status.ts'
-import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
-import type { ErrorKind } from '#rpc/dialect/error-table.ts'
-import type { RpcError } from '#rpc/errors.ts'
-import type { Need } from '#rpc/need.ts'
+import { hasHead, keepsMore, lookupOf, oldestAt, type Read } from '#cluster/link/client-data.ts'
+import type { ClientStatus, HistoryMark, MasterStatus } from '#cluster/link/codec/master-status.ts'
+import { classifyError, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import type { Need } from '#ethereum/rpc/methods/need.ts'
 
 export interface ClientResponse {
   readonly result?: unknown

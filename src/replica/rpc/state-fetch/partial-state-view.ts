@@ -3,9 +3,9 @@
  * the next call. Code is looked up by hash but fetched by address, so the view remembers the contracts that
  * it has read.
  */
-import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
-import { copyOf, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { copyOf, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import type { MissingKey } from './missing-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)

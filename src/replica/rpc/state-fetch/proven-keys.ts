@@ -2,12 +2,12 @@
  * Verifies a node's eth_getProof result against the state root from the feed. A wrong trie node
  * has a different hash and is never found, so a faulty node can cause a failure but never a wrong value.
  */
-import { ancestorsOf } from '#chain/proof/ancestors.ts'
-import { ProvenState } from '#chain/proof/proven-state.ts'
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { ancestorsOf } from '#ethereum/chain/proof/ancestors.ts'
+import { ProvenState } from '#ethereum/chain/proof/proven-state.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
+import { jsonBytes, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 
 export interface ProvenAccount {

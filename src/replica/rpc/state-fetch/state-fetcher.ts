@@ -5,16 +5,16 @@
  * call that reads the same state is served locally. A value is stored only from a block at which its key was
  * missing. At a later block the key may have changed, and an older snapshot would then read the new value.
  */
-import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Counter } from '#io/meter.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Counter } from '#base/io/meter.ts'
 import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 import type { FetchCaller } from './state-need.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 /** Missing accounts queued for fetching; further ones are left to a later call. */
 const ACCOUNTS_MAX = 10_000

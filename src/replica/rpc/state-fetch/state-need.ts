@@ -2,12 +2,12 @@
  * Messages between a trace that misses state on a compute worker, and the thread that fetches that state
  * (trace-state/state-supplier.ts).
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
-import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
-import type { SpillState } from '#rpc/spill-buffer.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
 
 /** What is being traced: a block by its number, calls, or whatever the request selects. `branch` is a cursor's side chain. */
 export type Subject = number | 'calls' | 'request' | 'branch'

@@ -6,7 +6,7 @@
 import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
 import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
+import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 
 /** A run that wants so many calls is over its budget, so the rest need not be listed. */
 const CALLS_MAX = replicaRpcLimits.stateFetchesMax.value + 1

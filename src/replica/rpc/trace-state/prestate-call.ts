@@ -1,12 +1,12 @@
 /**
  * Builds the call that makes a node list the state which a caller's call reads. It has the endpoint's
- * limits, and leaves out code, so that the gas bounds its output (rpc/node-load/bounds.ts).
+ * limits, and leaves out code, so that the gas bounds its output (ethereum/rpc/node-load/bounds.ts).
  */
-import { exceeds } from '#chain/client-settings.ts'
-import { toClientParams } from '#rpc/dialect/client-params.ts'
-import { KEYS_GAS_MAX } from '#rpc/node-load/bounds.ts'
-import { withEndpointLimits } from '#rpc/node-load/endpoint-limits.ts'
-import type { RpcSettings } from '#rpc/settings.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import { KEYS_GAS_MAX } from '#ethereum/rpc/node-load/bounds.ts'
+import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
+import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
 
 /** Calls of one trace_callMany that are sent to the node's prestate tracer. */

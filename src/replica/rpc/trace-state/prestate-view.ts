@@ -6,13 +6,13 @@
  * transaction delegates its own recipient to (EIP-7702). A key that is not listed is therefore never taken as
  * absent. It is read by tracing a small call at the same position in the block.
  */
-import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
-import { jsonBytes, jsonFixed, jsonObject } from '#chain/codec/json-fields.ts'
-import { Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintTo, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import type { Address, BlockHash, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import { jsonBytes, jsonFixed, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { bigintTo, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { ClientCalls } from './client-calls.ts'
 
 export const PRESTATE_TRACER = { tracer: 'prestateTracer', tracerConfig: { includeEmpty: true } } as const

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { FetchAccount, StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import {
@@ -11,7 +11,7 @@ import {
   UNAIDED_ROUNDS_MAX,
 } from './state-supplier.ts'
 import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
-import { silent } from '#io/logger.ts'
+import { silent } from '#base/io/logger.ts'
 
 const block = '0x01' as BlockHash
 const WITNESS: StateNeed = { of: 7, kind: 'witness', block }

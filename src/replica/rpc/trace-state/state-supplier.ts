@@ -3,9 +3,9 @@
  * verified values to the base state. A waiting trace does not occupy a compute worker, and traces of the same
  * block share one witness.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Clock } from '#io/clock.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import {
   callKey,

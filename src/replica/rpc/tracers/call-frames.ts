@@ -1,9 +1,14 @@
 /**
  * Builds the tree of a transaction's call frames, with geth's error messages (eth/tracers/native/call.go).
  */
-import type { EvmLog } from '#wasm/evm-values.ts'
-import { type EnteredFrame, FRAME_OPCODE, type ExitedFrame, type RunWatcher } from '#wasm/run-watcher.ts'
-import { isOutOfGas, tracedHaltText } from '#evm/error-text/halt-text.ts'
+import type { EvmLog } from '#ethereum/revm/evm-values.ts'
+import {
+  type EnteredFrame,
+  FRAME_OPCODE,
+  type ExitedFrame,
+  type RunWatcher,
+} from '#ethereum/revm/run-watcher.ts'
+import { isOutOfGas, tracedHaltText } from '#ethereum/evm/error-text/halt-text.ts'
 import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
 import type { TracedTransaction } from './tracer.ts'
 

@@ -1,11 +1,11 @@
 /** geth's callTracer (eth/tracers/native/call.go): outputs a transaction's call frames as a nested tree. */
-import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
-import { revertReason } from '#rpc/encode/revert.ts'
-import { type GasSettlement, SPEC } from '#wasm/evm-values.ts'
+import { JSON_TEXT, type JsonBytes, memberNames } from '#ethereum/rpc/encode/json-bytes.ts'
+import { revertReason } from '#ethereum/rpc/encode/revert.ts'
+import { type GasSettlement, SPEC } from '#ethereum/revm/evm-values.ts'
 import { type Frame, type FrameLog, isCreation, REVERTED, stateGasText, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
-import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
+import { FAILED_DEPOSIT } from '#ethereum/evm/error-text/halt-text.ts'
 
 const N = memberNames(
   'gas', 'gasUsed', 'to', 'input', 'output', 'error', 'revertReason', 'calls', 'logs', 'value', 'topics', 'data', 'index', 'position',

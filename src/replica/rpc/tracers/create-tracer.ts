@@ -2,12 +2,12 @@
  * Creates the tracer that a request selects. Its configuration is parsed as Go would parse it, with geth's
  * errors.
  */
-import { CODE, failed, type RpcError, type RpcFailure, NEEDS_CLIENT } from '#rpc/errors.ts'
-import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
-import { unknownTracerError } from '#rpc/pass-through/tracers.ts'
-import type { TraceConfig } from '#rpc/decode/trace-config.ts'
-import { goKind, tryQuantity } from '#rpc/decode/geth-hex.ts'
-import { fieldNames, isPlainObject, structFields } from '#rpc/decode/go-struct.ts'
+import { CODE, failed, type RpcError, type RpcFailure, NEEDS_CLIENT } from '#ethereum/rpc/server/errors.ts'
+import { CLIENT_TRACERS, REPLICA_TRACERS } from '#ethereum/rpc/pass-through/table.ts'
+import { unknownTracerError } from '#ethereum/rpc/pass-through/tracers.ts'
+import type { TraceConfig } from '#ethereum/rpc/decode/trace-config.ts'
+import { goKind, tryQuantity } from '#ethereum/rpc/decode/geth-hex.ts'
+import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
 import { createCallTracer } from './call-tracer.ts'
 import { createErc7562Tracer, type Erc7562TracerConfig } from './erc7562-tracer.ts'
 import { createFlatCallTracer } from './flat-call-tracer.ts'
@@ -21,7 +21,7 @@ import {
 import { createStructLogger } from './struct-logger.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 import { createReplayTracer } from './parity-tracer.ts'
-import { TRACE_TYPES } from '#rpc/decode/trace-filter.ts'
+import { TRACE_TYPES } from '#ethereum/rpc/decode/trace-filter.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer
 

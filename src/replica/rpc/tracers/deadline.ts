@@ -2,10 +2,10 @@
  * Enforces trace timeouts. As in geth, each transaction has its own, and the call's overall timeout applies
  * too.
  */
-import type { Pace } from '#lib/pace.ts'
-import { durationMs } from '#rpc/decode/trace-config.ts'
-import { failed } from '#rpc/errors.ts'
-import { rpcLimits } from '#rpc/limits.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import { durationMs } from '#ethereum/rpc/decode/trace-config.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 
 const CALL_TIMEOUT_MESSAGE =

@@ -2,10 +2,10 @@
  * geth's erc7562Tracer (eth/tracers/native/erc7562.go): outputs a transaction's call frames, each with the opcodes,
  * slots and contracts that it used. An ERC-4337 bundler checks these against the validation rules of ERC-7562.
  */
-import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
-import { compareBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
-import type { OpcodeWatcher } from '#wasm/run-watcher.ts'
+import { FAILED_DEPOSIT } from '#ethereum/evm/error-text/halt-text.ts'
+import { compareBytes, type Hex, toHex } from '#base/lib/bytes.ts'
+import { JSON_TEXT, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import type { OpcodeWatcher } from '#ethereum/revm/run-watcher.ts'
 import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { type Frame, type FrameTree, watchFrames } from './call-frames.ts'
 import { writeCall, writeList, writeLog } from './call-tracer.ts'

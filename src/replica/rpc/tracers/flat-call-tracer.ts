@@ -2,10 +2,10 @@
  * geth's flatCallTracer (eth/tracers/native/call_flat.go): outputs a transaction's call frames as a flat list
  * in Parity's format.
  */
-import { FRAME_OPCODE } from '#wasm/run-watcher.ts'
-import { precompilesOf } from '#evm/precompiles.ts'
-import { toHex } from '#lib/bytes.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { FRAME_OPCODE } from '#ethereum/revm/run-watcher.ts'
+import { precompilesOf } from '#ethereum/evm/precompiles.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { TracedTransaction, Tracer, TracerDeps } from './tracer.ts'

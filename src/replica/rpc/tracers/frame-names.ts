@@ -1,5 +1,5 @@
 /** Names of the opcodes that open a call frame. */
-import { FRAME_OPCODE } from '#wasm/run-watcher.ts'
+import { FRAME_OPCODE } from '#ethereum/revm/run-watcher.ts'
 
 const NAMES: Readonly<Record<number, string>> = {
   [FRAME_OPCODE.create]: 'CREATE',

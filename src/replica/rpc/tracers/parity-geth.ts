@@ -1,14 +1,14 @@
 /** The parts of trace_* that are specific to geth's format: the errors of frames and of calls, and `stateDiff`. */
-import type { CallOutcome } from '#evm/call/call.ts'
-import { tracedHaltText } from '#evm/error-text/halt-text.ts'
-import { checkCallArgs, type RejectionCause } from '#evm/message.ts'
-import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
+import type { CallOutcome } from '#ethereum/evm/call/call.ts'
+import { tracedHaltText } from '#ethereum/evm/error-text/halt-text.ts'
+import { checkCallArgs, type RejectionCause } from '#ethereum/evm/message.ts'
+import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { isCreation } from './call-frames.ts'
-import type { CallObject } from '#rpc/decode/call-object.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { type CODE, failed, RpcFailure } from '#rpc/errors.ts'
-import { type EvmEnvironment, SPEC } from '#wasm/evm-values.ts'
-import type { EnteredFrame, ExitedFrame, TouchedAccount } from '#wasm/run-watcher.ts'
+import type { CallObject } from '#ethereum/rpc/decode/call-object.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { type CODE, failed, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { type EvmEnvironment, SPEC } from '#ethereum/revm/evm-values.ts'
+import type { EnteredFrame, ExitedFrame, TouchedAccount } from '#ethereum/revm/run-watcher.ts'
 
 /** The label of a halt, by geth's message for it. The first match applies. */
 const LABELS: readonly (readonly [RegExp, string])[] = [

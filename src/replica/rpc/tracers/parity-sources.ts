@@ -5,18 +5,18 @@
  *
  * If both fail, the call is forwarded, and a node or upstream with its own trace_* may still serve it.
  */
-import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { jsonBigint, jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
-import type { Rules } from '#chain/fork/rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import { headerFromJson } from '#chain/header/header-json.ts'
-import type { ReplayedBlock } from '#evm/trace/block-session.ts'
-import { toHex } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { BlockSelector } from '#rpc/decode/params.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { CODE, failed } from '#rpc/errors.ts'
+import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#ethereum/chain/block/block-json.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { jsonBigint, jsonHash, jsonList, jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
+import type { ReplayedBlock } from '#ethereum/evm/trace/block-session.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { BlockSelector } from '#ethereum/rpc/decode/params.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
 import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
@@ -39,9 +39,9 @@ import {
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import type { FlatTrace } from './parity-tracer.ts'
-import { gethFilterRange, gethUnknownBlock } from '#rpc/dialect/trace-format.ts'
-import type { TraceFilter } from '#rpc/decode/trace-filter.ts'
-import type { BlockRange } from '#rpc/size-errors.ts'
+import { gethFilterRange, gethUnknownBlock } from '#ethereum/rpc/dialect/trace-format.ts'
+import type { TraceFilter } from '#ethereum/rpc/decode/trace-filter.ts'
+import type { BlockRange } from '#ethereum/rpc/server/size-errors.ts'
 
 /** trace_* has no parameter for a longer timeout, so a mined transaction has all of its request's time. */
 const UNTIMED = { timeout: '24h' }

@@ -3,23 +3,23 @@
  * geth's or reth's (docs/develop/traces.md). Unlike in geth's flatCallTracer, the outermost frame
  * excludes the intrinsic gas, the refund and the calldata floor.
  */
-import { precompilesOf } from '#evm/precompiles.ts'
-import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { type PrecompileChange, SPEC } from '#wasm/evm-values.ts'
+import { precompilesOf } from '#ethereum/evm/precompiles.ts'
+import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
+import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { type PrecompileChange, SPEC } from '#ethereum/revm/evm-values.ts'
 import {
   type EnteredFrame,
   type ExitedFrame,
   FRAME_OPCODE,
   type RunWatcher,
   type TouchedAccount,
-} from '#wasm/run-watcher.ts'
-import type { TraceType } from '#rpc/decode/trace-filter.ts'
+} from '#ethereum/revm/run-watcher.ts'
+import type { TraceType } from '#ethereum/rpc/decode/trace-filter.ts'
 import { FRAME_BYTES, isCreation, stateGasText } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
-import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>

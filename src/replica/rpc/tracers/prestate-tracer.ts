@@ -2,11 +2,11 @@
  * geth's prestateTracer (eth/tracers/native/prestate.go): outputs the prior values of the accounts and slots
  * that a transaction touched. In diff mode it outputs only those that changed, along with their new values.
  */
-import type { AccountValues, TouchedAccount, TouchedSlot } from '#wasm/run-watcher.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { SPEC } from '#wasm/evm-values.ts'
-import { equalBytes, fromHex } from '#lib/bytes.ts'
-import { JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
+import type { AccountValues, TouchedAccount, TouchedSlot } from '#ethereum/revm/run-watcher.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { SPEC } from '#ethereum/revm/evm-values.ts'
+import { equalBytes, fromHex } from '#base/lib/bytes.ts'
+import { JSON_TEXT, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 export interface PrestateTracerConfig {

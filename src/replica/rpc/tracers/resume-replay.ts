@@ -5,12 +5,12 @@
  *
  * Invariant: only the changes of a complete step are cached, and none that follow from a guess.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { accountRecord } from '#chain/delta/delta-builder.ts'
-import type { StateChanges } from '#chain/delta/delta.ts'
-import { StagedState } from '#chain/delta/staged-state.ts'
-import { ACCOUNT_BYTES, type StateView } from '#chain/state-view.ts'
-import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { accountRecord } from '#ethereum/chain/delta/delta-builder.ts'
+import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
+import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
+import { ACCOUNT_BYTES, type StateView } from '#ethereum/chain/state-view.ts'
+import { type Replay, stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
 import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 

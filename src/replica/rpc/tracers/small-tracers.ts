@@ -1,7 +1,7 @@
 /** geth's small tracers (eth/tracers/native): 4byteTracer, keccak256PreimageTracer, noopTracer and muxTracer. */
-import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
-import { precompilesOf } from '#evm/precompiles.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
+import { FRAME_OPCODE, type RunWatcher } from '#ethereum/revm/run-watcher.ts'
+import { precompilesOf } from '#ethereum/evm/precompiles.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
 import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 

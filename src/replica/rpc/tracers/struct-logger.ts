@@ -2,8 +2,8 @@
  * geth's default tracer, the struct logger (eth/tracers/logger): logs each instruction with the stack before
  * it.
  */
-import type { StepOptions } from '#rpc/decode/trace-config.ts'
-import { SPEC } from '#wasm/evm-values.ts'
+import type { StepOptions } from '#ethereum/rpc/decode/trace-config.ts'
+import { SPEC } from '#ethereum/revm/evm-values.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 /**

@@ -1,15 +1,15 @@
 /** Replays a block's transactions under a tracer, each on its original state. */
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { EvmOutcome } from '#wasm/evm-values.ts'
-import type { RunWatcher } from '#wasm/run-watcher.ts'
-import { environmentOf } from '#evm/environment.ts'
-import { type Replay, replayBlock } from '#evm/trace/block-session.ts'
-import { failed } from '#rpc/errors.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import type { EvmOutcome } from '#ethereum/revm/evm-values.ts'
+import type { RunWatcher } from '#ethereum/revm/run-watcher.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { type Replay, replayBlock } from '#ethereum/evm/trace/block-session.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type RpcContext, missingState, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 import { createDeadline } from './deadline.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import type { TracedResult, Tracer, TracerDeps } from './tracer.ts'
-import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
 
 export interface TracedRange {
   /** Creates the tracer for each transaction. */

@@ -3,10 +3,10 @@
  * tracers do (eth/tracers/native). The memory that it holds counts against a budget, so an oversized trace
  * fails instead of being truncated.
  */
-import type { Header } from '#chain/header/header.ts'
-import type { EvmVersion } from '#evm/precompiles.ts'
-import type { GasSettlement } from '#wasm/evm-values.ts'
-import type { RunWatcher } from '#wasm/run-watcher.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { EvmVersion } from '#ethereum/evm/precompiles.ts'
+import type { GasSettlement } from '#ethereum/revm/evm-values.ts'
+import type { RunWatcher } from '#ethereum/revm/run-watcher.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 
 /** The traced transaction and its location in a block. A traced call has no location. */

@@ -3,11 +3,11 @@
  * keeps that decision. Without them a handler must not run code or apply a fee rule, so these functions throw
  * `chain/unknown-fork`, as the config does after an unknown fork, and the call is forwarded.
  */
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import { Fault, unlessFault } from '#lib/fault.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { Fault, unlessFault } from '#base/lib/fault.ts'
+import type { Snapshot } from '#store/store-view.ts'
 
 /** The part of an `RpcContext` that decides about rules. */
 interface View {

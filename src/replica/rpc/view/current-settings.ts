@@ -1,5 +1,5 @@
 /** Gives an RPC or compute thread the settings in effect, which change when a master announces other ones. */
-import { gasMaxOf, resolveSettings, type SettingsOptions } from '#rpc/settings.ts'
+import { gasMaxOf, resolveSettings, type SettingsOptions } from '#ethereum/rpc/server/settings.ts'
 import type { SharedSettings } from '#store/progress/shared-settings.ts'
 import type { RpcContext } from './rpc-context.ts'
 

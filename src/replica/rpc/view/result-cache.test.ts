@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createResultCache } from './result-cache.ts'
 
 function cache(bytesMax: number) {

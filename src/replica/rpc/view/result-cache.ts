@@ -3,8 +3,8 @@
  * and receipts are read. Entries are keyed by block hash, so a reorg does not invalidate them.
  */
 import { LRUCache } from 'lru-cache'
-import type { Meter } from '#io/meter.ts'
-import { EncodedResult } from '#rpc/response.ts'
+import type { Meter } from '#base/io/meter.ts'
+import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 
 /** A byte array, or an object that reports its size in memory. */
 export type Cacheable = Uint8Array | { readonly heldBytes: number }

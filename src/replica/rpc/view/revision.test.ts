@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { createRevisionReader, withInvalidation } from './revision.ts'
 import { createResultCache } from './result-cache.ts'

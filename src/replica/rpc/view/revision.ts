@@ -1,6 +1,6 @@
 /** Determines when results that were read from an earlier snapshot of the store become stale. */
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { ResultCache } from './result-cache.ts'
 
 /** Two snapshots with the same revision agree about every block that both have. */

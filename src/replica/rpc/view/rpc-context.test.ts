@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { hashOf } from '#feed/fork-choice/testing/history.ts'
+import { hashOf } from '#cluster/feed/fork-choice/testing/history.ts'
 import { type RpcContext, findNumber, ForwardRequired } from './rpc-context.ts'
 
 /** Resolves `finalized` on a replica whose oldest block is 10. */

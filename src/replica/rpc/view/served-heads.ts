@@ -4,9 +4,9 @@
  * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
  * but the heads reported for a feed position must never change.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { readPlan } from '#store/progress/commit-plan.ts'
 

@@ -4,16 +4,16 @@
  * followed by the branch's blocks. The view of a long branch has only its last blocks and no state, so its cost is
  * bounded at any depth.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { Header } from '#chain/header/header.ts'
-import type { StateView } from '#chain/state-view.ts'
-import { fromHex } from '#lib/bytes.ts'
-import { type Pace, unpaced } from '#lib/pace.ts'
-import { branchSnapshot } from '#store/branch-snapshot.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
+import { branchSnapshot } from '#store/branch-view.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ResultCache } from './result-cache.ts'
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Spools } from '#io/storage/spools.ts'
-import { concatBytes } from '#lib/bytes.ts'
+import type { Spools } from '#base/io/storage/spools.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { SpillState } from '#rpc/spill-buffer.ts'
+import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
 import { ForwardRequired } from './rpc-context.ts'
 import { SpooledResult, writeTrace } from './trace-output.ts'
 

@@ -6,14 +6,14 @@
  * The trace of a caller's own call has fixed limits. That of a mined transaction has only --max-response-size: the
  * data of its frames spills to a second file, and if the rest does not fit in memory, the call goes to a node.
  */
-import { EncodedResult } from '#rpc/response.ts'
-import type { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import type { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { ForwardRequired, type RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
-import { SpillBuffer, type SpillState } from '#rpc/spill-buffer.ts'
-import { traceTooLarge } from '#rpc/size-errors.ts'
-import type { Spool } from '#io/storage/spools.ts'
+import { SpillBuffer, type SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
+import { traceTooLarge } from '#ethereum/rpc/server/size-errors.ts'
+import type { Spool } from '#base/io/storage/spools.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value

@@ -2,11 +2,11 @@
  * Finds the block of a state dump by its state root, among the headers that a replica has from the feed. A dump
  * need not name its block: all blocks with the same root have the same state.
  */
-import type { Header } from '#chain/header/header.ts'
-import { equalBytes, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { StateRoot } from '#store/trie/compute-root.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { settledNumber } from '#replica/state-sync/source.ts'
 

@@ -3,8 +3,8 @@
  * prints it. The file is cut between rows into pieces of about a megabyte, and `JSON.parse` reads each piece.
  * Unlike a streaming parser, this can resume at a byte offset (decision 44).
  */
-import { Fault, messageOf } from '#lib/fault.ts'
-import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 
 const PIECE_BYTES = 1 << 20
 /** Far more than the row of the largest contract. */

@@ -2,10 +2,10 @@
  * Decodes the three tables of a state dump, which are named and laid out like reth's (docs/operations/full-state.md). A
  * table may be split over several files. Nothing in a dump is trusted until its state root has been computed.
  */
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { concatBytes, equalBytes, fromHex, toHex, tryFromHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { concatBytes, equalBytes, fromHex, toHex, tryFromHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type Entry, HASH_BYTES, NO_SLOT } from '#store/base-state/entries.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { type DumpFile, malformed, readRows } from './dump-file.ts'

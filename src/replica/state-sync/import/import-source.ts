@@ -2,11 +2,11 @@
  * State sync source that reads a dump which `drover state import` has verified. The syncer treats it like any
  * other source, so the replica keeps serving, resumes after a kill, and passes the state on to other replicas.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { putSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { readRange } from '#store/base-state/synced-state.ts'
 import { getParts } from '#store/parts.ts'

@@ -5,12 +5,12 @@
  * The codes are stored first. Accounts and slots are then merged in key order and appended in ranges. After
  * each write, the position in each table is recorded, so a killed import repeats at most one range.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpList, rlpNumber, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import { toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { computeStateRoot, type StateRoot } from '#store/trie/compute-root.ts'
 import {
   compareEntries,

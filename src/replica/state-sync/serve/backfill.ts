@@ -1,11 +1,11 @@
 /**
  * Serves ranges of stored blocks to replicas that backfill, whether this replica has them from the feed or from its own
  * backfill. All callers share one duty cycle. Every response also tells which blocks the store has, and whether this
- * replica is the one that fetches from the node (backfill/peer-blocks.ts).
+ * replica is the one that fetches from the node (replica/backfill/peer-blocks.ts).
  */
-import { encodeBlockFrame } from '#feed/codec/frame.ts'
-import type { Clock } from '#io/clock.ts'
-import type { BlockRange, BlockResponse } from '#link/codec/state-sync.ts'
+import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { BlockRange, BlockResponse } from '#cluster/link/codec/state-sync.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 

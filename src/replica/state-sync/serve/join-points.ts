@@ -3,16 +3,16 @@
  * (store/base-state/join-point.ts). A candidate stays in memory until its head is finalized. It then replaces
  * the offered join point, which is stored with the synced state.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { Backoff } from '#lib/backoff.ts'
-import { utf8 } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
-import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { KeyValue, ReadTx } from '#base/io/storage/key-value.ts'
 import { putSyncMarker } from '#store/base-state/sync-marker.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { notReady, withSyncedState } from '#replica/state-sync/store-reads.ts'
 

@@ -3,22 +3,22 @@
  * pruned that state. The master is some blocks ahead of this store, possibly on another branch, so the state
  * changes of the most recently requested blocks are cached.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { blockFromRlp } from '#chain/block/block-rlp.ts'
-import { decodeRlp } from '#chain/codec/rlp.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import type { StateView } from '#chain/state-view.ts'
-import { recordPrestate } from '#evm/stateless/prestate.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { unpaced } from '#lib/pace.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { blockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import { recordPrestate } from '#ethereum/evm/stateless/prestate.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { unpaced } from '#base/lib/pace.ts'
 import { notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
-import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import { type BlockChanges, stateAfter } from '#store/branch-view.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import type { StateHandlers } from '#link/codec/state-sync.ts'
+import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 
 /** How far a master may execute ahead of this replica while using its state. */
 const AHEAD_BLOCKS_MAX = 128

@@ -2,8 +2,8 @@
  * Relays state requests between threads. Other members connect to the link of an RPC thread, but the state
  * sync thread handles their requests, so that its reads never delay JSON-RPC callers.
  */
-import type { Exchange } from '#net/exchange.ts'
-import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#io/channel.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
+import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#base/io/channel.ts'
 
 interface RelayMethods {
   readonly exchange: Exchange

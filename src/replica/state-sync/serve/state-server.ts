@@ -2,17 +2,17 @@
  * Serves state sync requests from other members: ranges, bytecode, prestates and join points.
  * Each response is one short read.
  */
-import { refOf } from '#chain/block/frame.ts'
-import type { Exchange } from '#net/exchange.ts'
-import { compareBytes } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
+import { compareBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { estimateSlotCount, readPacks } from '#store/base-state/synced-state.ts'
 import { isValidFor, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
+import { createStateResponder, type StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead } from '#replica/state-sync/source.ts'
 import { hasMismatch, notReady, requireTrusted, withSyncedState } from '#replica/state-sync/store-reads.ts'

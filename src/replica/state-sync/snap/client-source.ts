@@ -4,11 +4,11 @@
  * next page starts at the key reached so far, possibly inside a contract, at a newer block. Unlike geth's
  * snap sync, there is no trie healing.
  */
-import { refOf } from '#chain/block/frame.ts'
-import { rlpStrings } from '#chain/codec/rlp-fields.ts'
-import type { Header } from '#chain/header/header.ts'
-import { equalBytes } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
+import { rlpStrings } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import type { Source } from '#replica/state-sync/source.ts'
 import {
   END_KEY,
@@ -30,7 +30,7 @@ import {
   type Page,
   PAGE_BYTES,
 } from './pages.ts'
-import type { SnapRequester } from '#devp2p/peer.ts'
+import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 
 /** Contracts whose storage is requested in one snap/1 request. */
 const CONTRACTS_MAX = 512

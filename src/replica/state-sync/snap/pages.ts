@@ -2,18 +2,18 @@
  * Fetches pages of accounts and storage slots over snap/1, and verifies each range proof before returning the
  * page (devp2p, caps/snap.md).
  */
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpBytes, rlpList, rlpOf, rlpPairs, rlpStrings } from '#chain/codec/rlp-fields.ts'
-import type { Header } from '#chain/header/header.ts'
-import { accountFields, type AccountLeaf } from '#chain/proof/account-leaf.ts'
-import { proveRange } from '#chain/proof/range-proof.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { RootBuilder } from '#chain/trie/root-builder.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { equalBytes, fromHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpOf, rlpPairs, rlpStrings } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { accountFields, type AccountLeaf } from '#ethereum/chain/proof/account-leaf.ts'
+import { proveRange } from '#ethereum/chain/proof/range-proof.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { RootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { equalBytes, fromHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type Entry, FIRST_KEY, fractionBelow } from '#store/base-state/entries.ts'
-import type { SnapRequester } from '#devp2p/peer.ts'
+import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 
 /** Size of the accounts, slots or code requested in one snap/1 request. */
 const RESPONSE_BYTES = 256 << 10

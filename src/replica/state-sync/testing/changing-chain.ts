@@ -2,18 +2,18 @@
  * A test chain with real state roots, on which accounts, slots and bytecode are created, changed and deleted
  * at random.
  */
-import type { Frame } from '#chain/block/frame.ts'
-import { encodeRlp } from '#chain/codec/rlp.ts'
-import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import { valuesBefore } from '#chain/delta/values-before.ts'
-import type { Header } from '#chain/header/header.ts'
-import { serveTrie } from '#chain/proof/testing/served-trie.ts'
-import { Lookup, type StateView } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
-import type { Prng } from '#lib/prng.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { serveTrie } from '#ethereum/chain/proof/testing/served-trie.ts'
+import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { createChainBuilder, makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
-import type { ServedState } from '#devp2p/testing/snap-node.ts'
+import type { ServedState } from '#ethereum/devp2p/testing/snap-node.ts'
 
 /** The number of slots that each account can have. The first account's slots span several packs. */
 const SLOT_CAPACITIES = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]

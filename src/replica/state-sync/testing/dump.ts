@@ -1,6 +1,6 @@
 /** Writes state dumps for tests, in the form that `reth db list --json` prints. */
-import { keccak256 } from '#wasm/keccak.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { toHex, utf8 } from '#base/lib/bytes.ts'
 import { type Dump, DUMP_TABLES, type DumpTable } from '#replica/state-sync/import/dump-tables.ts'
 import { KEYS, type TestBlock } from './changing-chain.ts'
 

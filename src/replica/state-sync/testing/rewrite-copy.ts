@@ -1,6 +1,6 @@
 /** Alters complete synced state in place, as if it had come from a source with wrong values. */
-import { assert } from '#lib/assert.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { assert } from '#base/lib/assert.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY } from '#store/base-state/entries.ts'
 import { putSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { addRange, readRange } from '#store/base-state/synced-state.ts'

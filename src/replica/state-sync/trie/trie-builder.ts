@@ -6,20 +6,20 @@
  * serves no state, and the copy is repaired as a damaged store is: discarded as a whole, and filled again by its sources.
  * If that does not help, so is the store itself.
  */
-import { Fault, messageOf } from '#lib/fault.ts'
-import { isDiskShortage, type SpaceClaim } from '#io/storage/disk-floor.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { isDiskShortage, type SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
-import type { LabelledGauge, Meter } from '#io/meter.ts'
-import { type Conditions, createConditions } from '#telemetry/conditions.ts'
+import type { LabelledGauge, Meter } from '#base/io/meter.ts'
+import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
-import { waitForTick } from '#io/ticks.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 
 const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
 type TrieCondition = (typeof TRIE_CONDITIONS)[number]

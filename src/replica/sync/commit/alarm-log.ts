@@ -2,9 +2,9 @@
  * Reports the alarms that fork choice raises about inconsistent feed records. Every alarm is counted, but log
  * lines are rate limited, so that a master that repeats an alarm cannot fill the disk.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import type { Alarm } from '#feed/fork-choice/effects.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Alarm } from '#cluster/feed/fork-choice/effects.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 
 const SAME_ALARM_EVERY_MS = 60_000

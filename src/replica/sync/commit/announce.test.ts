@@ -1,13 +1,13 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { RecordBody } from '#feed/records/records.ts'
-import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import type { RecordBody } from '#cluster/feed/records/records.ts'
+import { createFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import { heartbeatAt, Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { announcingStep } from './announce.ts'
 
 const heartbeat = (frame: Frame): RecordBody => heartbeatAt(refOf(frame.block.header))

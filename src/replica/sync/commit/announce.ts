@@ -6,10 +6,10 @@
  * masters retract a block or stop sending heartbeats, and each heartbeat supersedes its master's earlier
  * reports (docs/decisions/0037).
  */
-import type { Clock } from '#io/clock.ts'
-import type { FeedEffect } from '#feed/fork-choice/effects.ts'
-import type { FeedRecord } from '#feed/records/records.ts'
-import type { FeedMachine } from '#feed/fork-choice/machine.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { FeedEffect } from '#cluster/feed/fork-choice/effects.ts'
+import type { FeedRecord } from '#cluster/feed/records/records.ts'
+import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /**

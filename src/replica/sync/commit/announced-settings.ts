@@ -3,16 +3,16 @@
  * threads. If nodes differ, the lowest limits and the highest fee apply, because every node accepts those.
  * Nothing expires while the feed is silent, so the settings outlast an outage of all masters.
  */
-import { type ClientSettings, strictestSettings } from '#chain/client-settings.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Logger } from '#io/logger.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
-import type { FeedRecord, Heartbeat } from '#feed/records/records.ts'
+import { type ClientSettings, strictestSettings } from '#ethereum/chain/client-settings.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import type { FeedRecord, Heartbeat } from '#cluster/feed/records/records.ts'
 import type { SharedSettings } from '#store/progress/shared-settings.ts'
-import { readRange } from '#io/record-log/read-range.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
 import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
-import type { TraceFormat } from '#chain/trace-format.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 /** Records that a starting replica reads again. They include a heartbeat unless the master was catching up. */
 const RECALLED_RECORDS = 32

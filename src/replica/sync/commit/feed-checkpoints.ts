@@ -2,14 +2,14 @@
  * Keeps earlier states of fork choice in the store, so that it can rejoin a trimmed feed that has lost its tail
  * (follow/rejoin.ts). They are rows of the side-chain table, which snapshots and join points include.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { FeedMachine } from '#feed/fork-choice/machine.ts'
-import { RETAINED_BLOCKS } from '#feed/fork-choice/tree.ts'
-import { CHECKPOINT_SLOTS, checkpointSlot, type RecordRef } from '#feed/codec/truncation.ts'
-import { fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
+import { RETAINED_BLOCKS } from '#cluster/feed/fork-choice/tree.ts'
+import { CHECKPOINT_SLOTS, checkpointSlot, type RecordRef } from '#cluster/feed/codec/truncation.ts'
+import { fromUtf8, toHex, utf8 } from '#base/lib/bytes.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { StoreWriter } from '#store/store.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 /** The state of fork choice after a record. */
 export interface FeedCheckpoint extends RecordRef {

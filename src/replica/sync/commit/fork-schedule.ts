@@ -7,8 +7,8 @@
  * timestamps are forwarded, until the chain decides: a master whose node has followed the cluster's chain
  * past that time overrules one whose node has not.
  */
-import { firstDifference, mismatchFrom } from '#chain/fork/announced-forks.ts'
-import { configText, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
+import { firstDifference, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
+import { configText, UNNAMED_FORK_KEYS, withForks } from '#ethereum/chain/fork/later-forks.ts'
 import {
   type ChainConfig,
   CONFIG_KEY,
@@ -17,15 +17,15 @@ import {
   isTimeFork,
   MISMATCH_KEY,
   type ScheduledFork,
-} from '#chain/fork/rules.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
+} from '#ethereum/chain/fork/rules.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
 import type { ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { StoredFork } from '#store/identity.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { initialConfig, storedConfig } from '#store/stored-config.ts'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Heartbeat } from '#feed/records/records.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Heartbeat } from '#cluster/feed/records/records.ts'
 
 /** A master counts as down once the others have sent more than this many heartbeats since its last one. */
 export const MISSED_HEARTBEATS_MAX = 600

@@ -6,7 +6,7 @@
  * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
  * therefore has its rules, even after a kill.
  */
-import type { Heartbeat } from '#feed/records/records.ts'
+import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { IncomingBlocks, ForkTracker } from './fork-schedule.ts'

@@ -5,14 +5,14 @@
  * The first transaction writes the new start block, the feed position and the fork-choice state at that
  * position. A replica that is killed after it finishes the reset at its next start.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
-import type { Logger } from '#io/logger.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { Rebase } from '#feed/records/records.ts'
-import type { FeedMachine } from '#feed/fork-choice/machine.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import type { Rebase } from '#cluster/feed/records/records.ts'
+import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Store } from '#store/store.ts'

@@ -2,8 +2,8 @@
  * The block history window: how far behind the head a store has blocks, receipts and logs. Pruning deletes what has
  * left the window, and a restore or backfill fills it. It always covers the state history and the finalized block.
  */
-import type { Horizon } from '#lib/options.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import type { Snapshot } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts'
 

@@ -11,10 +11,10 @@
  * A kill leaves the store either at such a point or marked with the block that it was heading for. In the
  * second case the same blocks, or more, are applied again.
  */
-import { Fault } from '#lib/fault.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { inSnapshot } from '#store/store.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import {
   blockSecondsInFeed,
@@ -28,7 +28,7 @@ import { RecordStream } from '#replica/sync/read-ahead/record-stream.ts'
 import { isAheadOfFeed, type StartingPoint, readStartingPoint } from './starting-point.ts'
 import { type StoreReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import { createHeartbeatBuffer } from '#replica/sync/commit/heartbeat-buffer.ts'
-import { readRange } from '#io/record-log/read-range.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
 import { type FinalizedBlock, type FeedScan, scanFeed } from './feed-scan.ts'
 import { interruptedTarget, CatchUpBatch, type CatchUpBatchDeps } from './catch-up-batch.ts'
 import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'

@@ -6,15 +6,15 @@
  * timestamp, so it also catches a node that is still far behind. Other chains may have artificial timestamps, so the
  * time since the head last moved is used. A dev chain that mines on demand has no block time and is never overdue.
  */
-import { DEV_CHAIN_IDS, publicBlockTimeMs } from '#chain/fork/public-chains.ts'
-import { medianMs } from '#chain/header/timestamps.ts'
+import { DEV_CHAIN_IDS, publicBlockTimeMs } from '#ethereum/chain/fork/public-chains.ts'
+import { medianMs } from '#ethereum/chain/header/timestamps.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
 import { headerBlockTimeMs } from './state-history.ts'
 
 const OVERDUE_BLOCK_TIMES = 5

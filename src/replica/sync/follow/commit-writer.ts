@@ -6,14 +6,14 @@
  *
  * The undoing and applying of blocks is in src/replica/sync/reorg/.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import { assert } from '#lib/assert.ts'
-import type { WriteSpace } from '#io/storage/key-value.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { Logger } from '#io/logger.ts'
-import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { WriteSpace } from '#base/io/storage/key-value.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { FeedHeads, FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { Heads } from '#store/identity.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
@@ -26,10 +26,10 @@ import type { StartingPoint } from './starting-point.ts'
 import { type HeadChangeBlocks, type UndoApplyResult, undoAndApply } from '#replica/sync/reorg/undo-apply.ts'
 import { putPlan, removePlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
-import { Fault } from '#lib/fault.ts'
-import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
-import { equalBytes } from '#lib/bytes.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
+import { equalBytes } from '#base/lib/bytes.ts'
+import type { Snapshot } from '#store/store-view.ts'
 
 export interface CommitWriterOptions {
   /** Overrides the row limit of one transaction, for tests and the simulation. */

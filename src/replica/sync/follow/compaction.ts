@@ -6,8 +6,8 @@
  * after a head change: other replicas on the machine then need the CPU for the same block, and callers that
  * waited for it send their requests.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Horizon } from '#lib/options.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Horizon } from '#base/lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'

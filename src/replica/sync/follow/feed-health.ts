@@ -7,9 +7,9 @@
  * If the feed is silent for too long, the replica signals gateways and load balancers to route elsewhere. To
  * avoid flapping, it returns only after it has been at the feed's end for a while.
  */
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { waitForTick } from '#io/ticks.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { type ChainWatchDeps, createChainWatch } from './chain-watch.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { createThinning, type FinalizedBlock } from './feed-scan.ts'
 
 test('thinning a day of 200 ms blocks visits each entry only a few times', () => {

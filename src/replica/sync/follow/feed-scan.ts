@@ -3,14 +3,14 @@
  * finalized. It records the positions at which the head was a block that was never undone later. Frames are
  * not decoded.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { type StoreReset, planReset } from '#replica/sync/commit/reset-store.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { SHORTEST_WINDOW } from './state-history.ts'
-import { readRange } from '#io/record-log/read-range.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
 
 /** After the record at `position`, `block` is the head, and it stays canonical. */
 export interface FinalizedBlock {

@@ -2,19 +2,19 @@
  * The applier's loop at the feed's end: applies records as they arrive, and compacts the store in between. All waiting
  * happens here; the applier itself is synchronous.
  */
-import type { GenesisSource } from '#chain/fork/genesis.ts'
-import { describeMismatch } from '#feed/fork-choice/mismatch.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Memory } from '#io/memory.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { aborted, anySignal } from '#lib/abort.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { GenesisSource } from '#ethereum/chain/fork/genesis.ts'
+import { describeMismatch } from '#cluster/feed/fork-choice/mismatch.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Memory } from '#base/io/memory.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { aborted, anySignal } from '#base/lib/abort.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import type { RpcThreads } from '#store/progress/shared-status.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
 import type { Applier, ApplierDeps, ApplierOptions } from './applier.ts'
 
 const PROGRESS_EVERY_MS = 2_000

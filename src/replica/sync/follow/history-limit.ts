@@ -4,8 +4,8 @@
  * While the disk is low, a history with a size limit stops growing. It is not shrunk, because LMDB reuses freed pages
  * but never returns them to the file system.
  */
-import type { Horizon } from '#lib/options.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { Store } from '#store/store.ts'
 import { oldestRetained, type Reads, sizeLimitOf } from './state-history.ts'

@@ -7,22 +7,22 @@
  *
  * Invariant: nothing is written before that commit, so an interrupted attempt is simply repeated.
  */
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { isHealFrame } from '#chain/block/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
-import type { CompleteFrame, FeedEffect } from '#feed/fork-choice/effects.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { isHealFrame } from '#ethereum/chain/block/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import type { CompleteFrame, FeedEffect } from '#cluster/feed/fork-choice/effects.ts'
 import {
   createFeedMachine,
   type FeedHeads,
   type FeedMachine,
   restoreFeedMachine,
-} from '#feed/fork-choice/machine.ts'
-import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
-import type { FramePart, Generation, RecordBody } from '#feed/records/records.ts'
-import { lastCommon } from '#feed/codec/truncation.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import { concatBytes, fromHex, toHex, utf8 } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+} from '#cluster/feed/fork-choice/machine.ts'
+import { RETAINED_BLOCKS, sideBlocksRetainedAbove } from '#cluster/feed/fork-choice/tree.ts'
+import type { FramePart, Generation, RecordBody } from '#cluster/feed/records/records.ts'
+import { lastCommon } from '#cluster/feed/codec/truncation.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
+import { concatBytes, fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/feed-checkpoints.ts'
 import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'

@@ -6,10 +6,10 @@
  * The estimate is approximate and only for operators. The feed itself decides whether a store can continue
  * (`feed/too-old`).
  */
-import type { Clock } from '#io/clock.ts'
-import { waitForTick } from '#io/ticks.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
-import type { LogBounds } from '#io/record-log/record-log.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
+import type { LogBounds } from '#base/io/record-log/record-log.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 

@@ -1,7 +1,7 @@
 /** Brings a store to the point where it can follow the feed: opens or restores it, catches it up, and creates its applier. */
-import { hasLost } from '#feed/codec/truncation.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { Fault } from '#lib/fault.ts'
+import { hasLost } from '#cluster/feed/codec/truncation.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import { createForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { inSnapshot, type Store } from '#store/store.ts'

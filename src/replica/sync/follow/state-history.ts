@@ -3,17 +3,17 @@
  * chain time, a size, one of the first two with a size, or everything. The history of unfinalized blocks is always
  * kept, because they may have to be undone. This file also measures the block time, which converts time to blocks.
  */
-import type { Header } from '#chain/header/header.ts'
-import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
-import { assertStored } from '#lib/assert.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { Horizon } from '#lib/options.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
-import { readRange } from '#io/record-log/read-range.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 /** If history is too large, this many blocks are dropped before its size is checked again. */
 const BLOCKS_AT_ONCE = 16

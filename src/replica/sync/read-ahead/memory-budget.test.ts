@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { MemoryUse } from '#io/memory.ts'
+import type { MemoryUse } from '#base/io/memory.ts'
 import { catchUpBudget } from './memory-budget.ts'
 
 const MB = 1_000_000

@@ -1,6 +1,6 @@
 /** The memory budget of catch-up: divides a share of the free memory between the batch and read-ahead. */
-import { freeBytes } from '#io/memory-guard.ts'
-import type { Memory } from '#io/memory.ts'
+import { freeBytes } from '#base/io/memory-guard.ts'
+import type { Memory } from '#base/io/memory.ts'
 
 /** Share of free memory for catch-up: two thirds for the batch, the rest for read-ahead. */
 const FREE_MEMORY_PERCENT = 30

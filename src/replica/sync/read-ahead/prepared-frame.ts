@@ -2,15 +2,15 @@
  * Prepares a finalized block's frame for a catch-up batch: verifies it and converts it to store rows. Also
  * defines the interface of the reader threads that do this ahead of the applier.
  */
-import type { Part } from '#chain/part.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
+import type { Part } from '#ethereum/chain/part.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import { verifyFrameForStore, type FrameRequirements } from '#replica/sync/side-chain/verify-frame.ts'
 import { type BlockRows, blockRows } from '#store/rows/block-rows.ts'
 import { trimFrame } from '#store/rows/trim-frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 export type PreparedFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }

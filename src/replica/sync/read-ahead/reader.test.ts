@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { setImmediate } from 'node:timers/promises'
 import test from 'node:test'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
 import { stored } from '#store/testing/stored.ts'
 import { readAhead, type ReaderBatch } from './reader.ts'
 

@@ -6,12 +6,12 @@
  * makes no decisions and keeps no state. If it fails, a new reader (restart-reader.ts) or the applier itself
  * continues after the last delivered record.
  */
-import type { Compressor } from '#io/compress.ts'
-import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import type { Mailbox } from '#io/mailbox.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
+import type { Mailbox } from '#base/io/mailbox.ts'
 import { buffersOfRows, bytesOfRows } from '#store/rows/block-rows.ts'
 import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './prepared-frame.ts'
-import { readRange } from '#io/record-log/read-range.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
 
 /** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
 const RUN_READ_BYTES = 1_000_000

@@ -2,11 +2,11 @@
  * Delivers the records of a feed range to catch-up, in order and exactly once. They come from a read-ahead
  * thread while there is one, and after that are read on the applier's own thread.
  */
-import { assert } from '#lib/assert.ts'
-import type { Logger } from '#io/logger.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import type { Reader, PreparedRecord, FeedRange } from './prepared-frame.ts'
-import { readRange } from '#io/record-log/read-range.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
 
 export class RecordStream {
   readonly #range: FeedRange

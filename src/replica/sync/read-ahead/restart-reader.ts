@@ -4,9 +4,9 @@
  * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
  * attempts without a stable run in between, read-ahead is abandoned.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Logger } from '#io/logger.ts'
-import { RestartPolicy } from '#lib/restart-policy.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import type { StartReader } from './prepared-frame.ts'
 
 /** Restarts of short-lived reader threads, after which catch-up continues without them. */

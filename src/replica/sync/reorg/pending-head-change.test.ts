@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { PendingHeadChange } from './pending-head-change.ts'
 
 let made = 0

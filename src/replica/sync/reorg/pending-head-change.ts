@@ -3,8 +3,8 @@
  * of blocks to undo and one to apply, starting from the store's head. A block that a later decision undoes
  * before it was committed is neither applied nor undone.
  */
-import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import { assert } from '#lib/assert.ts'
+import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
 import type { HeadChangeBlocks } from './undo-apply.ts'
 
 export class PendingHeadChange {

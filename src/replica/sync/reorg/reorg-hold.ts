@@ -7,7 +7,7 @@
  * The block time comes from the stored headers, so neither a restart nor a burst of blocks affects it. If
  * their timestamps are unusable, it is measured from the arrival of applied heads.
  */
-import type { Clock } from '#io/clock.ts'
+import type { Clock } from '#base/io/clock.ts'
 
 const INTERVALS_KEPT = 16
 /**

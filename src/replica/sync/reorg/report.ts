@@ -1,6 +1,6 @@
 /** Reports a committed head change: updates the head metrics, and logs it if it was a reorg. */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { Logger } from '#io/logger.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Logger } from '#base/io/logger.ts'
 import type { Heads } from '#store/identity.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 

@@ -8,13 +8,13 @@
  * dirty pages in memory, and LMDB spills further ones to disk. test/e2e/store/large-commit.e2e.test.ts
  * commits a block of 45,000 rows.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, isProven } from '#chain/block/frame.ts'
-import { fromHex } from '#lib/bytes.ts'
-import type { Compressor } from '#io/compress.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Frame, isProven } from '#ethereum/chain/block/frame.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
 import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
 import type { StoreWriter } from '#store/store.ts'
-import { encodeFrame } from '#feed/codec/frame.ts'
+import { encodeFrame } from '#cluster/feed/codec/frame.ts'
 import { estimateRows } from '#store/progress/commit-size.ts'
 import { nextStep, type CommitPlan } from '#store/progress/commit-plan.ts'
 

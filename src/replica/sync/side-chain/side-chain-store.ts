@@ -6,10 +6,10 @@
  * restart finds exactly the data that fork choice expects. A failed transaction leaves the side-chain store
  * unchanged and can be retried.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { assert, assertStored } from '#lib/assert.ts'
-import { concatBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { concatBytes, fromHex, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 
 /** Reads side-chain rows from a snapshot or a transaction. */
 interface SideReader {

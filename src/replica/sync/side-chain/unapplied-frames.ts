@@ -3,16 +3,16 @@
  * Frames received since the last commit are cached in decoded form for the next commit. Older ones are read
  * from the side-chain store.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { Frame } from '#chain/block/frame.ts'
-import { assertStored } from '#lib/assert.ts'
-import type { Compressor } from '#io/compress.ts'
-import type { Logger } from '#io/logger.ts'
-import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import type { VerifyMode } from '#feed/codec/frame-check.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import type { VerifyMode } from '#cluster/feed/codec/frame-check.ts'
 import { verifyFrameForStore } from './verify-frame.ts'
 import type { SideChainStore } from './side-chain-store.ts'
 

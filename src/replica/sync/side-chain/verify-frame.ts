@@ -1,7 +1,7 @@
 /** Verifies a frame before a replica applies it. The applier and catch-up batches share this check. */
-import type { Compressor } from '#io/compress.ts'
-import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
-import { checkFrame, type FrameVerdict, type VerifyMode } from '#feed/codec/frame-check.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
+import { checkFrame, type FrameVerdict, type VerifyMode } from '#cluster/feed/codec/frame-check.ts'
 
 export interface FrameRequirements {
   readonly verify: VerifyMode

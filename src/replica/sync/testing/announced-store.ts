@@ -2,7 +2,7 @@
  * A store wrapper that asserts that the sequence in the shared status is raised before each commit. Otherwise
  * an RPC thread would keep reading the previous snapshot.
  */
-import { assert } from '#lib/assert.ts'
+import { assert } from '#base/lib/assert.ts'
 import type { Store } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 

@@ -1,14 +1,14 @@
 /** Test helpers for the applier: an in-memory feed of synthetic blocks, written as masters would write it. */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Compressor } from '#io/compress.ts'
-import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
-import type { FramePart, StartBlock, RecordBody } from '#feed/records/records.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Frame, type Level, refOf } from '#ethereum/chain/block/frame.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
+import type { FramePart, StartBlock, RecordBody } from '#cluster/feed/records/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-builder.ts'
-import { encodeFrame, splitFrame } from '#feed/codec/frame.ts'
-import { encodeRecord } from '#feed/codec/record.ts'
-import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { encodeFrame, splitFrame } from '#cluster/feed/codec/frame.ts'
+import { encodeRecord } from '#cluster/feed/codec/record.ts'
+import { RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 
 /** A codec that does not compress. */
 export const stored: Compressor = {

@@ -1,8 +1,8 @@
 /** A test fixture: an attached feed that skips to a newer start block after a gap. */
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { ValuesBefore } from '#chain/delta/delta.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { RecordBody } from '#feed/records/records.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { ValuesBefore } from '#ethereum/chain/delta/delta.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { RecordBody } from '#cluster/feed/records/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-builder.ts'
 import { address, Feed, headAt, partsOf, word } from './feed.ts'
 

@@ -3,9 +3,9 @@
  * comparison.
  */
 import fc from 'fast-check'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
-import type { RecordBody } from '#feed/records/records.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
+import type { RecordBody } from '#cluster/feed/records/records.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { heartbeatAt, Feed, headAt, partsOf } from './feed.ts'
 

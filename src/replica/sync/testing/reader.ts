@@ -2,8 +2,8 @@
  * A read-ahead reader for tests that runs on the applier's own thread and can be made to die. Messages are
  * cloned and transferred as they are between threads.
  */
-import type { Mailbox } from '#io/mailbox.ts'
-import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { Mailbox } from '#base/io/mailbox.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import {
   interleaveReaders,
   readAhead,

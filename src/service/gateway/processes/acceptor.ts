@@ -6,13 +6,13 @@
  * worker therefore holds up at most one new connection, which another worker gets if the first one dies.
  */
 import { createServer, type Server, type Socket } from 'node:net'
-import type { Clock } from '#io/clock.ts'
-import type { PortKind } from '#io/net/ports.ts'
-import { listenAt } from '#io/node/http/listening.ts'
-import { openFilesMax } from '#io/node/process/usage.ts'
-import { callerAddress } from '#lib/fairness/caller-address.ts'
-import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
-import { FairQueue } from '#lib/fairness/fair-queue.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PortKind } from '#base/io/net/ports.ts'
+import { listenAt } from '#base/io/node/http/listening.ts'
+import { openFilesMax } from '#base/io/node/process/usage.ts'
+import { callerAddress } from '#base/lib/fairness/caller-address.ts'
+import { type CallerKey, toCallerKey } from '#base/lib/fairness/caller-key.ts'
+import { FairQueue } from '#base/lib/fairness/fair-queue.ts'
 import { processLimits } from './limits.ts'
 import type { Worker } from './supervisor.ts'
 

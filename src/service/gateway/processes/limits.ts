@@ -1,5 +1,5 @@
 /** Limits of a gateway with `--processes`. */
-import type { LimitTable } from '#lib/limit.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
 
 export const processLimits = {
   waitingConnectionsMax: {

@@ -1,8 +1,8 @@
 /** The calls between a gateway's primary and its workers. Both run the same release, so they are not versioned. */
 import type { Socket } from 'node:net'
-import type { GatewayValues } from '#options/roles/gateway.ts'
-import type { ProcessPort } from '#runtime/port.ts'
-import type { ApiKeys } from '#control/client/api-keys.ts'
+import type { GatewayValues } from '#service/options/roles/gateway.ts'
+import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ApiKeys } from '#cluster/control/client/api-keys.ts'
 import type { Claim, ClaimReply, Spending } from '#gateway/auth/shared-limits.ts'
 import type { Usage } from '#gateway/rate-limit/usage.ts'
 import type { FilterMessage, FilterReply } from '#gateway/filters/shared-filters.ts'
@@ -13,11 +13,11 @@ import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import type { Totals } from '#gateway/status/totals.ts'
 import type { TrackerChange } from '#gateway/transactions/tracker.ts'
-import type { HttpListener, ServerCertificate } from '#io/net/http.ts'
-import type { PortKind } from '#io/net/ports.ts'
-import type { Members } from '#link/directory.ts'
-import type { PeerStatus } from '#net/peers.ts'
-import type { MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
+import type { HttpListener, ServerCertificate } from '#base/io/net/http.ts'
+import type { PortKind } from '#base/io/net/ports.ts'
+import type { Members } from '#cluster/link/directory.ts'
+import type { PeerStatus } from '#cluster/net/peers.ts'
+import type { MetricsSnapshot } from '#base/telemetry/metrics/meter-registry.ts'
 
 export interface WorkerSetup {
   readonly index: number

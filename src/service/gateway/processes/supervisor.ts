@@ -3,16 +3,16 @@
  * pause of the primary is not blamed on the workers.
  */
 import { type ChildProcess, fork } from 'node:child_process'
-import type { Runtime } from '#runtime/runtime.ts'
+import type { Runtime } from '#service/runtime/runtime.ts'
 import type { WorkerSummary } from '#gateway/status/status.ts'
-import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import { Channel } from '#io/channel.ts'
-import { createProcessMailbox } from '#io/node/process/mailbox.ts'
-import { RestartPolicy } from '#lib/restart-policy.ts'
+import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Channel } from '#base/io/channel.ts'
+import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
+import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { processLimits } from './limits.ts'
 import type { PrimaryMethods, WorkerMethods, WorkerReport } from './protocol.ts'
-import { credentialVariables } from '#runtime/accepted-credentials.ts'
+import { credentialVariables } from '#service/runtime/accepted-credentials.ts'
 
 const ENTRY = new URL('../workers/gateway-worker.ts', import.meta.url)
 const HEARTBEAT_MS = 250

@@ -1,12 +1,12 @@
 /** Entry point of a gateway's worker process (../processes/primary.ts). */
-import { Channel } from '#io/channel.ts'
+import { Channel } from '#base/io/channel.ts'
 import { type PrimaryChannel, runWorker } from '#service/gateway/processes/worker.ts'
-import { exitWhenIdle, raiseSignal } from '#runtime/exit.ts'
-import { reportFatal } from '#runtime/fatal.ts'
-import { setProcessTitle } from '#runtime/process-title.ts'
-import { assertRelease } from '#runtime/worker-entry.ts'
-import { Fault } from '#lib/fault.ts'
-import { createProcessMailbox } from '#io/node/process/mailbox.ts'
+import { exitWhenIdle, raiseSignal } from '#service/runtime/exit.ts'
+import { reportFatal } from '#service/runtime/fatal.ts'
+import { setProcessTitle } from '#service/runtime/process-title.ts'
+import { assertRelease } from '#service/runtime/worker-entry.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 
 // Without its primary, a worker could not keep to the head of a gateway that is started in its place.
 process.on('disconnect', () => raiseSignal('SIGKILL'))

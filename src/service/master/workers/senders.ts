@@ -1,10 +1,10 @@
 /** Entry file of a thread that recovers the senders of transactions. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { runThread } from '#runtime/worker-entry.ts'
-import { Channel } from '#io/channel.ts'
-import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
+import { runThread } from '#service/runtime/worker-entry.ts'
+import { Channel } from '#base/io/channel.ts'
+import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
 import { recoverShared, type SendersRequest } from '#master/execute/shared-senders.ts'
 
 export interface SenderMethods {

@@ -3,13 +3,13 @@
  * at a low priority, at which a busy machine would stall it inside a read transaction.
  */
 import { workerData } from 'node:worker_threads'
-import { loggerFor, type LogSettings } from '#runtime/logging.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { runThread } from '#runtime/worker-entry.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { runThread } from '#service/runtime/worker-entry.ts'
 import { scanChunks, scanStoreAt, scrub } from '#service/repair/scrub.ts'
 import { type Pass, repeatPasses } from '#service/repair/scrub-schedule.ts'
 import { localChunksPath, openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { markIfTruncated } from '#store/lmdb/set-aside.ts'
 
 export interface ScrubThreadData extends LogSettings {

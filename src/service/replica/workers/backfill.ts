@@ -1,31 +1,31 @@
 /** Entry file of a backfill thread. It fetches and verifies ranges of old blocks, and returns their store rows. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import type { FeedSettings } from '#runtime/feed.ts'
-import { type GenesisSettings, genesisSource } from '#runtime/genesis-file.ts'
-import { resolveSecret } from '#runtime/secret.ts'
-import { createThreadPeers } from '#runtime/thread-peers.ts'
-import { transportFor } from '#runtime/tls.ts'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { runThread } from '#runtime/worker-entry.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import { lowerOwnPriority } from '#io/node/thread/priority.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import { CHUNK_BYTES } from '#link/codec/response.ts'
+import type { FeedSettings } from '#service/runtime/feed.ts'
+import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
+import { resolveSecret } from '#service/runtime/secret.ts'
+import { createThreadPeers } from '#service/runtime/thread-peers.ts'
+import { transportFor } from '#service/runtime/tls.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { runThread } from '#service/runtime/worker-entry.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
+import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { LRUCache } from 'lru-cache'
-import { createBulkClient } from '#replica/sync/backfill/bulk-client.ts'
-import type { CallClient } from '#replica/sync/backfill/fetch-block.ts'
+import { createBulkClient } from '#replica/backfill/bulk-client.ts'
+import type { CallClient } from '#replica/backfill/fetch-block.ts'
 import {
   createRangePreparer,
   MASTERS_MAX,
   type PreparedRange,
   type RangeJob,
-} from '#replica/sync/backfill/prepare-range.ts'
+} from '#replica/backfill/prepare-range.ts'
 import type { StoredFork, StoreIdentity } from '#store/identity.ts'
 import { storedConfig } from '#store/stored-config.ts'
-import { Channel } from '#io/channel.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { Channel } from '#base/io/channel.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 
 export interface BackfillThreadData {
   readonly options: FeedSettings & GenesisSettings & { readonly id: string }

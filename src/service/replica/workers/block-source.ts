@@ -1,27 +1,23 @@
 /** Starts the exchange of old blocks with other replicas and snapshots, in a replica's state sync thread. */
 import type { MessagePort } from 'node:worker_threads'
-import { resolveSecret } from '#runtime/secret.ts'
-import { locationKind } from '#options/roles/snapshot.ts'
+import { resolveSecret } from '#service/runtime/secret.ts'
+import { locationKind } from '#service/options/roles/snapshot.ts'
 import { openRepository } from '#service/snapshot/locations.ts'
-import type { Logger } from '#io/logger.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
-import type { Scope } from '#lib/scope.ts'
-import type { StateHandlers } from '#link/codec/state-sync.ts'
-import {
-  type BlockReader,
-  createBlockSource,
-  serveBlockSource,
-} from '#replica/state-sync/backfill/block-source.ts'
-import { PeerBlocks } from '#replica/state-sync/backfill/peer-blocks.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
+import { type BlockReader, createBlockSource, serveBlockSource } from '#replica/backfill/block-source.ts'
+import { PeerBlocks } from '#replica/backfill/peer-blocks.ts'
 import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
 import { type CallDeps, callMember } from '#replica/state-sync/sources.ts'
 import { notReady } from '#replica/state-sync/store-reads.ts'
-import { GOSSIP_LOCATION } from '#snapshot/options.ts'
-import { SnapshotBlocks } from '#snapshot/restore/history.ts'
+import { GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
+import { SnapshotBlocks } from '#cluster/snapshot/restore/history.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import type { ApplierThreadData } from './applier.ts'
-import { wantsBackfill } from '#replica/sync/backfill/options.ts'
+import { wantsBackfill } from '#replica/backfill/options.ts'
 
 interface Deps extends CallDeps {
   /** The port on which the applier's backfill requests blocks. */

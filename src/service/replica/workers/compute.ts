@@ -3,17 +3,17 @@
  * RPC threads.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { type GenesisSettings, genesisSource } from '#runtime/genesis-file.ts'
-import { loggerFor, type LogSettings } from '#runtime/logging.ts'
-import { openSpools } from '#runtime/spools.ts'
-import { createClock } from '#io/node/clock/clock.ts'
-import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
-import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
-import { collectGarbage, createThreadRoomCheck } from '#io/node/memory/memory.ts'
-import { createRandom } from '#io/node/random/random.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { createThreadMeter } from '#telemetry/node/process-meter.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
+import { openSpools } from '#service/runtime/spools.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { dropInstances, nativeEvmBytes } from '#ethereum/revm/evm.ts'
+import { releaseWhenIdle, threadUsage } from '#base/io/node/memory/idle-release.ts'
+import { collectGarbage, createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
+import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import {
   type ComputeJobResult,
@@ -23,9 +23,9 @@ import {
 import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { Evidence } from '#replica/rpc/portable/evidence.ts'
-import { runThread } from '#runtime/worker-entry.ts'
-import { lowerOwnPriority } from '#io/node/thread/priority.ts'
-import type { RepositoryOptions } from '#snapshot/options.ts'
+import { runThread } from '#service/runtime/worker-entry.ts'
+import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
+import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
 
 export interface ComputeThreadData {

@@ -1,12 +1,12 @@
 /** Entry file of a thread that reads the feed ahead of a replica's applier. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#runtime/wasm.ts'
-import { feedOpener, type FeedSettings } from '#runtime/feed.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { readAhead, type ReaderBatch, type ReaderAck } from '#replica/sync/read-ahead/reader.ts'
 import type { FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
-import { runThread } from '#runtime/worker-entry.ts'
+import { runThread } from '#service/runtime/worker-entry.ts'
 
 export interface ReaderThreadData {
   readonly options: FeedSettings & { readonly feed: string }

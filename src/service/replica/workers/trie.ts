@@ -5,10 +5,10 @@
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { type LocationSettings, openChunkReader, usesSnapshots } from '#service/snapshot/locations.ts'
 import { importSnapshotTrie } from '#service/snapshot/replica.ts'
-import type { Scope } from '#lib/scope.ts'
-import { createSpaceClaim } from '#io/node/disk/free-space.ts'
-import { floorOf } from '#io/storage/disk-floor.ts'
-import type { KeyValue } from '#io/storage/key-value.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { createSpaceClaim } from '#base/io/node/disk/free-space.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
+import type { KeyValue } from '#base/io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
@@ -17,7 +17,7 @@ import {
   type TrieBuilderDeps,
   type TrieBuilderOptions,
 } from '#replica/state-sync/trie/trie-builder.ts'
-import type { BaseOptions } from '#snapshot/options.ts'
+import type { BaseOptions } from '#cluster/snapshot/options.ts'
 import type { BaseSources } from '#store/base-state/base-layers.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'

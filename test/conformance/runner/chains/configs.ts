@@ -5,12 +5,12 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { brotliDecompressSync } from 'node:zlib'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { parseGenesis } from '#chain/fork/genesis-file.ts'
-import { presetConfig } from '#chain/fork/presets.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
-import { borConfig, opConfig } from '#chain/testing/other-configs.ts'
+import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
+import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
+import { presetConfig } from '#ethereum/chain/fork/presets.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import { borConfig, opConfig } from '#ethereum/chain/testing/other-configs.ts'
 
 const CONFIGS: Readonly<Record<string, object>> = {
   'op-sepolia': opConfig(

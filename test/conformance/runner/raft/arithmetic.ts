@@ -9,8 +9,8 @@ import {
   NO_MEMBERS,
   reachedByQuorum,
   tally,
-} from '#control/raft/membership.ts'
-import { type Progress, progressForMembers } from '#control/raft/progress.ts'
+} from '#cluster/control/raft/membership.ts'
+import { type Progress, progressForMembers } from '#cluster/control/raft/progress.ts'
 import { type Case, valuesOf } from './cases.ts'
 import { membershipText, progressLines, parseRoleAssignments } from './notation.ts'
 

@@ -1,8 +1,8 @@
 /** Converts between our Raft values and the notation of etcd's test files. */
-import type { Effects, StoredEvent } from '#control/raft/effects.ts'
-import { type Membership, type RoleAssignment, memberRoleOf } from '#control/raft/membership.ts'
-import type { Body, Entry, EntryId, Message, SnapshotMetadata } from '#control/raft/messages.ts'
-import { isWindowFull, type Progress, type Window } from '#control/raft/progress.ts'
+import type { Effects, StoredEvent } from '#cluster/control/raft/effects.ts'
+import { type Membership, type RoleAssignment, memberRoleOf } from '#cluster/control/raft/membership.ts'
+import type { Body, Entry, EntryId, Message, SnapshotMetadata } from '#cluster/control/raft/messages.ts'
+import { isWindowFull, type Progress, type Window } from '#cluster/control/raft/progress.ts'
 
 const MEMBER_ROLES: Record<string, RoleAssignment['as']> = { v: 'voter', l: 'learner', r: 'removed' }
 const FLOWS = { probing: 'StateProbe', streaming: 'StateReplicate', snapshot: 'StateSnapshot' }

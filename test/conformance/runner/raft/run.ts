@@ -3,7 +3,7 @@
  * its kind.
  */
 import { readdirSync } from 'node:fs'
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import type { Verdict } from '#test/conformance/runner/run.ts'
 import { createChangePlayer, playQuorum, TRANSITIONS } from './arithmetic.ts'
 import { type Case, readCases } from './cases.ts'

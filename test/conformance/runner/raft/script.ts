@@ -2,9 +2,9 @@
  * Runs an interaction test against a Raft cluster, command by command, and prints the results in etcd's
  * notation.
  */
-import { type MembershipChange, memberRoleOf } from '#control/raft/membership.ts'
-import { propose } from '#control/raft/proposals.ts'
-import type { Proposal } from '#control/raft/replication.ts'
+import { type MembershipChange, memberRoleOf } from '#cluster/control/raft/membership.ts'
+import { propose } from '#cluster/control/raft/proposals.ts'
+import type { Proposal } from '#cluster/control/raft/replication.ts'
 import { type Case, operandsOf, valuesOf } from './cases.ts'
 import { progressLines, parseRoleAssignments, ROLES, section } from './notation.ts'
 import { type Envelope, envelopeOf, ScriptedMember } from './scripted-member.ts'

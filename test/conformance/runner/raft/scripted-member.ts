@@ -2,11 +2,11 @@
  * Drives the production Raft state machine step by step. The script decides when it handles effects, writes
  * and applies.
  */
-import { type Effects, takeEffects } from '#control/raft/effects.ts'
-import { NO_MEMBERS } from '#control/raft/membership.ts'
-import type { Entry, Message } from '#control/raft/messages.ts'
-import { type RaftEvent, step } from '#control/raft/raft.ts'
-import { createRaft, type Raft, type RaftOptions } from '#control/raft/state.ts'
+import { type Effects, takeEffects } from '#cluster/control/raft/effects.ts'
+import { NO_MEMBERS } from '#cluster/control/raft/membership.ts'
+import type { Entry, Message } from '#cluster/control/raft/messages.ts'
+import { type RaftEvent, step } from '#cluster/control/raft/raft.ts'
+import { createRaft, type Raft, type RaftOptions } from '#cluster/control/raft/state.ts'
 import { type Case, valuesOf } from './cases.ts'
 import {
   effectsLines,

@@ -2,8 +2,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { zstdDecompressSync } from 'node:zlib'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
+import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
 
 /** One test: a genesis state, and blocks that are valid unless they expect an exception. Values are in hex. */
 export interface Fixture {

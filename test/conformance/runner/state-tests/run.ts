@@ -1,5 +1,5 @@
 /** Runs Ethereum's official tests, and compares their failures with the known ones (docs/internals/conformance.md). */
-import { messageOf } from '#lib/fault.ts'
+import { messageOf } from '#base/lib/fault.ts'
 import type { Counts, Verdict } from '#test/conformance/runner/run.ts'
 import { failureOf } from './execute.ts'
 import type { Fixture } from './fixtures.ts'

@@ -1,7 +1,7 @@
 /** Test fixture for the verdict cases (cases.ts): a cluster of seven members with an open dashboard. */
 import { join } from 'node:path'
 import { followDashboardStatus, fetchDashboardStatus } from '#test/support/dashboard-status.ts'
-import type { Verdict } from '#dashboard/contract.ts'
+import type { Verdict } from '#cluster/status/contract.ts'
 import { openRig, type Rig } from './rig.ts'
 import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'

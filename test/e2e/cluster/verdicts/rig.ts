@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DEV_ACCOUNTS, devGenesis } from '#dev/genesis.ts'
+import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'

@@ -1,13 +1,13 @@
 /** Runs the change sources `bal` and `outcome` against a real node, directly and through a lying proxy. */
 import assert from 'node:assert/strict'
-import type { Header } from '#chain/header/header.ts'
-import type { Prng } from '#lib/prng.ts'
-import { createClock } from '#io/node/clock/clock.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { Prng } from '#base/lib/prng.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
 import { rejectionFault, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { assertIpcMethod } from '#master/client/ipc-allowlist.ts'
-import type { BlockWithParent, ProvenChanges } from '#master/source/changes/change-source.ts'
-import { createClaimSources } from '#master/source/changes/claim-sources.ts'
+import type { BlockWithParent, ProvenChanges } from '#master/prove/changes/change-source.ts'
+import { createClaimSources } from '#master/prove/changes/claim-sources.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
 

@@ -1,7 +1,7 @@
 /**
  * Picks a random mixture of adversarial vectors (vectors.ts) for a block, and combines them into its content.
  */
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import type { Hex, Withdrawal } from '#test/e2e/geth/devnet.ts'
 import type { VectorContent } from './vectors.ts'
 

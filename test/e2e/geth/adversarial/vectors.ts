@@ -4,7 +4,7 @@
  * and requests. A block mixes several of them.
  */
 import { getContractAddress } from 'viem'
-import type { Prng } from '#lib/prng.ts'
+import type { Prng } from '#base/lib/prng.ts'
 import { type Alloc, type Hex, toHex, type Withdrawal } from '#test/e2e/geth/devnet.ts'
 import { contract, fund, type TransactionRequest, Wallet } from '#test/e2e/geth/wallet.ts'
 

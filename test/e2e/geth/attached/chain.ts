@@ -3,7 +3,7 @@
  * are written and cleared, and a mixture of adversarial vectors in each block. A reorg replaces the newest
  * blocks.
  */
-import { createPrng, type Prng } from '#lib/prng.ts'
+import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { mixture, combineVectors } from '#test/e2e/geth/adversarial/mixture.ts'
 import { createVectors, type VectorContent } from '#test/e2e/geth/adversarial/vectors.ts'
 import type { BlockProducer, BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClusterStatus } from '#dashboard/contract.ts'
+import type { ClusterStatus } from '#cluster/status/contract.ts'
 
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
 import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'

@@ -3,8 +3,8 @@
  * and a state override that replaces the code of the entry point. A proxy on the node's socket sees what it costs.
  */
 import assert from 'node:assert/strict'
-import { code } from '#evm/testing/bytecode.ts'
-import { toHex } from '#lib/bytes.ts'
+import { code } from '#ethereum/evm/testing/bytecode.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import type { SocketProxy } from './node-share.ts'

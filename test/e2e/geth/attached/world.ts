@@ -2,8 +2,8 @@
  * Generates a large genesis state: holders of ether and of a token, and contracts with many slots. Most of it
  * is never touched again, so it tests reads of state that no new block delivers.
  */
-import { keccak256 } from '#wasm/keccak.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
 import '#test/support/wasm.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { contract } from '#test/e2e/geth/wallet.ts'

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 
 /** Applies one input line to a machine, and returns its effects as text. */
 export type ScriptStep = (line: string) => readonly string[]

@@ -1,0 +1,148 @@
+/**
+ * Typed calls in both directions between two threads or processes, over a `Mailbox`. Messages keep their order, and a
+ * method that returns no promise replies before the next message is handled.
+ *
+ * An error of a method rejects the call: a Fault as the same Fault, and a bug as an Error with its original stack. The
+ * channel has no timeout and no queue limit. Its owner bounds the open calls, and closes it when the other side exits.
+ */
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Mailbox } from './mailbox.ts'
+
+/** The methods of one side. Arguments and results must survive a structured clone. */
+export type Methods<T> = { readonly [Name in keyof T]: (argument: never, handle: never) => unknown }
+export type NoMethods = Record<never, never>
+type ResultOf<Method extends (...all: never) => unknown> = Awaited<ReturnType<Method>>
+
+/** For each method whose result has buffers that should be moved instead of copied, lists those buffers. */
+type Transfers<T extends Methods<T>> = {
+  readonly [Name in keyof T]?: (result: ResultOf<T[Name]>) => readonly ArrayBuffer[]
+}
+
+/** A request without an id gets no reply. */
+type Request = {
+  readonly method: string
+  readonly argument: unknown
+  readonly id?: number
+  readonly handle?: unknown
+}
+type Reply = { readonly id: number; readonly result?: unknown; readonly error?: ReturnType<typeof serialize> }
+export type ChannelMessage = Request | Reply
+export type ChannelMailbox = Mailbox<ChannelMessage, ChannelMessage>
+
+/** One end of a channel. It serves the methods `Own`, and calls the methods `Remote`. */
+export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = NoMethods> {
+  readonly #mailbox: ChannelMailbox
+  readonly #transfers: Transfers<Own>
+  readonly #pending = new Map<number, PromiseWithResolvers<never>>()
+  readonly #handlers: Partial<Own> = {}
+  #lastId = 0
+  #isListening = false
+  #closedBy: unknown
+
+  constructor(mailbox: ChannelMailbox, transfers: Transfers<Own> = {}) {
+    this.#mailbox = mailbox
+    this.#transfers = transfers
+  }
+
+  /** The number of calls that await their reply. */
+  get openCalls(): number {
+    return this.#pending.size
+  }
+
+  /** Adds handlers. Each is called as its message arrives, so those without an `await` run in order. */
+  serve(handlers: Partial<Own>): void {
+    Object.assign(this.#handlers, handlers)
+    this.#listen()
+  }
+
+  /**
+   * Calls a method of the other side.
+   *
+   * @param handle a socket to duplicate into the other process. It stays open in this one.
+   * @throws the error of the method, or the reason with which the channel was closed
+   */
+  request<Name extends keyof Remote & string>(
+    method: Name,
+    argument: Parameters<Remote[Name]>[0],
+    handle?: Parameters<Remote[Name]>[1],
+  ): Promise<ResultOf<Remote[Name]>> {
+    if (this.#closedBy !== undefined) return Promise.reject(this.#closedBy)
+    this.#listen()
+    const id = ++this.#lastId
+    const reply = Promise.withResolvers<never>()
+    this.#pending.set(id, reply)
+    this.#mailbox.post({ method, argument, id, handle })
+    return reply.promise
+  }
+
+  /** Calls a method without waiting for it. If it throws, that is an uncaught error on the other side. */
+  notify<Name extends keyof Remote & string>(method: Name, argument: Parameters<Remote[Name]>[0]): void {
+    this.#mailbox.post({ method, argument })
+  }
+
+  /** Rejects the open calls and all later ones with `reason`, and stops serving. */
+  close(reason: unknown = new Fault('scope/closed', 'the channel is closed')): void {
+    this.#closedBy ??= reason
+    for (const { reject } of this.#pending.values()) reject(reason)
+    this.#pending.clear()
+  }
+
+  /** A mailbox may deliver its queued messages at once, which in the constructor would find no handlers. */
+  #listen(): void {
+    if (this.#isListening) return
+    this.#isListening = true
+    this.#mailbox.onMessage((message) =>
+      'method' in message ? this.#handle(message) : this.#settle(message),
+    )
+  }
+
+  #handle({ method, argument, id, handle }: Request): void {
+    if (this.#closedBy !== undefined) return
+    const handler = this.#handlers[method as keyof Own] as (argument: unknown, handle: unknown) => unknown
+    if (id === undefined) return void handler(argument, handle)
+    const fail = (error: unknown): void => this.#mailbox.post({ id, error: serialize(error) })
+    const succeed = (result: unknown): void =>
+      this.#mailbox.post({ id, result }, this.#transfers[method as keyof Own]?.(result as never))
+    try {
+      const result = handler(argument, handle)
+      if (result instanceof Promise) result.then(succeed).catch(fail)
+      else succeed(result)
+    } catch (error) {
+      fail(error)
+    }
+  }
+
+  #settle({ id, result, error }: Reply): void {
+    const reply = this.#pending.get(id)
+    this.#pending.delete(id)
+    if (error === undefined) reply?.resolve(result as never)
+    else if (error.code !== undefined) reply?.reject(new Fault(error.code, error.message, error.detail))
+    else reply?.reject(Object.assign(new Error(error.message), { stack: error.stack }))
+  }
+}
+
+/** Resolves to undefined instead of rejecting if the channel was closed without a reason of its own. */
+export async function unlessClosed<T>(call: Promise<T>): Promise<T | undefined> {
+  try {
+    return await call
+  } catch (error) {
+    if (faultCode(error) === 'scope/closed') return undefined
+    throw error
+  }
+}
+
+/** Makes a bug in a handler fail its own thread, whose state may be damaged, instead of the caller's. */
+export function crashOnBug<T>(result: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    void result.then(resolve, (error: unknown) => {
+      if (!(error instanceof Fault)) throw error
+      reject(error)
+    })
+  })
+}
+
+/** A structured clone of a Fault would lose its code and detail. */
+function serialize(error: unknown) {
+  if (error instanceof Fault) return { code: error.code, message: error.message, detail: error.detail }
+  return { message: messageOf(error), stack: error instanceof Error ? error.stack : undefined }
+}

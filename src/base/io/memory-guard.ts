@@ -1,0 +1,197 @@
+/**
+ * Memory guard: sheds load before the kernel or V8 kills the process.
+ *
+ * Memory is low when the headroom under any limit falls below the reserve. New requests then wait,
+ * caches are dropped and garbage is collected. To avoid flapping, the shortage lasts until 1.5 times the
+ * reserve is free.
+ */
+import type { Clock } from './clock.ts'
+import { waitForTick } from './ticks.ts'
+import type { LimitTable } from '#base/lib/limit.ts'
+import type { Logger } from './logger.ts'
+import { type Memory, MEMORY_SOURCES, type MemoryUse } from './memory.ts'
+import type { Meter } from './meter.ts'
+import type { OptionTable } from '#base/lib/options.ts'
+import type { Scope } from '#base/lib/scope.ts'
+
+/** Options of every role that runs a memory guard. */
+export const memoryOptions = {
+  memoryMaxBytes: {
+    flag: 'max-memory',
+    type: 'bytes',
+    min: 134_217_728,
+    group: 'Limits',
+    help: 'Memory limit of this process, in addition to the cgroup and system limits. Close to it, new requests wait',
+  },
+} as const satisfies OptionTable
+
+export const memoryLimits = {
+  memoryReservePercent: {
+    value: 15,
+    unit: 'percent',
+    what: 'share of each memory limit (--max-memory, cgroup, system, V8 heap) that is kept free',
+    over: 'new requests wait and caches are dropped, until 1.5 times the reserve is free',
+  },
+  memoryReserveBytesMax: {
+    value: 512 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'upper bound of that memory reserve',
+    over: 'the reserve does not grow further',
+  },
+} as const satisfies LimitTable
+
+const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
+const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
+/** How often memory usage is sampled near a limit, or while requests arrive. */
+export const MEMORY_POLL_INTERVAL_MS = 100
+/** More than a process can allocate and fill. */
+const GROWTH_BYTES_PER_MS = 2 * 1024 * 1024
+const READ_EVERY_BYTES = 4 * 1024 * 1024
+/** A shortage ends when this multiple of the reserve is free. */
+const RECOVERY_FACTOR = 1.5
+/** Garbage collection delays requests, so it is rate-limited. */
+const RECLAIM_EVERY_MS = 1_000
+/** Under heavy load shortages come and go, so their log lines are rate-limited. */
+const LOG_EVERY_MS = 10_000
+
+export interface MemoryGuard {
+  /**
+   * Returns true while memory is low and new work must wait.
+   *
+   * @param wantedBytes what the caller is about to allocate. A fast link can exhaust the reserve between two
+   *   periodic samples, so large amounts trigger an early one.
+   */
+  isShort(wantedBytes?: number): boolean
+}
+
+/** Reports whether this many more bytes fit below each memory limit and its reserve. It is too slow for small amounts. */
+export type RoomCheck = (bytes: number) => boolean
+
+/** Creates a check that samples the memory on each call, and collects garbage before it says no. */
+export function createRoomCheck(memory: Memory): RoomCheck {
+  return (bytes) => {
+    if (freeBytes(memory.read()) >= bytes) return true
+    memory.reclaim()
+    return freeBytes(memory.read()) >= bytes
+  }
+}
+
+/** Starts a guard that samples memory use, and exports it as metrics, until the scope closes. */
+export function startMemoryGuard(
+  deps: {
+    readonly memory: Memory
+    readonly clock: Clock
+    readonly log: Logger
+    readonly meter: Meter
+    /** Drops data that can be recomputed. */
+    readonly shrink?: () => void
+    readonly changed?: (short: boolean) => void
+  },
+  scope: Scope,
+): MemoryGuard {
+  const { memory, clock, log } = deps
+  const metrics = declareMetrics(deps.meter)
+  let short = false
+  let sampledMs = 0
+  let unsampledBytes = 0
+  let intervalMs = MEMORY_POLL_INTERVAL_MS
+  let reclaimedMs = Number.NEGATIVE_INFINITY
+  let loggedMs = Number.NEGATIVE_INFINITY
+  /** True if a shortage has been logged but its end has not. */
+  let isShortageLogged = false
+  const sample = (): void => {
+    sampledMs = clock.nowMs()
+    unsampledBytes = 0
+    const uses = memory.read()
+    intervalMs = sampleIntervalMs(uses)
+    for (const { source, usedBytes, limitBytes } of uses) {
+      metrics.used.set(usedBytes, { source })
+      metrics.limit.set(limitBytes, { source })
+    }
+    const tight = tightest(uses)
+    const wasShort = short
+    short = tight !== undefined && isShort(tight, wasShort)
+    const nowMs = clock.nowMs()
+    if (short && tight !== undefined && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
+      deps.shrink?.()
+      memory.reclaim()
+      reclaimedMs = clock.nowMs()
+    }
+    if (short === wasShort) return
+    metrics.pressure.set(short ? 1 : 0)
+    if (short) metrics.pressureEvents.add(1)
+    deps.changed?.(short)
+    if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !isShortageLogged)) return
+    isShortageLogged = short
+    loggedMs = nowMs
+    const fields = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
+    if (short) log.warn('memory is low: delaying new requests', fields)
+    else log.info('memory has recovered', fields)
+  }
+  metrics.pressure.set(0)
+  sample()
+  scope.spawn('memory guard', async (signal) => {
+    for (;;) {
+      await waitForTick(clock, intervalMs, signal)
+      sample()
+    }
+  })
+  return {
+    isShort(wantedBytes = 0) {
+      unsampledBytes += wantedBytes
+      // A busy thread runs its timers late, and keeps allocating meanwhile.
+      if (clock.nowMs() - sampledMs > MEMORY_POLL_INTERVAL_MS || unsampledBytes > READ_EVERY_BYTES) sample()
+      return short
+    },
+  }
+}
+
+/** Returns how soon memory must be sampled again, so that no limit can reach its reserve unnoticed. */
+export function sampleIntervalMs(uses: readonly MemoryUse[]): number {
+  const leftMs = freeBytes(uses) / GROWTH_BYTES_PER_MS
+  return [1_000, 500].find((ms) => ms <= leftMs) ?? MEMORY_POLL_INTERVAL_MS
+}
+
+function reserveOf({ limitBytes }: MemoryUse): number {
+  return Math.min(limitBytes * RESERVE_SHARE, RESERVE_BYTES_MAX)
+}
+
+/**
+ * Returns the bytes left until the first limit reaches its reserve and the guard starts to delay work. The
+ * result is negative if a limit already has.
+ */
+export function freeBytes(uses: readonly MemoryUse[]): number {
+  return Math.min(...uses.map((use) => use.limitBytes - use.usedBytes - reserveOf(use)))
+}
+
+function isShort(use: MemoryUse, wasShort: boolean): boolean {
+  return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? RECOVERY_FACTOR : 1)
+}
+
+/** The limit with the least free memory relative to its reserve. */
+function tightest(uses: readonly MemoryUse[]): MemoryUse | undefined {
+  const reserves = (use: MemoryUse): number => (use.limitBytes - use.usedBytes) / reserveOf(use)
+  return uses.reduce<MemoryUse | undefined>(
+    (found, use) => (found === undefined || reserves(use) < reserves(found) ? use : found),
+    undefined,
+  )
+}
+
+function declareMetrics(meter: Meter) {
+  return {
+    used: meter.gauge('drover_memory_used_bytes', 'Memory usage, as measured for each source of a limit.', {
+      source: MEMORY_SOURCES,
+    }),
+    limit: meter.gauge('drover_memory_limit_bytes', 'Memory limit, by source.', {
+      source: MEMORY_SOURCES,
+    }),
+    pressure: meter.gauge(
+      'drover_memory_pressure',
+      'Memory pressure: 1 while new requests wait because memory is low, otherwise 0.',
+    ),
+    pressureEvents: meter.counter(
+      'drover_memory_pressure_events_total',
+      'Memory pressure events: times that the process began to delay requests.',
+    ),
+  }
+}

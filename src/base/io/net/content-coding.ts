@@ -1,0 +1,130 @@
+/**
+ * HTTP middleware that compresses responses with a content coding that the client accepts (RFC 9110 §8.4,
+ * §12.5.3).
+ *
+ * A large buffered response is compressed before it is sent, so its length is known and its memory is freed
+ * while the client reads. A streamed response is compressed as it is produced.
+ */
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import {
+  collectBody,
+  type HttpHandler,
+  type HttpRequest,
+  type HttpResponse,
+  type HttpUpgrade,
+  isStream,
+  type BufferedBody,
+} from './http.ts'
+
+export interface ContentCoder {
+  /** Supported content codings, in order of preference. */
+  readonly codings: readonly string[]
+  /** Compresses `source` as the result is read. Output is flushed whenever the source pauses. */
+  encode(coding: string, source: ByteStream): ByteStream
+}
+
+type Headers = HttpResponse['headers']
+type HandlerResult = HttpResponse | HttpUpgrade
+
+/**
+ * Wraps `handler` so that its responses are compressed according to the request's `Accept-Encoding`.
+ *
+ * @param bytesMin shorter responses are sent uncompressed
+ * @param concurrencyMax compression is skipped while this many buffered responses are being compressed
+ */
+export function compressResponses(
+  handler: HttpHandler<HandlerResult>,
+  {
+    coder,
+    bytesMin,
+    concurrencyMax,
+  }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly concurrencyMax: number },
+): HttpHandler<HandlerResult> {
+  let running = 0
+  // Responses for the same block share one headers object, and the server caches the rendered text by
+  // identity.
+  let last: { readonly original: Headers; readonly withVary: Headers } | undefined
+  const varying = (original: Headers): Headers => {
+    if (last?.original !== original) last = { original, withVary: { ...original, vary: 'Accept-Encoding' } }
+    return last.withVary
+  }
+  const finish = (response: HandlerResult, request: HttpRequest): HandlerResult | Promise<HandlerResult> => {
+    if ('upgrade' in response || isShort(response.body, bytesMin)) return response
+    const coded = compressed(response, request, { coder: running < concurrencyMax ? coder : PLAIN, varying })
+    if (!(coded instanceof Promise)) return coded
+    running++
+    return coded.finally(() => running--)
+  }
+  return (request) => {
+    const response = handler(request)
+    return response instanceof Promise
+      ? response.then((late) => finish(late, request))
+      : finish(response, request)
+  }
+}
+
+function isShort(body: HttpResponse['body'], bytesMin: number): boolean {
+  if (typeof body === 'string' || body instanceof Uint8Array) return body.length < bytesMin
+  if (isStream(body)) return false
+  let length = 0
+  for (const part of body) length += part.length
+  return length < bytesMin
+}
+
+const PLAIN: ContentCoder = { codings: [], encode: (_, source) => source }
+
+/** Other types are either compressed already or are event streams, which must not be buffered. */
+const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event-stream))/
+
+function compressed(
+  response: HttpResponse,
+  { method, headers: requestHeaders }: HttpRequest,
+  { coder, varying }: { readonly coder: ContentCoder; readonly varying: (headers: Headers) => Headers },
+): HttpResponse | Promise<HttpResponse> {
+  const { body } = response
+  if (method === 'HEAD' || !COMPRESSIBLE.test(response.headers['content-type'] ?? '')) return response
+  const headers = varying(response.headers)
+  const accepted = requestHeaders['accept-encoding']
+  const coding = accepted === undefined ? undefined : acceptedCoding(accepted, coder.codings)
+  if (coding === undefined)
+    return { status: response.status, headers, body, taken: response.taken, sent: response.sent }
+  const coded = { ...response, headers: { ...headers, 'content-encoding': coding } }
+  return isStream(body)
+    ? { ...coded, body: coder.encode(coding, body) }
+    : compressBuffered({ ...coded, body }, (source) => coder.encode(coding, source))
+}
+
+async function compressBuffered(
+  { body, taken, ...response }: HttpResponse<BufferedBody>,
+  encode: (source: ByteStream) => ByteStream,
+): Promise<HttpResponse> {
+  try {
+    const parts = typeof body === 'string' || body instanceof Uint8Array ? [body] : body
+    return { ...response, body: await collectBody({ body: encode(streamOfParts(parts)) }) }
+  } finally {
+    taken?.()
+  }
+}
+
+function streamOfParts(parts: ByteParts): ByteStream {
+  let left: ByteParts | undefined = parts
+  return {
+    next() {
+      const next = left
+      left = undefined
+      return next
+    },
+    cancel: () => {},
+  }
+}
+
+/** Returns the first of `codings` that `Accept-Encoding` lists with a non-zero weight. `*` is ignored. */
+function acceptedCoding(field: string, codings: readonly string[]): string | undefined {
+  const accepted = field
+    .toLowerCase()
+    .split(',')
+    .filter((item) => !/;\s*q=0(\.0*)?\s*$/.test(item))
+    .map((item) => (item.split(';')[0] as string).trim())
+  return codings.find((coding) => accepted.includes(coding))
+}

@@ -1,0 +1,263 @@
+/**
+ * Interfaces and helpers for HTTP servers and clients. Request bodies are fully buffered, up to a limit.
+ * Header names are lower case.
+ */
+import { assert } from '#base/lib/assert.ts'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { concatBytes, joinParts, type ByteParts, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { AllowedOrigins } from '#base/lib/origins.ts'
+import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
+import type { PortIdentity } from './ports.ts'
+
+export interface HttpServer {
+  /**
+   * Starts listening and passes each request to `handler`.
+   *
+   * @throws Fault net/port-in-use, net/listen-failed
+   */
+  listen(
+    options: PortIdentity & {
+      readonly host: string
+      readonly port: number
+      readonly bodyBytesMax: number
+      readonly shared?: 'reusePort'
+      /** Serves HTTPS. */
+      readonly certificate?: ServerCertificate | undefined
+      readonly gate?: HttpGate
+      /** The web pages that may use the port; by default, none. `httpServerFor` enforces it, and derives `cors`. */
+      readonly origins?: AllowedOrigins | 'same-origin'
+      readonly cors?: CorsHeaders
+      /**
+       * Called when a response stream fails or the owner of an upgraded connection throws. For logs and
+       * metrics.
+       */
+      readonly onBroken?: (cause: unknown) => void
+    },
+    handler: HttpHandler<HttpResponse | HttpUpgrade>,
+  ): Promise<HttpListener>
+}
+
+/**
+ * Returns the headers to send in place of a response's own, given the request's `Origin`. It also applies to the
+ * responses of the gate and to the server's own errors.
+ */
+export type CorsHeaders = (
+  headers: HttpResponse['headers'],
+  origin: string | undefined,
+) => HttpResponse['headers']
+
+/** A TLS certificate and its private key, both in PEM. */
+export interface ServerCertificate {
+  readonly cert: string
+  readonly key: string
+  /** Servers with the same keys can resume each other's TLS sessions. Default: random ones. */
+  readonly ticketKeys?: Uint8Array
+}
+
+export type HttpHandler<Result = HttpResponse> = (request: HttpRequest) => Result | Promise<Result>
+
+export interface HttpRequest {
+  readonly method: string
+  /** Path with query. */
+  readonly target: string
+  readonly headers: Readonly<Record<string, string | undefined>>
+  readonly body: Uint8Array
+  /**
+   * The peer's IP address, without the `::ffff:` prefix of IPv4-mapped addresses. Empty if the peer has
+   * already disconnected.
+   */
+  readonly remote: string
+  /** Aborted when the client disconnects. */
+  readonly signal: AbortSignal
+  /** How long the request has waited at the gate. */
+  readonly waitedMs?: number | undefined
+}
+
+/** The fields of a request that are available before its body is read. */
+export type HttpHead = Pick<HttpRequest, 'method' | 'target' | 'headers' | 'remote'>
+
+/**
+ * A request's wait at the gate, during which the server reads little from its client. It resolves to the time
+ * waited, and the request proceeds, or to a response that rejects it. It never rejects.
+ */
+export type GateWait = Promise<number | HttpResponse<BufferedBody>>
+
+/**
+ * Admission control for a server. It runs before the body is read, so a rejected request costs almost
+ * nothing.
+ */
+export interface HttpGate {
+  /**
+   * Decides whether to admit a request.
+   *
+   * @returns undefined to admit it; the handler then receives this same object as its request. A response
+   *   rejects it: it is sent immediately and the body is not read. A wait delays the decision.
+   */
+  enter(head: HttpHead): HttpResponse<BufferedBody> | GateWait | undefined
+  /**
+   * Called as a body without a Content-Length arrives.
+   *
+   * @param bodyBytes the bytes received so far
+   * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
+   */
+  grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | GateWait | undefined
+  /** May be called with the short body of a request that waits, so that the gate can end the wait early. */
+  arrived?(head: HttpHead, body: Uint8Array): void
+  /** Returns true under memory pressure. The server then keeps fewer responses for clients that read slowly. */
+  isShort?(wantedBytes: number): boolean
+  /**
+   * Called once for each request that was admitted or had to wait, with the same `head`, when its response has
+   * been sent or the client has disconnected. It ends a wait that is still open.
+   */
+  left(head: HttpHead): void
+  /** Called when the server drops an unhandled request to free memory. Returns the body of its 503 response. */
+  shed?(): string | undefined
+}
+
+export type BufferedBody = Uint8Array | string | ByteParts
+
+export interface HttpResponse<Body = BufferedBody | ByteStream> {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string>>
+  /**
+   * A stream is sent as it is produced. The server requests the next parts once the client has consumed the
+   * previous ones, and cancels the stream if the client disconnects. A stream that fails before its first
+   * bytes becomes a 500; a later failure aborts the response.
+   */
+  readonly body: Body
+  /**
+   * Called once, when the server has finished with the body and its bytes may be reused. Not called if the
+   * response cannot be sent.
+   */
+  readonly taken?: (() => void) | undefined
+  /**
+   * Called once, when the system has accepted all of a non-streamed body. Not called if the client
+   * disconnects first.
+   */
+  readonly sent?: (() => void) | undefined
+}
+
+/**
+ * A response that switches protocols and hands the connection to a new owner. The connection still counts
+ * towards the listener's limit. The request leaves the gate with this response, so the owner must limit the
+ * traffic on the socket itself.
+ */
+export interface HttpUpgrade {
+  readonly status: 101
+  /** Excludes `connection` and `upgrade`, which the server adds. */
+  readonly headers: Readonly<Record<string, string>>
+  /**
+   * Must be a protocol that the request offers (see {@link offersUpgrade}). Otherwise the server responds
+   * with 500.
+   */
+  readonly protocol: string
+  /** Called once, after the response head has been written. */
+  readonly upgrade: (socket: UpgradedSocket) => SocketOwner
+}
+
+/**
+ * Returns true if the request offers an upgrade to `protocol`. A handler may ignore the offer and respond
+ * normally.
+ */
+export function offersUpgrade({ headers }: Pick<HttpHead, 'headers'>, protocol: string): boolean {
+  const has = (list: string | undefined, item: string): boolean =>
+    list !== undefined &&
+    list
+      .toLowerCase()
+      .split(',')
+      .some((each) => each.trim() === item)
+  return has(headers['connection'], 'upgrade') && has(headers['upgrade'], protocol.toLowerCase())
+}
+
+/** Returns true if the body is streamed rather than buffered. */
+export function isStream(body: HttpResponse['body']): body is ByteStream {
+  return typeof body === 'object' && 'next' in body
+}
+
+/** Returns a buffered body as one array. Use {@link collectBody} if the body may be a stream. */
+export function bodyToBytes({ body }: Pick<HttpResponse, 'body'>): Uint8Array {
+  assert(!isStream(body), 'a streamed body must be read with collectBody')
+  if (typeof body === 'string') return utf8(body)
+  return body instanceof Uint8Array ? body : joinParts(body)
+}
+
+/**
+ * Reads a buffered or streamed body into one array.
+ *
+ * @throws Fault net/response-too-large if a stream exceeds `bytesMax`, or the error of a failed stream
+ */
+export async function collectBody(
+  { body }: Pick<HttpResponse, 'body'>,
+  bytesMax = Number.POSITIVE_INFINITY,
+): Promise<Uint8Array> {
+  if (!isStream(body)) return bodyToBytes({ body })
+  const pieces: Uint8Array[] = []
+  let length = 0
+  for (;;) {
+    const parts = await body.next()
+    if (parts === undefined) return concatBytes(...pieces)
+    const piece = joinParts(parts)
+    length += piece.length
+    pieces.push(piece)
+    if (length <= bytesMax) continue
+    body.cancel()
+    throw new Fault('net/response-too-large', `response exceeds ${bytesMax} bytes`, { bytesMax })
+  }
+}
+
+export interface HttpListener {
+  readonly host: string
+  readonly port: number
+  /** Replaces the certificate of an HTTPS listener for new connections. */
+  renew?(certificate: ServerCertificate): void
+  /**
+   * Stops accepting connections, gives open requests `graceMs` to finish, and then disconnects them. Idle
+   * connections are closed after `idleGraceMs` (default 0), because their clients may be in the middle of
+   * sending.
+   */
+  close(options: { readonly graceMs: number; readonly idleGraceMs?: number }): Promise<void>
+}
+
+/** Receives the length of each piece that arrives. If it returns a promise, reading pauses until that resolves. */
+export type Throttle = (bytes: number) => Promise<void> | undefined
+
+/** Receives a message piece by piece, and may keep the pieces. Either method may throw, which abandons the message. */
+export interface MessageSink {
+  write(piece: Uint8Array): void
+  end(): void
+}
+
+/** Opens the sink for a message that is over a connection's size limit, and so is not buffered. */
+export type Overflow = () => MessageSink
+
+export interface HttpClient {
+  /**
+   * Sends a request and buffers its response.
+   *
+   * @throws Fault net/unreachable, net/timeout, net/response-too-large
+   */
+  request(
+    url: string,
+    options: {
+      readonly method: 'GET' | 'POST'
+      readonly headers?: Readonly<Record<string, string>>
+      readonly body?: Uint8Array | string
+      readonly timeoutMs: number
+      readonly responseBytesMax: number
+      readonly signal?: AbortSignal | undefined
+      readonly throttle?: Throttle | undefined
+      /** Takes an oversized body with the status 200. The response then has an empty one. */
+      readonly overflow?: Overflow | undefined
+    },
+  ): Promise<{
+    readonly status: number
+    readonly headers: Readonly<Record<string, string>>
+    readonly body: Uint8Array
+  }>
+}
+
+/** Creates a `text/plain` response. */
+export function plain(status: number, body: string): HttpResponse<string> {
+  return { status, headers: { 'content-type': 'text/plain' }, body }
+}

@@ -1,0 +1,75 @@
+/** Pumps a ByteStream to an HTTP client with backpressure, for real and simulated servers. */
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
+
+/** The destination of a stream: one client's response. */
+export interface StreamSink {
+  /** Called before the first bytes or the end. Until then, the server can still send a different response, and cancel. */
+  begin(): void
+  /**
+   * Writes parts.
+   *
+   * @param taken to be called asynchronously, once the client has consumed the parts
+   */
+  send(parts: ByteParts, taken: () => void): void
+  end(): void
+  broke(cause: unknown, begun: boolean): void
+  /** Called once when the stream is no longer read, also before `end` and `broke`. */
+  over(): void
+}
+
+/**
+ * Reads the next parts of a stream only after the sink has consumed the previous ones. Reports the end or a
+ * failure once, and neither after cancellation.
+ */
+export class StreamPump {
+  readonly #stream: ByteStream
+  readonly #sink: StreamSink
+  #hasStarted = false
+  #isDone = false
+
+  constructor(stream: ByteStream, sink: StreamSink) {
+    this.#stream = stream
+    this.#sink = sink
+  }
+
+  /** Pulls the next parts from the stream. */
+  readonly pull = (): void => {
+    if (this.#isDone) return
+    let next: ReturnType<ByteStream['next']>
+    try {
+      next = this.#stream.next()
+    } catch (error) {
+      return this.#fail(error)
+    }
+    if (next instanceof Promise) next.then(this.#send, this.#fail)
+    else this.#send(next)
+  }
+
+  cancel(): void {
+    if (this.#isDone) return
+    this.#finish()
+    this.#stream.cancel()
+  }
+
+  readonly #send = (parts: ByteParts | undefined): void => {
+    if (this.#isDone) return
+    if (!this.#hasStarted) this.#sink.begin()
+    if (this.#isDone) return
+    this.#hasStarted = true
+    if (parts !== undefined) return this.#sink.send(parts, this.pull)
+    this.#finish()
+    this.#sink.end()
+  }
+
+  readonly #fail = (cause: unknown): void => {
+    if (this.#isDone) return
+    this.#finish()
+    this.#sink.broke(cause, this.#hasStarted)
+  }
+
+  #finish(): void {
+    this.#isDone = true
+    this.#sink.over()
+  }
+}

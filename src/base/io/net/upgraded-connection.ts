@@ -1,0 +1,65 @@
+/**
+ * The adapter between a server's socket and the owner of an upgraded connection, shared by real and simulated
+ * servers.
+ */
+import type { ByteParts } from '#base/lib/bytes.ts'
+import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
+
+/**
+ * Forwards socket events to a SocketOwner, tracks backpressure, and closes the connection if the owner
+ * throws.
+ */
+export class UpgradedConnection {
+  readonly #socket: UpgradedSocket
+  readonly #onBroken: (cause: unknown) => void
+  #owner: SocketOwner | undefined
+  #needsDrain = false
+
+  constructor(socket: UpgradedSocket, onBroken: (cause: unknown) => void) {
+    this.#socket = socket
+    this.#onBroken = onBroken
+  }
+
+  start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
+    const { write: send } = this.#socket
+    const write = (parts: ByteParts): boolean => {
+      const canWriteMore = send(parts)
+      if (!canWriteMore) this.#needsDrain = true
+      return canWriteMore
+    }
+    this.#guard(() => {
+      this.#owner = upgrade({ ...this.#socket, write })
+    })
+  }
+
+  receive(bytes: Uint8Array): void {
+    this.#guard(() => this.#owner?.onBytes(bytes))
+  }
+
+  /** Reports that all pending bytes have been sent. */
+  drained(): void {
+    if (!this.#needsDrain) return
+    this.#needsDrain = false
+    this.#guard(() => this.#owner?.onWritable())
+  }
+
+  draining(): void {
+    this.#guard(() => this.#owner?.onDraining())
+  }
+
+  closed(): void {
+    const owner = this.#owner
+    this.#owner = undefined
+    this.#guard(() => owner?.onClosed())
+  }
+
+  /** Untrusted input may make the owner throw. That ends this connection, not the process. */
+  #guard(callback: () => void): void {
+    try {
+      callback()
+    } catch (error) {
+      this.#onBroken(error)
+      this.#socket.cut()
+    }
+  }
+}

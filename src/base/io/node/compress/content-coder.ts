@@ -1,0 +1,85 @@
+/**
+ * Streaming zstd and gzip compression of HTTP responses, both at level 1. JSON-RPC shrinks by a factor of 5
+ * to 7, at 100 MB/s (gzip) or 400 MB/s (zstd) per CPU. Compression runs in Node's thread pool, so the event
+ * loop only handles the output chunks.
+ */
+import { constants, createGzip, createZstdCompress } from 'node:zlib'
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+import type { ContentCoder } from '#base/io/net/content-coding.ts'
+
+/** Output bytes per chunk. Each chunk takes one turn of the event loop. */
+const CHUNK_BYTES = 64 * 1024
+const CODERS = {
+  zstd: () =>
+    createZstdCompress({ chunkSize: CHUNK_BYTES, params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
+  gzip: () => createGzip({ chunkSize: CHUNK_BYTES, level: 1 }),
+}
+type Coding = keyof typeof CODERS
+type Coder = ReturnType<(typeof CODERS)[Coding]>
+
+/** Creates a ContentCoder that offers zstd (preferred) and gzip. */
+export function createContentCoder(): ContentCoder {
+  return {
+    codings: Object.keys(CODERS),
+    encode: (coding, source) => new CodedStream(CODERS[coding as Coding](), source),
+  }
+}
+
+class CodedStream implements ByteStream {
+  readonly #coder: Coder
+  readonly #source: ByteStream
+  readonly #output: AsyncIterator<Buffer>
+  #isSourceDone = false
+
+  constructor(coder: Coder, source: ByteStream) {
+    this.#coder = coder
+    this.#source = source
+    coder.on('error', () => {}) // the reader receives the error
+    this.#output = coder[Symbol.asyncIterator]()
+    void this.#feed()
+  }
+
+  async next(): Promise<ByteParts | undefined> {
+    const { done, value } = await this.#output.next()
+    return done === true ? undefined : [new Uint8Array(value.buffer, value.byteOffset, value.length)]
+  }
+
+  cancel(): void {
+    if (!this.#isSourceDone) this.#source.cancel()
+    this.#isSourceDone = true
+    this.#coder.destroy()
+  }
+
+  async #feed(): Promise<void> {
+    try {
+      let needsFlush = false // true once the coder may hold unflushed output
+      while (!this.#isSourceDone) {
+        const next = this.#source.next()
+        const [parts] =
+          next instanceof Promise && needsFlush ? await Promise.all([next, this.#flushed()]) : [await next]
+        if (parts === undefined) break
+        for (const piece of coalesceParts(parts)) await this.#written(piece)
+        needsFlush = true
+      }
+      this.#isSourceDone = true
+      this.#coder.end()
+    } catch (error) {
+      this.#isSourceDone = true
+      this.#coder.destroy(error as Error)
+    }
+  }
+
+  #written(piece: Buffer): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    this.#coder.write(piece, (error) => (error ? reject(error) : resolve()))
+    return promise
+  }
+
+  #flushed(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#coder.flush(resolve)
+    return promise
+  }
+}

@@ -1,0 +1,192 @@
+/**
+ * One accepted socket, and the limits that hold whatever protocol it carries. It begins with HTTP/1.1, and may be
+ * handed over to HTTP/2 or to the owner of an upgrade.
+ *
+ * A connection that has ended reads and discards input for a while (lingering close), because a reset could destroy
+ * the last response before the client reads it.
+ */
+import type { Socket } from 'node:net'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import { UpgradedConnection } from '#base/io/net/upgraded-connection.ts'
+import type { HttpUpgrade } from '#base/io/net/http.ts'
+import { Http1Connection, type Http1Owner } from '#base/io/node/http/http1/connection.ts'
+import { Http2Connection } from '#base/io/node/http/http2/connection.ts'
+import { releaseRead, viewOf } from '#base/io/node/http/retained-bytes.ts'
+import { Deadline } from './deadline.ts'
+import type { ConnectionHost } from './host.ts'
+import { SocketWriter } from './socket-writer.ts'
+
+export class HttpConnection implements Http1Owner {
+  readonly socket: Socket
+  readonly host: ConnectionHost
+  readonly remote: string
+  readonly openedMs: number
+  /** The last sweep at which the client had no backlog of responses, or a smaller one than before. */
+  progressMs: number
+  isHalfClosed = false
+  #sweptUnreadBytes = 0
+  readonly #writer: SocketWriter
+  /** Applies while the client has unread bytes, and after the connection has ended. */
+  readonly #deadline: Deadline
+  #http1: Http1Connection | undefined
+  #http2: Http2Connection | undefined
+  #upgraded: UpgradedConnection | undefined
+  #onFirstRequest: (() => void) | undefined
+  #endedMs: number | undefined
+  #lastReadMs: number
+
+  constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
+    this.socket = socket
+    this.host = host
+    this.remote = unmapAddress(socket.remoteAddress ?? '')
+    this.openedMs = this.progressMs = this.#lastReadMs = host.nowMs
+    this.#onFirstRequest = onFirstRequest
+    this.#writer = new SocketWriter(socket, (changeBytes) => this.#onUnread(changeBytes))
+    this.#deadline = new Deadline(host)
+    this.#http1 = new Http1Connection(this)
+    socket.on('data', (bytes: Buffer) => this.#onData(bytes))
+    socket.on('drain', () => this.#writer.drained() && this.#upgraded?.drained())
+    socket.on('end', () => this.#onEnd())
+    socket.on('close', () => this.#onClose())
+    socket.on('error', () => {}) // a reset; `close` follows
+  }
+
+  /** Request bytes that no handler has received yet. */
+  get heldBytes(): number {
+    return (this.#http1 ?? this.#http2)?.heldBytes ?? 0
+  }
+  /** Response bytes that the client has not read yet. */
+  get unreadBytes(): number {
+    return this.#writer.unreadBytes + (this.#http2?.unreadBytes ?? 0)
+  }
+  /** The time of the last bytes from the client, or Infinity while a request is being handled. */
+  get idleSinceMs(): number {
+    return (this.#http1 ?? this.#http2)?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
+  }
+  /** True between the requests of HTTP/1.1. */
+  get idle(): boolean {
+    return this.#http1?.isIdle === true
+  }
+
+  /** Enforces the deadlines. */
+  sweep(): void {
+    ;(this.#http1 ?? this.#http2)?.sweep()
+    const { unreadBytes } = this
+    if (unreadBytes === 0 || unreadBytes < this.#sweptUnreadBytes) this.progressMs = this.host.nowMs
+    this.#sweptUnreadBytes = unreadBytes
+    if (this.#deadline.isExpired) this.cut()
+  }
+
+  /** Frees this connection's request bytes, because all connections together hold too many. */
+  drop(): void {
+    this.#http1?.shed()
+    this.#http2?.shed('heldBytes')
+  }
+
+  /** Gives up unread responses, because all connections together have too many. */
+  dropUnread(): void {
+    if (this.#http2 === undefined) this.cut()
+    else this.#http2.shed('unreadBytes')
+  }
+
+  /** Notifies the owner of an upgraded connection of the shutdown. Responses in HTTP/1.1 announce it themselves. */
+  drain(): void {
+    if (this.#endedMs === undefined) this.#upgraded?.draining()
+  }
+
+  onAdmitted(): void {
+    this.#onFirstRequest?.()
+    this.#onFirstRequest = undefined
+  }
+
+  write(parts: ByteParts): boolean {
+    if (this.#endedMs !== undefined || this.socket.destroyed) return true
+    this.#writer.send(parts)
+    return !this.#writer.blocked
+  }
+
+  /** Stops serving requests. Bytes that were already written are still sent. */
+  end(): void {
+    if (this.#endedMs !== undefined) return
+    this.#endedMs = this.host.nowMs
+    this.#leaveHttp1()
+    this.socket.resume()
+    if (this.#writer.unreadBytes === 0) this.#linger()
+  }
+
+  cut(): void {
+    this.socket.destroy()
+  }
+
+  startHttp2(early: Buffer): void {
+    this.handOver((socket) => (this.#http2 = new Http2Connection(socket, this)), early)
+  }
+
+  handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void {
+    this.#leaveHttp1()
+    this.#upgraded = new UpgradedConnection(
+      {
+        remote: this.remote,
+        write: (parts) => this.write(parts),
+        unreadBytes: () => this.unreadBytes,
+        pause: () => void this.socket.pause(),
+        resume: () => void this.socket.resume(),
+        end: () => this.end(),
+        cut: () => this.cut(),
+      },
+      this.host.onBroken,
+    )
+    this.#upgraded.start(createOwner)
+    if (this.isHalfClosed) return this.end()
+    if (early.length > 0) this.socket.unshift(early)
+    if (this.host.draining) this.drain()
+  }
+
+  #leaveHttp1(): void {
+    this.#http1?.close()
+    this.#http1 = undefined
+  }
+
+  #linger(): void {
+    this.#deadline.forClose()
+    this.socket.end()
+  }
+
+  #onData(bytes: Buffer): void {
+    this.#lastReadMs = this.host.nowMs
+    if (this.#http1 !== undefined) return this.#http1.onBytes(bytes)
+    if (this.#endedMs === undefined) return this.#upgraded?.receive(viewOf(bytes))
+    if (this.#writer.unreadBytes === 0) this.#deadline.forClose(this.#endedMs)
+    if ((this.host.droppableBytes -= bytes.length) < 0) this.socket.pause()
+    releaseRead(bytes)
+  }
+
+  #onUnread(changeBytes: number): void {
+    this.host.onUnread(changeBytes)
+    if (this.socket.destroyed) return
+    if (this.#writer.unreadBytes > 0) return this.#deadline.forClient()
+    if (this.#endedMs !== undefined) return this.#linger()
+    this.#deadline.clear()
+    this.#http1?.onFlushed()
+  }
+
+  #onEnd(): void {
+    this.isHalfClosed = true
+    if (this.#http1 === undefined) this.end()
+    else this.#http1.onHalfClosed()
+  }
+
+  #onClose(): void {
+    this.#writer.close()
+    this.#leaveHttp1()
+    this.#upgraded?.closed()
+  }
+}
+
+/**
+ * Strips the prefix of an IPv4-mapped address, which an IPv6 listener reports for IPv4 clients (RFC 4291
+ * §2.5.5.2).
+ */
+function unmapAddress(address: string): string {
+  return address.replace(/^::ffff:(?=\d+\.)/i, '')
+}

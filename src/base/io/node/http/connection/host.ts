@@ -1,0 +1,28 @@
+/** The state and callbacks that all connections of one listener share. */
+import type { Server } from 'node:http'
+import type { HttpLimits } from '#base/io/node/http/limits.ts'
+import type { CorsHeaders, HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#base/io/net/http.ts'
+
+export interface ConnectionHost {
+  readonly handler: HttpHandler<HttpResult>
+  readonly gate: HttpGate | undefined
+  readonly cors: CorsHeaders
+  readonly limits: HttpLimits & { readonly bodyBytesMax: number }
+  /** Added to the response to a malformed request. */
+  readonly identityHeaders: Readonly<Record<string, string>>
+  readonly parserServer: Server
+  /**
+   * Cached monotonic time, updated by each sweep. No request reads a clock, and a deadline is late by at most
+   * one sweep.
+   */
+  nowMs: number
+  /** True while the listener shuts down: each response is then the last on its connection. */
+  draining: boolean
+  /** The remaining budget for input that is discarded after rejections. */
+  droppableBytes: number
+  onBroken(cause: unknown): void
+  onHeld(changeBytes: number): void
+  onUnread(changeBytes: number): void
+}
+
+export type HttpResult = HttpResponse | HttpUpgrade

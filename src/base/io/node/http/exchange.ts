@@ -1,0 +1,281 @@
+/**
+ * One request and its response, in HTTP/1.1 or HTTP/2. It passes the gate, collects the body within the limits, and
+ * calls the handler.
+ *
+ *   gate ──▶ body ──▶ handling ──▶ responding ──▶ closed
+ *     └────────┴──── rejected ─────────▲
+ */
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import {
+  type BufferedBody,
+  type HttpGate,
+  type HttpResponse,
+  type HttpUpgrade,
+  isStream,
+  offersUpgrade,
+  plain,
+} from '#base/io/net/http.ts'
+import { StreamPump } from '#base/io/net/stream-pump.ts'
+import { lengthOf } from '#base/io/node/net/direct/pieces.ts'
+import { Deadline } from './connection/deadline.ts'
+import type { ConnectionHost, HttpResult } from './connection/host.ts'
+import { Request, type RequestHead } from './request.ts'
+import { retain, viewOf } from './retained-bytes.ts'
+
+/** Other methods are rejected here. The handler decides which of these a target supports. */
+const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
+const INTERNAL_ERROR = plain(500, 'internal error')
+export const REQUEST_TIMEOUT = plain(408, 'request timed out')
+const CAPACITY_MIN = 4_096
+const NOTHING = new Uint8Array(0)
+
+/** The connection of an exchange. */
+export interface ExchangeOwner {
+  readonly host: ConnectionHost
+  readonly remote: string
+  onAdmitted(): void
+}
+
+/** What a version of HTTP does for an exchange. It calls `close` once the response is over or the client has gone. */
+export interface Channel {
+  /** Called when a wait at the gate has ended, which changes `wantsBody` and `heldBytes`. */
+  onWaited(): void
+  /** Called before the response to a request that breaks a rule or a limit. */
+  onRejected?(): void
+  sendContinue(): void
+  /** @throws if a header is invalid */
+  sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void
+  /** Sends parts of a stream, and calls `done` asynchronously once the client has accepted them. */
+  write(parts: ByteParts, done: () => void): void
+  /** Sends the last parts, and calls those of the callbacks that apply. */
+  end(parts: ByteParts, callbacks?: Pick<HttpResponse, 'taken' | 'sent'>): void
+  /** @throws if a header is invalid */
+  upgrade?(response: HttpUpgrade): void
+  /** Breaks off the response, so that the client cannot take it for a complete one. */
+  abort(): void
+}
+
+export class Exchange {
+  readonly #request: Request
+  readonly #length: number | undefined
+  readonly #owner: ExchangeOwner
+  readonly #channel: Channel
+  readonly #bodyDeadline: Deadline
+  #phase: 'gate' | 'body' | 'handling' | 'responding' | 'closed' = 'body'
+  /** Grows by doubling, so that a declared length costs no memory, and a body that arrives byte by byte little. */
+  #buffer: Uint8Array = NOTHING
+  #bodyBytes = 0
+  #hasBody = false
+  #isAdmitted = false
+  #isResponded = false
+  #pump: StreamPump | undefined
+
+  constructor(head: RequestHead, owner: ExchangeOwner, channel: Channel) {
+    this.#request = new Request(head, owner.remote)
+    this.#length = head.length
+    this.#owner = owner
+    this.#channel = channel
+    this.#bodyDeadline = new Deadline(owner.host)
+  }
+
+  /** The memory of a body that the handler has not received yet. */
+  get heldBytes(): number {
+    return this.#buffer.length
+  }
+  /** True until the request has been passed to the handler or rejected. */
+  get isReceiving(): boolean {
+    return this.#phase === 'gate' || this.#phase === 'body'
+  }
+  /** True while the client waits for the gate or the handler. */
+  get isServersTurn(): boolean {
+    return this.#phase === 'gate' || this.#phase === 'handling'
+  }
+  /** A short body is also read during a wait, so that the gate can see it. */
+  get wantsBody(): boolean {
+    if (this.#phase !== 'gate') return this.#phase === 'body'
+    return !this.#hasBody && (this.#length ?? Infinity) <= this.#owner.host.limits.pipelinedBytesMax
+  }
+
+  start(): void {
+    const { gate, limits } = this.#owner.host
+    if (!METHODS.includes(this.#request.method)) return this.reject(plain(501, 'Not Implemented'))
+    if ((this.#length ?? 0) > limits.bodyBytesMax) return this.rejectAsTooLarge()
+    const verdict = gate?.enter(this.#request)
+    this.#isAdmitted = verdict === undefined || verdict instanceof Promise
+    if (this.#isAdmitted) this.#owner.onAdmitted()
+    this.#bodyDeadline.forBody()
+    this.#obey(verdict)
+    if (this.wantsBody) this.#invite()
+  }
+
+  onData(bytes: Buffer): void {
+    const { gate, limits } = this.#owner.host
+    const lengthMax = this.#length ?? limits.bodyBytesMax
+    const needed = this.#bodyBytes + bytes.length
+    if (needed > lengthMax) return this.rejectAsTooLarge()
+    if (bytes.length === this.#length) this.#buffer = viewOf(retain(bytes))
+    else {
+      if (needed > this.#buffer.length) {
+        const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_MIN, 2 * this.heldBytes, needed)))
+        grown.set(this.#buffer)
+        this.#buffer = grown
+      }
+      this.#buffer.set(bytes, this.#bodyBytes)
+    }
+    this.#bodyBytes = needed
+    if (this.#length === undefined && this.#phase === 'body') this.#obey(gate?.grown?.(this.#request, needed))
+  }
+
+  onEnd(): void {
+    this.#hasBody = true
+    if (this.#phase === 'body') this.#dispatch()
+    else if (this.#phase === 'gate') this.#owner.host.gate?.arrived?.(this.#request, this.#body)
+  }
+
+  sweep(): void {
+    if (this.#phase === 'body' && this.#bodyDeadline.isExpired) this.reject(REQUEST_TIMEOUT)
+  }
+
+  reject(response: HttpResponse<BufferedBody>): void {
+    this.#channel.onRejected?.()
+    this.#respond(response)
+  }
+
+  /** Uses geth's wording. */
+  rejectAsTooLarge(): void {
+    const { bodyBytesMax } = this.#owner.host.limits
+    this.reject(plain(413, `content length too large (${this.#length ?? 'chunked'}>${bodyBytesMax})`))
+  }
+
+  /** Releases everything that the exchange holds. */
+  close(): void {
+    if (this.#phase === 'closed') return
+    this.#phase = 'closed'
+    this.#buffer = NOTHING
+    this.#pump?.cancel()
+    if (!this.#isResponded) this.#request.abort()
+    if (this.#isAdmitted) this.#owner.host.gate?.left(this.#request)
+  }
+
+  get #body(): Uint8Array {
+    return this.#bodyBytes === this.#buffer.length ? this.#buffer : this.#buffer.subarray(0, this.#bodyBytes)
+  }
+
+  #invite(): void {
+    if (this.#request.headers['expect']?.toLowerCase() === '100-continue') this.#channel.sendContinue()
+  }
+
+  #obey(verdict: ReturnType<HttpGate['enter']>): void {
+    if (verdict === undefined) return
+    if (!(verdict instanceof Promise)) return this.#respond(verdict)
+    this.#phase = 'gate'
+    const isInvited = this.wantsBody || this.#bodyBytes > 0
+    void verdict.then((result) => {
+      if (this.#phase !== 'gate') return
+      if (typeof result === 'object') this.#respond(result)
+      else {
+        this.#request.waitedMs = result
+        this.#phase = 'body'
+        this.#bodyDeadline.forBody()
+        if (this.#hasBody) this.#dispatch()
+        else if (!isInvited) this.#invite()
+      }
+      this.#channel.onWaited()
+    })
+  }
+
+  #dispatch(): void {
+    this.#request.body = this.#body
+    this.#buffer = NOTHING
+    this.#phase = 'handling'
+    let result: HttpResult | Promise<HttpResult>
+    try {
+      result = this.#owner.host.handler(this.#request)
+    } catch {
+      result = INTERNAL_ERROR // a bug that the handler has logged; only this request fails
+    }
+    if (!(result instanceof Promise)) return this.#respond(result)
+    result.then(
+      (late) => this.#respond(late),
+      () => this.#respond(INTERNAL_ERROR),
+    )
+  }
+
+  #respond(response: HttpResult): void {
+    if (this.#phase === 'closed') return discard(response)
+    this.#phase = 'responding'
+    this.#buffer = NOTHING
+    if ('upgrade' in response) return this.#upgrade(response)
+    const { body, status } = response
+    const isEmpty = status === 204 || status === 304
+    const isBodiless = isEmpty || this.#request.method === 'HEAD'
+    if (isStream(body) && !isBodiless) return this.#stream(response, body)
+    const parts = isStream(body) ? undefined : partsOf(body)
+    const hasHead = this.#sendHead(response, parts === undefined || isEmpty ? undefined : lengthOf(parts))
+    if (hasHead && parts !== undefined && !isBodiless) return this.#end(parts, response)
+    discard(response)
+    if (hasHead) this.#end([])
+  }
+
+  #stream(response: HttpResponse, body: ByteStream): void {
+    this.#pump = new StreamPump(body, {
+      begin: () => void (this.#sendHead(response, undefined) || this.#pump?.cancel()),
+      // Yield to the event loop, so that a stream that is always ready cannot starve other connections.
+      send: (parts, taken) => this.#channel.write(parts, () => void setImmediate(taken)),
+      end: () => this.#end([]),
+      over: () => response.taken?.(),
+      broke: (cause, begun) => {
+        this.#owner.host.onBroken(cause)
+        if (begun) this.#channel.abort()
+        else this.#respond(INTERNAL_ERROR)
+      },
+    })
+    this.#pump.pull()
+  }
+
+  /** Returns false if a header is invalid. The client then gets a 500 instead. */
+  #sendHead(response: HttpResponse, length: number | undefined): boolean {
+    try {
+      const headers = this.#owner.host.cors(response.headers, this.#request.headers['origin'])
+      this.#channel.sendHead(response.status, headers, length)
+      return true
+    } catch {
+      if (response === INTERNAL_ERROR) this.#channel.abort()
+      else this.#respond(INTERNAL_ERROR)
+      return false
+    }
+  }
+
+  #end(parts: ByteParts, response?: HttpResponse): void {
+    this.#isResponded = true
+    this.#channel.end(parts, response)
+  }
+
+  #upgrade(response: HttpUpgrade): void {
+    if (this.#channel.upgrade === undefined || !offersUpgrade(this.#request, response.protocol))
+      return this.#respond(INTERNAL_ERROR)
+    try {
+      this.#channel.upgrade(response)
+      this.#end([])
+    } catch {
+      this.#respond(INTERNAL_ERROR)
+    }
+  }
+}
+
+/** Builds the response to a request that is dropped to free memory. */
+export function overloaded({ gate }: ConnectionHost): HttpResponse<string> {
+  return plain(503, gate?.shed?.() ?? 'service unavailable')
+}
+
+function partsOf(body: BufferedBody): ByteParts {
+  return typeof body === 'string' || body instanceof Uint8Array ? [body] : body
+}
+
+/** Releases the body of a response that will not be sent. */
+function discard(response: HttpResult): void {
+  if ('upgrade' in response) return
+  if (isStream(response.body)) response.body.cancel()
+  response.taken?.()
+}

@@ -1,0 +1,361 @@
+/**
+ * HTTP/1.1 on one connection. node:http parses the requests and frames the responses, but gets only one request at a
+ * time: bytes up to an empty line, or up to the declared end of a body. Pipelined requests therefore wait as bytes, which
+ * are counted and limited, and not as objects. If Node's parser sees a request end elsewhere, the request is rejected.
+ *
+ * Every rejection ends the connection, because the following bytes cannot be trusted to be a request.
+ */
+import { STATUS_CODES } from 'node:http'
+import type { Socket } from 'node:net'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import { type HttpResponse, type HttpUpgrade, plain } from '#base/io/net/http.ts'
+import { Deadline } from '#base/io/node/http/connection/deadline.ts'
+import {
+  type Channel,
+  Exchange,
+  type ExchangeOwner,
+  overloaded,
+  REQUEST_TIMEOUT,
+} from '#base/io/node/http/exchange.ts'
+import { releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
+import { lastResponse } from '#base/io/node/net/last-response.ts'
+import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+import { checkHead } from './head.ts'
+import { type Parsed, Parser } from './parser.ts'
+
+const NOTHING = Buffer.alloc(0)
+/** Ends a head, and a chunked body. */
+const EMPTY_LINE = Buffer.from('\r\n\r\n')
+/** The start of HTTP/2's connection preface (RFC 9113 §3.4). */
+const HTTP2_PREFACE = Buffer.from('PRI * HTTP/2.0')
+/** The bytes with which every response begins. */
+const RESPONSE_START = 'HTTP/1.1 '
+
+export interface Http1Owner extends ExchangeOwner {
+  readonly socket: Socket
+  readonly isHalfClosed: boolean
+  /** Bytes that the OS has not accepted yet. The owner calls `onFlushed` when none are left. */
+  readonly unreadBytes: number
+  write(parts: ByteParts): void
+  end(): void
+  /** @param early bytes that have been read, and belong to the new protocol */
+  handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void
+  startHttp2(early: Buffer): void
+}
+
+/** The request in progress. */
+interface Current extends Parsed {
+  readonly exchange: Exchange
+  /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
+  leftBytes: number | undefined
+  callbacks: Pick<HttpResponse, 'taken' | 'sent'> | undefined
+  upgrade: HttpUpgrade['upgrade'] | undefined
+}
+
+export class Http1Connection implements Channel {
+  heldBytes = 0
+  readonly #owner: Http1Owner
+  /** Applies between requests. */
+  readonly #deadline: Deadline
+  /** Created by the first bytes, so that a silent connection costs little. */
+  #parser: Parser | undefined
+  #unparsed: Buffer = NOTHING
+  /** The parsed bytes of an incomplete head, or the framing of a chunked body. */
+  #framingBytes = 0
+  #current: Current | undefined
+  /** True once no further bytes will be parsed. */
+  #isDiscarding = false
+  /** How many bytes of the next response `#probe` has written. */
+  #probedBytes = 0
+  #onFlushed: (() => void) | undefined
+
+  constructor(owner: Http1Owner) {
+    this.#owner = owner
+    this.#deadline = new Deadline(owner.host)
+    this.#deadline.forHead()
+  }
+
+  /** True while a request waits for the server, or gets a streamed response. */
+  get isBusy(): boolean {
+    const current = this.#current
+    if (current === undefined || current.response.writableEnded) return false
+    return current.exchange.isServersTurn || !current.exchange.isReceiving
+  }
+  get isIdle(): boolean {
+    return this.#current === undefined && this.#framingBytes === 0 && this.#unparsed.length === 0
+  }
+
+  onBytes(bytes: Buffer): void {
+    if (this.#isDiscarding) return releaseRead(bytes)
+    const all = this.#unparsed.length === 0 ? bytes : Buffer.concat([this.#unparsed, bytes])
+    if (all !== bytes) releaseRead(bytes)
+    this.#unparsed = all
+    this.#advance()
+    // A parser copies what it keeps. Without one, the bytes may have gone to HTTP/2.
+    if (this.#parser !== undefined && this.#unparsed.buffer !== all.buffer) releaseRead(all)
+  }
+
+  onHalfClosed(): void {
+    this.#advance()
+    this.#probe()
+    this.#probe() // the reset of a local client has already arrived
+  }
+
+  onFlushed(): void {
+    const done = this.#onFlushed
+    this.#onFlushed = undefined
+    done?.()
+  }
+
+  sweep(): void {
+    this.#count() // a paused socket may have buffered more on its own
+    this.#probe()
+    if (this.#current !== undefined) return this.#current.exchange.sweep()
+    if (!this.#deadline.isExpired) return
+    if (this.isIdle) this.#owner.socket.destroy()
+    else this.#reject(REQUEST_TIMEOUT)
+  }
+
+  /** Frees the request bytes. A response in progress says that it is the last (RFC 9112 §9.6). */
+  shed(): void {
+    if (this.#current?.exchange.isReceiving === false) this.onRejected()
+    else this.#reject(overloaded(this.#owner.host))
+  }
+
+  close(): void {
+    const current = this.#current
+    this.#current = undefined
+    this.onRejected()
+    this.#parser?.destroy()
+    current?.callbacks?.taken?.()
+    current?.exchange.close()
+  }
+
+  onWaited(): void {
+    this.#advance()
+  }
+
+  onRejected(): void {
+    this.#isDiscarding = true
+    this.#unparsed = NOTHING
+    this.#owner.socket.resume()
+    this.#count()
+  }
+
+  sendContinue(): void {
+    this.#current?.response.writeContinue()
+  }
+
+  sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void {
+    const { request, response } = this.#current as Current
+    const fields: (string | number)[] = []
+    for (const name in headers) fields.push(name, headers[name] as string)
+    if (length !== undefined) fields.push('content-length', length)
+    if (this.#isDiscarding || this.#owner.host.draining || !request.complete)
+      fields.push('connection', 'close')
+    response.writeHead(status, STATUS_CODES[status], fields)
+  }
+
+  write(parts: ByteParts, done: () => void): void {
+    const { response } = this.#current as Current
+    const pieces = coalesceParts(parts)
+    const last = pieces.pop() ?? NOTHING
+    for (const piece of pieces) response.write(piece)
+    response.write(last, done)
+  }
+
+  end(parts: ByteParts, callbacks?: Current['callbacks']): void {
+    const current = this.#current as Current
+    const pieces = coalesceParts(parts)
+    const last = pieces.pop()
+    current.callbacks = callbacks
+    for (const piece of pieces) current.response.write(piece)
+    current.response.on('finish', this.#onFinish).end(last)
+  }
+
+  upgrade({ headers, protocol, upgrade }: HttpUpgrade): void {
+    const current = this.#current as Current
+    current.response.writeHead(101, { ...headers, upgrade: protocol, connection: 'upgrade' })
+    current.upgrade = upgrade
+  }
+
+  abort(): void {
+    const { socket } = this.#owner
+    // Without chunks, a truncated body would look complete after a clean close.
+    if (this.#current?.response.chunkedEncoding || 'encrypted' in socket) socket.destroy()
+    else socket.resetAndDestroy()
+  }
+
+  /** Parses until a request has to wait for the server or for more bytes. */
+  #advance(): void {
+    while (!this.#isDiscarding && (this.#current ? this.#parseBody(this.#current) : this.#parseHead()));
+    if (this.#isDiscarding) return
+    const { socket, host, isHalfClosed } = this.#owner
+    const exchange = this.#current?.exchange
+    if (isHalfClosed && (exchange === undefined || (exchange.isReceiving && !exchange.isServersTurn)))
+      return this.#owner.end()
+    this.#unparsed = retain(this.#unparsed)
+    if (this.#unparsed.length > host.limits.pipelinedBytesMax) socket.pause()
+    else if (socket.isPaused()) socket.resume()
+    this.#count()
+  }
+
+  /** Returns true if it has made progress. */
+  #parseHead(): boolean {
+    if (this.#unparsed.length === 0 || !this.#startParser()) return false
+    const { limits } = this.#owner.host
+    const end = this.#unparsed.indexOf(EMPTY_LINE)
+    const length = this.#lengthUpTo(end)
+    if (length === 0) return false
+    if (this.#framingBytes === 0) this.#deadline.forHead()
+    if ((this.#framingBytes += length) > limits.headBytesMax) return this.#reject(errorOf(431))
+    const parsed = this.#parse(length)
+    if (typeof parsed === 'number') return this.#reject(errorOf(parsed))
+    if (parsed === undefined && end < 0) return false
+    if (parsed === undefined || end < 0) return this.#reject(errorOf(400))
+    const head = checkHead(parsed.request, limits.headersMax)
+    if (typeof head === 'number') return this.#reject(errorOf(head))
+    const { request, response } = parsed
+    const exchange = new Exchange(head, this.#owner, this)
+    const current = {
+      request,
+      response,
+      exchange,
+      leftBytes: head.length,
+      callbacks: undefined,
+      upgrade: undefined,
+    }
+    this.#current = current
+    this.#framingBytes = 0
+    // If the whole body is here, the connection can stay open even if the gate rejects the request.
+    if ((head.length ?? Infinity) <= this.#unparsed.length) this.#parseMore(current)
+    if (!this.#isDiscarding) exchange.start()
+    return true
+  }
+
+  /** Returns false if the connection carries HTTP/2, or if its first bytes do not tell yet. */
+  #startParser(): boolean {
+    if (this.#parser !== undefined) return true
+    const start = this.#unparsed.subarray(0, HTTP2_PREFACE.length)
+    if (start.equals(HTTP2_PREFACE)) this.#owner.startHttp2(this.#unparsed)
+    if (start.equals(HTTP2_PREFACE.subarray(0, start.length))) return false
+    this.#renewParser()
+    return true
+  }
+
+  #renewParser(): void {
+    this.#parser?.destroy()
+    this.#parser = new Parser(this.#owner.host.parserServer, (pieces, done) => this.#send(pieces, done))
+  }
+
+  /** Passes the body on to the exchange. Returns true if it has made progress. */
+  #parseBody(current: Current): boolean {
+    const { request, exchange } = current
+    if (!exchange.wantsBody) return false
+    if (request.readableLength > 0) exchange.onData(request.read() as Buffer)
+    else if (request.complete) exchange.onEnd()
+    else return this.#parseMore(current)
+    return true
+  }
+
+  #parseMore(current: Current): boolean {
+    const { request, leftBytes } = current
+    const length =
+      leftBytes === undefined
+        ? this.#lengthUpTo(this.#unparsed.indexOf(EMPTY_LINE))
+        : Math.min(leftBytes, this.#unparsed.length)
+    const result = length === 0 ? undefined : this.#parse(length)
+    if (result !== undefined) return this.#reject(errorOf(typeof result === 'number' ? result : 400))
+    if (leftBytes !== undefined) {
+      current.leftBytes = leftBytes - length
+      if (request.complete !== (length === leftBytes)) return this.#reject(errorOf(400))
+    } else if (length > 0) {
+      // Each empty line in the data costs a call of the parser, and is charged like a chunk.
+      const charge = this.#unparsed.length >= EMPTY_LINE.length ? EMPTY_LINE.length : 0
+      this.#framingBytes += length - request.readableLength + charge
+      if (this.#framingBytes > this.#owner.host.limits.chunkFramingBytesMax)
+        current.exchange.rejectAsTooLarge()
+    }
+    return length > 0
+  }
+
+  /** Returns the bytes up to the end of an empty line at `at`. If there is none, keeps back what could begin one. */
+  #lengthUpTo(at: number): number {
+    return at >= 0 ? at + EMPTY_LINE.length : Math.max(0, this.#unparsed.length - EMPTY_LINE.length + 1)
+  }
+
+  #parse(length: number): ReturnType<Parser['parse']> {
+    const bytes = this.#unparsed
+    const isAll = length === bytes.length
+    this.#unparsed = isAll ? NOTHING : bytes.subarray(length)
+    return (this.#parser as Parser).parse(isAll ? bytes : bytes.subarray(0, length))
+  }
+
+  #reject(response: HttpResponse<string>): false {
+    if (this.#current !== undefined) {
+      this.#current.exchange.reject(response)
+      return false
+    }
+    // Node has no response object for a request that it could not parse.
+    const { status, headers, body } = response
+    const { cors, identityHeaders } = this.#owner.host
+    const fields = { ...cors(headers, undefined), ...(status === 400 && identityHeaders) }
+    this.#owner.write([lastResponse(status, fields, body)])
+    this.#owner.end()
+    return false
+  }
+
+  #send(pieces: Buffer[], done: () => void): void {
+    if (this.#probedBytes > 0) pieces[0] = (pieces[0] as Buffer).subarray(this.#probedBytes)
+    this.#probedBytes = 0
+    this.#owner.write(pieces)
+    if (this.#owner.unreadBytes === 0) done()
+    else this.#onFlushed = done
+  }
+
+  readonly #onFinish = (): void => {
+    const current = this.#current
+    if (current === undefined || !this.#owner.socket.writable) return // `close` releases it
+    this.#current = undefined
+    this.#framingBytes = 0
+    this.#deadline.forClient()
+    current.callbacks?.taken?.()
+    current.callbacks?.sent?.()
+    current.exchange.close()
+    if (this.#isDiscarding) return this.#owner.end()
+    if (current.upgrade !== undefined) return this.#owner.handOver(current.upgrade, this.#unparsed)
+    if (this.#parser?.writableEnded || this.#owner.host.draining) return this.#owner.end()
+    if ('upgrade' in current.request.headers) this.#renewParser() // Node's parser expects to be discarded now
+    // A pipelined request waits for the next turn of the event loop, so that it cannot starve other connections.
+    if (this.#unparsed.length > 0) setImmediate(() => this.#advance())
+    else this.#advance()
+  }
+
+  /**
+   * Writes the next byte of a response that is not ready yet. A half-closed connection still gets its response, as from
+   * geth, and only a write tells it from a closed one: the reset that it causes fails a later write.
+   */
+  #probe(): void {
+    const { isHalfClosed, unreadBytes } = this.#owner
+    if (!isHalfClosed || unreadBytes > 0 || this.#current?.response.headersSent !== false) return
+    if (this.#probedBytes < RESPONSE_START.length)
+      this.#owner.write([RESPONSE_START.charAt(this.#probedBytes++)])
+  }
+
+  #count(): void {
+    const { socket, host } = this.#owner
+    const current = this.#current
+    const parsedBytes = current
+      ? current.request.readableLength + current.exchange.heldBytes
+      : this.#framingBytes
+    const unparsedBytes = this.#unparsed.length === 0 ? 0 : this.#unparsed.buffer.byteLength
+    const change =
+      (this.#isDiscarding ? 0 : parsedBytes + unparsedBytes + socket.readableLength) - this.heldBytes
+    this.heldBytes += change
+    if (change !== 0) host.onHeld(change)
+  }
+}
+
+function errorOf(status: number): HttpResponse<string> {
+  return plain(status, STATUS_CODES[status] as string)
+}

@@ -1,0 +1,154 @@
+/** The channel of an exchange in HTTP/2. A rejection or a timeout ends only its own stream. */
+import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import { type HttpResponse, plain } from '#base/io/net/http.ts'
+import { Deadline } from '#base/io/node/http/connection/deadline.ts'
+import { type Channel, Exchange, type ExchangeOwner, overloaded } from '#base/io/node/http/exchange.ts'
+import type { RequestHead } from '#base/io/node/http/request.ts'
+import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+
+/** A response is written in pieces, so that the progress of a slow client is visible. */
+const PIECE_BYTES = 64 * 1024
+
+export interface StreamOwner extends ExchangeOwner {
+  onHeld(changeBytes: number): void
+  onUnread(changeBytes: number): void
+  onEnded(stream: Http2Stream): void
+}
+
+export class Http2Stream implements Channel {
+  heldBytes = 0
+  unreadBytes = 0
+  readonly exchange: Exchange
+  readonly #stream: ServerHttp2Stream
+  readonly #owner: StreamOwner
+  readonly #hasPath: boolean
+  /** Applies while the client has to read. */
+  readonly #deadline: Deadline
+
+  constructor(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, owner: StreamOwner) {
+    const head = headOf(headers, stream)
+    this.#stream = stream
+    this.#owner = owner
+    this.#hasPath = head.target.startsWith('/')
+    this.#deadline = new Deadline(owner.host)
+    this.exchange = new Exchange(head, owner, this)
+    stream.on('error', () => {}) // a reset; `close` follows
+    stream.on('close', () => this.abort())
+    stream.on('data', (bytes: Buffer) => this.#onData(bytes))
+    stream.on('end', () => {
+      if (this.#isOpen) this.exchange.onEnd() // a reset also ends the readable side
+      this.#update()
+    })
+  }
+
+  start(): void {
+    if (this.#hasPath) this.exchange.start()
+    else this.exchange.reject(plain(400, 'Bad Request'))
+    this.#update()
+  }
+
+  sweep(): void {
+    this.exchange.sweep()
+    this.#update() // a paused stream may have buffered more on its own
+    if (this.#deadline.isExpired) this.abort()
+  }
+
+  /** Frees this stream's memory. */
+  shed(): void {
+    if (!this.exchange.isReceiving) return this.abort()
+    this.exchange.reject(overloaded(this.#owner.host))
+    this.#update()
+  }
+
+  onWaited(): void {
+    this.#update()
+  }
+
+  sendContinue(): void {
+    if (this.#isOpen) this.#stream.additionalHeaders({ ':status': 100 })
+  }
+
+  sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void {
+    this.#stream.respond({ ...headers, 'content-length': length, ':status': status })
+  }
+
+  write(parts: ByteParts, done: () => void): void {
+    // A copy, because Node may still refer to the bytes after the stream has been reset.
+    this.#writePieces(Buffer.concat(coalesceParts(parts)), done)
+  }
+
+  end(parts: ByteParts, { taken, sent }: Pick<HttpResponse, 'taken' | 'sent'> = {}): void {
+    const finish = (): void => {
+      this.#deadline.forClient()
+      this.#stream.end()
+      sent?.()
+    }
+    if (parts.length === 0) finish()
+    else this.write(parts, () => void setImmediate(finish))
+    taken?.()
+  }
+
+  /** Resets the stream unless it has ended, and releases everything that it holds. */
+  abort(): void {
+    this.#stream.destroy(new Error('stream aborted')) // `close` would end the body first, so that it looks complete
+    this.exchange.close()
+    this.#update()
+    this.#setUnread(0)
+    this.#owner.onEnded(this)
+  }
+
+  get #isOpen(): boolean {
+    return !this.#stream.destroyed && !this.#stream.closed
+  }
+
+  #onData(bytes: Buffer): void {
+    if (this.exchange.isReceiving) {
+      this.exchange.onData(bytes)
+      return this.#update()
+    }
+    // Discard the rest of a rejected request, within the listener's budget, so that the client reads the response.
+    if ((this.#owner.host.droppableBytes -= bytes.length) < 0 && this.#stream.writableEnded)
+      this.#stream.close(constants.NGHTTP2_NO_ERROR)
+  }
+
+  /** Stops the body of a waiting request by flow control, and counts what has arrived. */
+  #update(): void {
+    const { isReceiving, wantsBody, heldBytes } = this.exchange
+    if (isReceiving && !wantsBody) this.#stream.pause()
+    else this.#stream.resume()
+    const change = (isReceiving ? heldBytes + this.#stream.readableLength : 0) - this.heldBytes
+    this.heldBytes += change
+    if (change !== 0) this.#owner.onHeld(change)
+  }
+
+  #writePieces(bytes: Buffer, done: () => void): void {
+    this.#deadline.forClient()
+    if (this.#isOpen) this.#setUnread(bytes.length)
+    if (!this.#isOpen) return
+    this.#stream.write(bytes.subarray(0, PIECE_BYTES), (error) => {
+      if (error || !this.#isOpen) return this.abort()
+      if (bytes.length > PIECE_BYTES) return this.#writePieces(bytes.subarray(PIECE_BYTES), done)
+      this.#setUnread(0)
+      this.#deadline.clear()
+      done()
+    })
+  }
+
+  #setUnread(bytes: number): void {
+    const change = bytes - this.unreadBytes
+    this.unreadBytes = bytes
+    if (change !== 0) this.#owner.onUnread(change)
+  }
+}
+
+/** Translates the head to HTTP/1.1, in which a body of unknown length is chunked. */
+function headOf(given: IncomingHttpHeaders, { endAfterHeaders }: ServerHttp2Stream): RequestHead {
+  const headers: Record<string, string | undefined> = Object.create(null)
+  for (const [name, value] of Object.entries(given)) if (!name.startsWith(':')) headers[name] = String(value)
+  headers['host'] ??= given[':authority']
+  const isChunked = headers['content-length'] === undefined && !endAfterHeaders
+  if (isChunked) headers['transfer-encoding'] = 'chunked'
+  const length = isChunked ? undefined : Number(headers['content-length'] ?? 0)
+  return { method: given[':method'] ?? '', target: given[':path'] ?? '', headers, length }
+}

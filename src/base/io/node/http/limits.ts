@@ -1,0 +1,117 @@
+/** Limits and tuning parameters of the HTTP server. */
+import { totalmem } from 'node:os'
+import type { LimitTable } from '#base/lib/limit.ts'
+
+export const httpLimits = {
+  connectionsMax: {
+    value: 20_000,
+    unit: 'connections',
+    what: 'open HTTP connections, at most 90 % of the open file limit',
+    over: 'the caller with the most connections loses one that has long been idle',
+  },
+  newConnectionsMax: {
+    value: 10_000,
+    unit: 'connections',
+    what: 'connections that have not sent a request yet',
+    over: 'the caller with the most of them loses one',
+  },
+  silentConnectionsMax: {
+    value: 64,
+    unit: 'connections',
+    what: 'connections of a caller that has sent no request on any of them for five seconds',
+    over: 'its new connections are rate-limited',
+  },
+  streamsMax: {
+    value: 250, // as in geth
+    unit: 'requests',
+    what: 'concurrent requests on one HTTP/2 connection',
+    over: 'the caller waits, or opens another connection',
+  },
+  headBytesMax: {
+    value: 65_536,
+    unit: 'bytes',
+    what: 'size of the request line and headers',
+    over: 'rejected with 431',
+  },
+  headersMax: {
+    value: 1_000,
+    unit: 'headers',
+    what: 'headers in a request',
+    over: 'rejected with 431',
+  },
+  headTimeMaxMs: {
+    value: 30_000, // as in geth
+    unit: 'ms',
+    what: 'time to receive the request line and headers',
+    over: 'rejected with 408, and the connection is closed',
+  },
+  requestTimeMaxMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time to receive a request body',
+    over: 'rejected with 408, and the connection is closed',
+  },
+  idleTimeMaxMs: {
+    value: 120_000, // as in geth
+    unit: 'ms',
+    what: 'time that a connection neither sends nor reads',
+    over: 'the connection is closed',
+  },
+  heldBytesMax: {
+    value: 256 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'buffered request data of all connections that no handler has received yet',
+    over: 'the connection that holds the most gets a 503 and is closed, after any response in progress',
+  },
+  unreadBytesMax: {
+    value: 4 * 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'responses that callers have not read yet, across all connections; at most a quarter of the memory',
+    over: 'the connection with the largest backlog is closed',
+  },
+  scarceUnreadBytesMax: {
+    value: 256 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'the same responses while the process is low on memory',
+    over: 'the connection with the largest backlog is closed',
+  },
+  stalledBytesMax: {
+    value: 64 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'responses of which callers have read nothing for five seconds, across all connections',
+    over: 'those of these connections with the largest backlogs are closed',
+  },
+} as const satisfies LimitTable
+
+/** Internal parameters, which tests override together with the limits above. */
+const TUNING = {
+  /**
+   * Time after which a caller counts as silent. A program may open thousands of connections before it writes to
+   * the first, which takes seconds. Single bytes do not count, because Slowloris sends them.
+   */
+  silentTimeMinMs: 5_000,
+  /** Time without progress after which a connection's backlog counts towards `stalledBytesMax`. */
+  stalledTimeMinMs: 5_000,
+  /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
+  silentOpeningsMax: 4,
+  /** Sizes, extensions and trailers of one chunked body, enough for 16,384 chunks; more are rejected with 413. */
+  chunkFramingBytesMax: 128 * 1024,
+  /** Pipelined requests read ahead of a pending response; then reading pauses. */
+  pipelinedBytesMax: 16_384,
+  /** How long input is discarded after a rejection, so that the caller can receive the response. */
+  lingerTimeMaxMs: 30_000,
+  /** Input discarded after rejections per 30 s, across all connections; then they are closed unread. */
+  droppedBytesMax: 32 * 1024 * 1024,
+}
+
+export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typeof TUNING]: number }
+
+/** Returns the default values of all limits and tuning parameters. */
+export function limitValues(): HttpLimits {
+  const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
+  const unreadBytesMax = Math.min(
+    httpLimits.unreadBytesMax.value,
+    Math.min(process.constrainedMemory() || Infinity, totalmem()) / 4,
+  )
+  return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
+}

@@ -1,0 +1,27 @@
+/**
+ * Copy helpers for bytes that outlive the read that produced them. A socket reads up to 64 KiB at once, and
+ * any view keeps that whole buffer alive.
+ */
+import { release } from '#base/lib/bytes.ts'
+
+/** A buffer may be twice as large as the bytes kept from it, plus this margin. */
+const SPARE_BYTES_MAX = 4_096
+const RELEASED_BYTES_MIN = 16_384
+
+/** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
+export function retain(bytes: Buffer): Buffer {
+  if (bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX) return bytes
+  const copy = Buffer.allocUnsafeSlow(bytes.length) // a slice of Node's pool would keep the pool alive
+  bytes.copy(copy)
+  return copy
+}
+
+/** Frees a large read that nothing else refers to. A flood of them would otherwise cause full collections. */
+export function releaseRead(bytes: Buffer): void {
+  if (bytes.length >= RELEASED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) release(bytes)
+}
+
+/** Returns a plain Uint8Array view, because platform-independent code does not use Buffer. */
+export function viewOf({ buffer, byteOffset, length }: Buffer): Uint8Array {
+  return new Uint8Array(buffer, byteOffset, length)
+}

@@ -1,0 +1,182 @@
+/**
+ * The HttpServer. node:http and node:http2 parse and frame the messages, while the listener keeps the sockets, so that
+ * the same limits hold for every protocol (decision 104). One periodic sweep enforces the deadlines of all
+ * connections, so none needs a timer.
+ */
+import { constants } from 'node:crypto'
+import { createServer, type Socket } from 'node:net'
+import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
+import { identityHeaders } from '#base/io/net/ports.ts'
+import type { HttpListener, HttpServer, ServerCertificate } from '#base/io/net/http.ts'
+import type { ConnectionHost } from './connection/host.ts'
+import { HttpConnection } from './connection/connection.ts'
+import { Connections } from './connection/connections.ts'
+import { createParserServer } from './http1/parser.ts'
+import { type HttpLimits, limitValues } from './limits.ts'
+import { SilentClients } from './silent-clients.ts'
+import { createSweeper } from '#base/io/node/clock/sweeper.ts'
+import { type ListenAddress, listenAt } from './listening.ts'
+import { everyTick } from '#base/io/node/clock/clock.ts'
+
+const SWEEP_MS = 500
+const REFILL_SWEEPS = 60
+/** A socket with more unsent bytes than this gets no further response. */
+const UNSENT_BYTES_MAX = 16_384
+/** Offered in the TLS handshake. Whichever the client picks, its first bytes select the protocol. */
+const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
+
+/** Supplies the connections that another process has accepted at an address. Returns the port. */
+export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) => void) => number
+
+/**
+ * Creates an HttpServer.
+ *
+ * @param limits overrides of the default limits
+ * @param source replaces the server's own listening socket
+ */
+export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
+  const all = { ...limitValues(), ...limits }
+  return {
+    async listen(
+      { host, port, kind, link, bodyBytesMax, shared, gate, cors, certificate, onBroken },
+      handler,
+    ) {
+      const connections = new Connections(all.connectionsMax)
+      const newConnections = new Connections(all.newConnectionsMax)
+      let unreadBytes = 0
+      let heldBytes = 0
+      const sharedState: ConnectionHost = {
+        handler,
+        gate,
+        cors: cors ?? ((headers) => headers),
+        limits: { ...all, bodyBytesMax },
+        identityHeaders: identityHeaders({ kind, link }),
+        parserServer: createParserServer(all),
+        nowMs: performance.now(),
+        draining: false,
+        droppableBytes: all.droppedBytesMax,
+        onBroken: onBroken ?? (() => {}),
+        onHeld(changeBytes) {
+          heldBytes += changeBytes
+          if (changeBytes > 0 && heldBytes > all.heldBytesMax)
+            largestHolder(connections.all, 'heldBytes')?.drop()
+        },
+        onUnread(changeBytes) {
+          unreadBytes += changeBytes
+          if (changeBytes <= 0) return
+          const isScarce = unreadBytes > all.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
+          if (isScarce || unreadBytes > all.unreadBytesMax)
+            largestHolder(connections.all, 'unreadBytes')?.dropUnread()
+        },
+      }
+      const blockList = new SilentClients(connections, newConnections, all)
+      const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
+      let context = certificate && contextOf(certificate)
+      let open = 0
+      const emptied = Promise.withResolvers<void>()
+      const server = createServer(options, (plain) => {
+        open++
+        const socket = context ? wrapInTls(plain, context) : plain
+        const connection: HttpConnection = new HttpConnection(socket, sharedState, () => {
+          blockList.onFirstRequest(connection.remote)
+          newConnections.delete(connection)
+        })
+        socket.on('close', () => {
+          for (const each of [newConnections, connections]) each.delete(connection)
+          if (--open === 0 && sharedState.draining) emptied.resolve()
+        })
+        newConnections.add(connection)
+        connections.add(connection)
+      })
+      // One more than the limit: the listener accepts a new connection and then chooses one to evict.
+      server.maxConnections = all.connectionsMax + 1
+      const address = { host, port, kind, ...(shared !== undefined && { shared }) }
+      const adopt = (socket: Socket): void => {
+        const { remoteAddress } = socket
+        if (sharedState.draining || remoteAddress === undefined || blockList.check(remoteAddress))
+          return void socket.destroy()
+        socket.allowHalfOpen = options.allowHalfOpen
+        server.emit('connection', socket)
+      }
+      const bound = source?.(address, adopt) ?? (await listenAt(server, address))
+      const sweepAll = createSweeper(connections.all, (connection) => connection.sweep())
+      const sweep = everyTick(SWEEP_MS, () => {
+        sharedState.nowMs = performance.now()
+        sharedState.droppableBytes = Math.min(
+          all.droppedBytesMax,
+          Math.max(0, sharedState.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
+        )
+        blockList.sweep(sharedState.nowMs)
+        sweepAll()
+        if (unreadBytes > all.stalledBytesMax) dropStalled(connections.all, sharedState)
+      })
+
+      const listener: HttpListener = {
+        host,
+        port: bound,
+        renew: (renewed) => void (context &&= contextOf(renewed)),
+        async close({ graceMs, idleGraceMs = 0 }) {
+          const closed = source === undefined ? Promise.withResolvers<void>() : emptied
+          if (source === undefined) server.close(() => closed.resolve())
+          else if (open === 0) closed.resolve()
+          sharedState.draining = true
+          for (const connection of connections.all) connection.drain()
+          const endIdle = (): void => {
+            for (const connection of connections.all) if (connection.idle) connection.end()
+          }
+          const idle = setTimeout(endIdle, Math.min(idleGraceMs, graceMs))
+          if (idleGraceMs === 0) endIdle()
+          const cut = setTimeout(() => {
+            for (const connection of connections.all) connection.cut()
+          }, graceMs)
+          await closed.promise
+          clearTimeout(idle)
+          clearTimeout(cut)
+          sweep.cancel()
+        },
+      }
+      return listener
+    },
+  }
+}
+
+/**
+ * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its client and
+ * has the same timeout as a request head.
+ */
+function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
+  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX, ALPNProtocols: PROTOCOLS }
+  return new TLSSocket(socket, options)
+}
+
+function contextOf({ cert, key, ticketKeys }: ServerCertificate): SecureContext {
+  return createSecureContext({
+    cert,
+    key,
+    ticketKeys: ticketKeys && Buffer.from(ticketKeys),
+    // These are the suites of TLS 1.2. All those of TLS 1.3 have forward secrecy and AEAD.
+    ciphers: 'ECDHE+AESGCM:ECDHE+CHACHA20',
+    honorCipherOrder: true,
+    minVersion: 'TLSv1.2',
+    secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
+  })
+}
+
+function largestHolder(
+  connections: Iterable<HttpConnection>,
+  of: 'heldBytes' | 'unreadBytes',
+): HttpConnection | undefined {
+  let found: HttpConnection | undefined
+  for (const connection of connections) if (connection[of] > (found?.[of] ?? 0)) found = connection
+  return found
+}
+
+/** Closes the largest of the connections that have stopped reading, until the rest are within the limit. */
+function dropStalled(connections: Iterable<HttpConnection>, { nowMs, limits }: ConnectionHost): void {
+  const stalled = [...connections]
+    .filter(({ progressMs }) => nowMs - progressMs > limits.stalledTimeMinMs)
+    .sort((a, b) => a.unreadBytes - b.unreadBytes)
+  let bytes = 0
+  for (const connection of stalled)
+    if ((bytes += connection.unreadBytes) > limits.stalledBytesMax) connection.dropUnread()
+}

@@ -1,0 +1,34 @@
+/**
+ * Returns freed memory to the operating system. glibc keeps the pages of freed buffers in one arena per
+ * thread. After a burst of large bodies that amounts to hundreds of megabytes, which the memory guard counts
+ * as used.
+ */
+import type { Clock } from '#base/io/clock.ts'
+
+/** Part of the native addon (`crates/native/src/process.rs`). */
+export interface Allocator {
+  limitArenaBlocks(bytesMax: number): void
+  trimArenas(): void
+}
+
+/** Larger than a mainnet frame or block, because a separate mapping costs a page fault for every 4 KiB. */
+const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
+/**
+ * A trim took 14 ms when it returned 75 MiB. Another thread would not help: the trim holds the lock of this thread's
+ * arena.
+ */
+const TRIM_EVERY_MS = 5_000
+
+/**
+ * Limits the size of arena blocks, then trims the allocator's arenas every 5 s until the signal is aborted.
+ */
+export async function returnFreedMemory(
+  { allocator, clock }: { readonly allocator: Allocator; readonly clock: Pick<Clock, 'sleep'> },
+  signal: AbortSignal,
+): Promise<void> {
+  allocator.limitArenaBlocks(ARENA_BLOCK_BYTES_MAX)
+  for (;;) {
+    await clock.sleep(TRIM_EVERY_MS, signal)
+    allocator.trimArenas()
+  }
+}

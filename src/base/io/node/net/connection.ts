@@ -1,0 +1,127 @@
+/** The Connection implementation: length-prefixed messages over one TCP, Unix or TLS socket. */
+import type { Socket } from 'node:net'
+import { Fault } from '#base/lib/fault.ts'
+import { type Connection, guardHandler, MESSAGE_BYTES_MAX, messageTooLong } from '#base/io/net/transport.ts'
+import { identityHeaders, type PortKind, PORTS } from '#base/io/net/ports.ts'
+import { lastResponse } from './last-response.ts'
+import { MessageOutbox } from './message-outbox.ts'
+import { MessageStream } from './message-stream.ts'
+
+const NOTHING = new Uint8Array()
+/** How long a closing connection waits for the peer to read the remaining data. */
+export const CLOSE_TIMEOUT_MS = 5_000
+/** First bytes of a TLS record: an alert or a handshake, and the version. */
+const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
+const HTTP_METHOD = /^(GET |POST|HEAD|PUT |OPTI|DELE|PATC)$/
+
+/** Wraps a socket that a server has accepted. */
+export function wrapAccepted(socket: Socket, kind?: PortKind): Connection {
+  const peer = peerOf(socket)
+  const stream = new MessageStream()
+  const onData = (bytes: Buffer): void => {
+    const length = stream.push(bytes)
+    if (length === undefined || !HTTP_METHOD.test(textOf(length)))
+      return void rejectOversized(length, { stream, socket, peer })
+    socket.off('data', onData)
+    socket.end(notHttpResponse(kind), () => socket.destroy(httpCallerFault(peer)))
+  }
+  socket.on('data', onData)
+  return createConnection(socket, peer, stream)
+}
+
+/** Returns the response to an HTTP request that arrives at a port for messages. */
+export function notHttpResponse(kind: PortKind | undefined): string {
+  const body = `This is ${kind === undefined ? 'an internal port' : PORTS[kind].name} of Drover, not an HTTP port.\n`
+  return lastResponse(400, identityHeaders({ kind }), body)
+}
+
+/** Creates the Fault net/http-caller, with which such a connection is lost. */
+export function httpCallerFault(peer: string): Fault {
+  return new Fault('net/http-caller', `${peer} sent an HTTP request to a port that does not serve HTTP`, {
+    peer,
+  })
+}
+
+/** Returns the four bytes that were read as a message length. */
+function textOf(length: number): string {
+  return String.fromCharCode(length & 0xff, (length >>> 8) & 0xff, (length >>> 16) & 0xff, length >>> 24)
+}
+
+export function peerOf(socket: Socket): string {
+  return `${socket.remoteAddress ?? 'local'}:${socket.remotePort ?? ''}`
+}
+
+/**
+ * Destroys the socket if the peer announced an oversized message.
+ *
+ * @param length the announced length, or undefined if all messages were within the limit
+ * @returns true if reading may continue
+ */
+export function rejectOversized(
+  length: number | undefined,
+  from: { readonly stream: MessageStream; readonly socket: Socket; readonly peer: string },
+): boolean {
+  if (length !== undefined) from.socket.destroy(lengthFault(length, from.peer, from.stream.bytesMax))
+  return length === undefined
+}
+
+function lengthFault(length: number, peer: string, bytesMax: number): Fault {
+  if (textOf(length) === 'HTTP') return new Fault('net/http-server', `${peer} is an HTTP port`, { peer })
+  if (!TLS_RECORDS.includes(length & 0xffff)) return messageTooLong(peer, length, bytesMax)
+  const message = `${peer} uses TLS, but this process does not: set --tls-cert, --tls-key and --tls-ca on all processes of the cluster, or on none`
+  return new Fault('handshake/tls', message, { peer })
+}
+
+export function createConnection(socket: Socket, peer: string, stream: MessageStream): Connection {
+  let lost: ((cause: unknown) => void) | undefined
+  let cause: unknown
+  let isLost = false
+  const outbox = new MessageOutbox(socket)
+
+  const flush = (): void => {
+    if (!isLost) outbox.flush()
+  }
+  // Replies to the messages of one read are written together, without another event loop turn.
+  stream.onDelivered = flush
+  socket.on('error', (error) => (cause = error))
+  socket.on('close', () => {
+    isLost = true
+    lost?.(cause)
+  })
+  // Nothing is read before the handlers are set, so no message is lost between accept and onMessage.
+  socket.pause()
+  return {
+    peer,
+    send(...parts) {
+      if (isLost) return
+      if (outbox.isEmpty && !stream.isDelivering) setImmediate(flush)
+      outbox.put(parts)
+    },
+    flush,
+    queuedBytes: () => outbox.bytes + socket.writableLength,
+    receivedBytes: () => stream.receivedBytes,
+    drained() {
+      flush()
+      // The socket calls back in the order of writes, and also when it is destroyed.
+      return new Promise((resolve) => (isLost ? resolve() : socket.write(NOTHING, () => resolve())))
+    },
+    onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
+      const guarded = guardHandler(handler, (fault) => socket.destroy(fault))
+      stream.deliverTo(guarded, bytes, bytesMax)
+      socket.resume()
+    },
+    onLost(next) {
+      lost = next
+      if (isLost) queueMicrotask(() => next(cause))
+    },
+    close(how) {
+      if (isLost) return
+      if (how === 'dropQueued') return void socket.destroy()
+      flush()
+      socket.end()
+      socket.destroySoon() // waits for all writes, which never finish if the peer has stalled
+      const timer = setTimeout(() => socket.destroy(), CLOSE_TIMEOUT_MS)
+      socket.once('close', () => clearTimeout(timer))
+    },
+  }
+}

@@ -1,0 +1,94 @@
+/**
+ * Batches short writes, for notifications to thousands of sockets. Their parts are concatenated in one buffer
+ * that all sockets of the thread share. Half the cost of a notification is in the kernel, so
+ * `batchShortWrites` collects the writes and the native addon spreads them over several CPU cores.
+ */
+import { availableParallelism } from 'node:os'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import type { DirectWriter } from './direct-write.ts'
+
+const WRITE_BYTES_MAX = 16_384
+const JOINED_BYTES_MAX = 1024 * 1024
+const THREADS_MAX = Math.min(4, availableParallelism())
+/** The caller waits for each thread, and a busy machine may take milliseconds to start one. */
+const WRITES_PER_THREAD_MIN = 100
+
+/** Part of the native addon (`crates/native/src/sockets.rs`). */
+export interface BatchSender {
+  sendAll(bytes: Uint8Array, writes: Int32Array, threads: number): void
+}
+
+export interface ShortWriter {
+  readonly direct: DirectWriter
+  /** True from `writeShort` until the write is performed. The writer must flush before it writes again. */
+  isWaiting: boolean
+  /** Receives the bytes that the OS did not accept. Must not cause another write. */
+  queue(rest: Buffer): void
+  /** Called after `queue`. */
+  onQueued(): void
+}
+
+const joined = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
+let pending: { readonly writer: ShortWriter; readonly from: number; readonly to: number }[] = []
+let usedBytes = 0
+/** Defined while a batch is being collected. */
+let sender: BatchSender | undefined
+
+/**
+ * Collects the short writes that `run` makes, and performs them by the time it returns. `run` must not end a
+ * socket.
+ */
+export function batchShortWrites(batchSender: BatchSender, run: () => void): void {
+  sender = batchSender
+  try {
+    run()
+  } finally {
+    while (pending.length > 0) flushShortWrites()
+    sender = undefined
+  }
+}
+
+/**
+ * Writes the parts, or adds them to the current batch. Returns false, and writes nothing, if they are too
+ * long.
+ */
+export function writeShort(parts: ByteParts, writer: ShortWriter): boolean {
+  const from = usedBytes
+  let to = from
+  for (const part of parts) {
+    const isText = typeof part === 'string'
+    if (to + part.length * (isText ? 3 : 1) > from + WRITE_BYTES_MAX) return false
+    if (!isText) joined.set(part, to)
+    to += isText ? joined.write(part, to) : part.length
+  }
+  if (sender === undefined || !writer.direct.hasDescriptor) {
+    if (queueRest(writer, from + writer.direct.write(joined, from, to), to)) writer.onQueued()
+    return true
+  }
+  writer.isWaiting = true
+  pending.push({ writer, from, to })
+  usedBytes = to
+  if (usedBytes + WRITE_BYTES_MAX > JOINED_BYTES_MAX) flushShortWrites()
+  return true
+}
+
+export function flushShortWrites(): void {
+  const all = pending
+  pending = []
+  usedBytes = 0
+  const writes = new Int32Array(3 * all.length)
+  all.forEach(({ writer, from, to }, i) => {
+    writer.isWaiting = false
+    writes[3 * i] = writer.direct.writableDescriptor()
+    writes[3 * i + 1] = from
+    writes[3 * i + 2] = to
+  })
+  sender?.sendAll(joined, writes, Math.min(THREADS_MAX, Math.floor(all.length / WRITES_PER_THREAD_MIN)))
+  const queued = all.filter(({ writer, to }, i) => queueRest(writer, writes[3 * i + 1] as number, to))
+  for (const { writer } of queued) writer.onQueued()
+}
+
+function queueRest(writer: ShortWriter, from: number, to: number): boolean {
+  if (from < to) writer.queue(Buffer.from(joined.subarray(from, to)))
+  return from < to
+}

@@ -1,0 +1,55 @@
+/**
+ * Reassembles the fragments of the messages that a node sends on one connection. A witness is
+ * many megabytes long, so the fragments are concatenated only once, at the end.
+ *
+ * An oversized message goes to a sink instead. If none takes it, it is skipped and replaced by geth's "response too
+ * large" error, so other calls on the connection are not affected.
+ */
+import type { MessageSink, Overflow } from '#base/io/net/http.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+
+const RESPONSE = /^\{"jsonrpc":"2\.0","id":(\d+),/
+/** Enough bytes for the start of a response, up to its ID. */
+const ID_BYTES_MAX = 64
+/** geth's error for a result over its size limit. */
+const TOO_LARGE = '{"code":-32003,"message":"response too large"}'
+
+const SKIP: MessageSink = { write() {}, end() {} }
+
+/**
+ * Creates a sink for one message after the other. It throws Fault net/response-too-large for a skipped message that
+ * is not the response to a call, and any other error of the overflow.
+ */
+export function createMessageAssembler(
+  bytesMax: number,
+  onText: (text: string) => void,
+  overflow?: Overflow,
+): MessageSink {
+  const pieces: Uint8Array[] = []
+  let length = 0
+  let sink: MessageSink | undefined
+  let id: string | undefined
+  return {
+    write(piece) {
+      pieces.push(piece)
+      if ((length += piece.length) <= bytesMax) return
+      if (sink === undefined) id = RESPONSE.exec(Buffer.concat(pieces, ID_BYTES_MAX).toString())?.[1]
+      const taken = pieces.splice(0)
+      try {
+        sink ??= overflow?.()
+        if (sink === undefined) throw new Fault('net/response-too-large', `message exceeds ${bytesMax} bytes`)
+        for (const each of taken) sink.write(each)
+      } catch (error) {
+        sink = SKIP
+        if (id === undefined || faultCode(error) !== 'net/response-too-large') throw error
+        onText(`{"jsonrpc":"2.0","id":${id},"error":${TOO_LARGE}}`)
+      }
+    },
+    end() {
+      if (sink !== undefined) sink.end()
+      else if (length > 0) onText(Buffer.concat(pieces).toString())
+      sink = undefined
+      length = pieces.length = 0
+    },
+  }
+}

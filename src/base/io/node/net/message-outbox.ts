@@ -1,0 +1,110 @@
+/**
+ * The write buffer for length-prefixed messages on one socket. Short messages of one event loop turn are
+ * copied into one scratch buffer, which is reused once the OS has accepted it. Large parts are written
+ * without a copy.
+ */
+import type { Socket } from 'node:net'
+import { Fault } from '#base/lib/fault.ts'
+import { MESSAGE_BYTES_MAX } from '#base/io/net/transport.ts'
+import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
+import { LENGTH_BYTES } from './message-stream.ts'
+
+/**
+ * Up to this size, one copy of all messages is cheaper than a write for each. A piece of a large response is
+ * longer.
+ */
+const JOINED_BYTES_MAX = 32 * 1024
+/** Up to this size a part is copied together with its neighbours. */
+const COPIED_BYTES_MAX = 4 * 1024
+
+export class MessageOutbox {
+  readonly #socket: Socket
+  readonly #direct: DirectWriter
+  /** A number is the length of the message whose parts follow. */
+  #queued: (Uint8Array | number)[] = []
+  readonly #scratch = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
+  bytes = 0
+
+  constructor(socket: Socket) {
+    this.#socket = socket
+    this.#direct = new DirectWriter(socket)
+  }
+
+  get isEmpty(): boolean {
+    return this.#queued.length === 0
+  }
+
+  /**
+   * Queues one message.
+   *
+   * @throws Fault net/message-too-large
+   */
+  put(parts: readonly Uint8Array[]): void {
+    let length = 0
+    for (const part of parts) length += part.length
+    if (length > MESSAGE_BYTES_MAX)
+      throw new Fault(
+        'net/message-too-large',
+        `message of ${length} bytes exceeds the limit of ${MESSAGE_BYTES_MAX}`,
+      )
+    this.#queued.push(length, ...parts)
+    this.bytes += LENGTH_BYTES + length
+  }
+
+  /** Passes all queued messages to the socket. */
+  flush(): void {
+    const queued = this.#queued
+    const bytes = this.bytes
+    if (queued.length === 0) return
+    this.#queued = []
+    this.bytes = 0
+    if (bytes <= JOINED_BYTES_MAX) this.#writeJoined(queued, bytes)
+    else this.#writeEach(queued)
+  }
+
+  #writeJoined(queued: readonly (Uint8Array | number)[], bytes: number): void {
+    // A pending write may still reference the scratch buffer.
+    const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
+    let at = 0
+    for (const part of queued) at = copy(part, out, at)
+    const written = this.#direct.write(out, 0, bytes)
+    if (written < bytes) this.#socket.write(out.subarray(written, bytes))
+  }
+
+  #writeEach(queued: readonly (Uint8Array | number)[]): void {
+    const socket = this.#socket
+    const pieces: Uint8Array[] = []
+    let small: (Uint8Array | number)[] = []
+    let smallBytes = 0
+    const join = (): void => {
+      if (smallBytes === 0) return
+      const out = Buffer.allocUnsafe(smallBytes)
+      let at = 0
+      for (const part of small) at = copy(part, out, at)
+      pieces.push(out)
+      small = []
+      smallBytes = 0
+    }
+    for (const part of queued) {
+      if (typeof part === 'number' || part.length <= COPIED_BYTES_MAX) {
+        small.push(part)
+        smallBytes += typeof part === 'number' ? LENGTH_BYTES : part.length
+        continue
+      }
+      join()
+      pieces.push(part)
+    }
+    join()
+    const rest = this.#direct.writeAll(pieces)
+    socket.cork()
+    for (const piece of rest) socket.write(piece)
+    socket.uncork()
+  }
+}
+
+/** Copies a part, or encodes a length prefix, and returns the next offset. */
+function copy(part: Uint8Array | number, out: Buffer, at: number): number {
+  if (typeof part === 'number') return out.writeUInt32LE(part, at)
+  out.set(part, at)
+  return at + part.length
+}

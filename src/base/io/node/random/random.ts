@@ -1,0 +1,15 @@
+/** The Random implementation on the operating system's random number generator. */
+import { randomBytes, randomInt } from 'node:crypto'
+import type { Random } from '#base/io/random.ts'
+
+/** The widest range of `randomInt`. */
+const UNIT_STEPS = 2 ** 48 - 1
+
+/** Creates a cryptographically secure Random. */
+export function createRandom(): Random {
+  return {
+    bytes: (length) => new Uint8Array(randomBytes(length)),
+    // Unlike `randomBytes`, this draws from a buffer.
+    unit: () => randomInt(UNIT_STEPS) / UNIT_STEPS,
+  }
+}

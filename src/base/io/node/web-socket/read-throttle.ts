@@ -1,0 +1,85 @@
+/**
+ * Throttles the input of one WebSocket client by passing its bytes to the frame parser in slices.
+ *
+ * One read may hold thousands of small frames, so a flooding client must be stopped in the middle of a read.
+ * Its socket is then paused, and TCP backpressure makes it wait. After the pause its backlog is replayed one
+ * short slice at a time; otherwise it would spend all of its accumulated rate limit budget in one event loop
+ * turn.
+ */
+import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
+
+/** Pings and pongs per WebSocket and second; above it, reading pauses for one to two seconds. */
+const CONTROL_FRAMES_MAX = 16
+const SECOND_MS = 1_000
+/** Slices double in size, so that a long message is delivered in few pieces. */
+const SLICE_BYTES_FIRST = 256
+const BACKLOG_PAUSE_MS = 1
+
+export class ReadThrottle {
+  readonly #socket: Pick<UpgradedSocket, 'pause' | 'resume'>
+  readonly #deliver: (bytes: Uint8Array) => boolean
+  readonly #backlog: Uint8Array[] = []
+  #pauseTimer: NodeJS.Timeout | undefined
+  #isSuspended = false
+  #controlFrames = 0
+  #countedSinceMs = 0
+
+  /**
+   * @param deliver returns false if the parser's buffer is full; the parser then calls `resume` when it needs
+   *   more
+   */
+  constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, deliver: (bytes: Uint8Array) => boolean) {
+    this.#socket = socket
+    this.#deliver = deliver
+  }
+
+  push(bytes: Uint8Array): void {
+    let at = 0
+    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#pauseTimer === undefined; length *= 2)
+      if (!this.#deliver(bytes.subarray(at, (at += length)))) this.#socket.pause()
+    if (at < bytes.length) this.#backlog.push(bytes.subarray(at))
+  }
+
+  resume(): void {
+    if (this.#pauseTimer === undefined && !this.#isSuspended) this.#socket.resume()
+  }
+
+  /** Stops reading until further notice. The bytes that were already read are still delivered. */
+  setSuspended(isSuspended: boolean): void {
+    if (isSuspended === this.#isSuspended) return
+    this.#isSuspended = isSuspended
+    if (isSuspended) this.#socket.pause()
+    else this.resume()
+  }
+
+  /**
+   * Counts a ping or pong, which the message rate limits do not see, and pauses a client that sends too many.
+   */
+  controlFrame(nowMs: number): void {
+    if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
+    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.pauseFor(SECOND_MS * (1 + Math.random()))
+  }
+
+  pauseFor(delayMs: number): void {
+    this.#socket.pause()
+    clearTimeout(this.#pauseTimer)
+    this.#pauseTimer = setTimeout(() => this.#deliverBacklog(), delayMs).unref()
+  }
+
+  close(): void {
+    clearTimeout(this.#pauseTimer)
+    this.#backlog.length = 0
+  }
+
+  #deliverBacklog(): void {
+    const bytes = this.#backlog.shift()
+    if (bytes === undefined) {
+      this.#pauseTimer = undefined
+      return this.resume()
+    }
+    if (bytes.length > SLICE_BYTES_FIRST) this.#backlog.unshift(bytes.subarray(SLICE_BYTES_FIRST))
+    // Schedule the short pause first, because the slice may trigger a longer one.
+    this.pauseFor(BACKLOG_PAUSE_MS)
+    this.#deliver(bytes.subarray(0, SLICE_BYTES_FIRST))
+  }
+}

@@ -1,0 +1,343 @@
+/**
+ * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
+ * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
+ * by `message-sender.ts`, so that many clients can share the same bytes.
+ */
+import { createHash } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
+import { Duplex } from 'node:stream'
+import { WebSocket, WebSocketServer as Framing } from 'ws'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import { createSweeper } from '#base/io/node/clock/sweeper.ts'
+import { keepHeapSmall } from '#base/io/node/memory/memory.ts'
+import { type BatchSender, batchShortWrites } from '#base/io/node/net/direct/short-writes.ts'
+import { type HttpResponse, offersUpgrade, type BufferedBody } from '#base/io/net/http.ts'
+import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
+import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.ts'
+import { webSocketLimits } from './limits.ts'
+import { MessageSender } from './message-sender.ts'
+import { ReadThrottle } from './read-throttle.ts'
+import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
+import { everyTick } from '#base/io/node/clock/clock.ts'
+
+/** RFC 6455 §1.3. */
+const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
+const CLOSE_GOING_AWAY = 1001
+const CLOSE_INTERNAL_ERROR = 1011
+/** geth's client sends fragments of 1 KiB, so the default of `ws` would reject a message above 16 MiB. */
+const FRAGMENTS_MAX = 256 * 1024
+/** Waiting parts of at least this size are counted once, however many clients share them. */
+const SHARED_PART_BYTES_MIN = 4_096
+/** The first byte of a close frame. */
+const CLOSE_FRAME = 0x88
+const SWEEP_MS = 1_000
+/** With this many WebSockets or more, they take up most of the heap. */
+const MANY_SOCKETS = 2_000
+/** The size of an empty client frame. */
+const FRAME_BYTES = 6
+/**
+ * The overhead of the objects that `ws` keeps per piece. It dominates for a message that arrives byte by
+ * byte.
+ */
+const PIECE_BYTES = 256
+
+/**
+ * Creates a WebSocket server. It pings idle clients, and limits the total memory of incomplete and of unsent
+ * messages by disconnecting the largest holder.
+ */
+export function createWebSocketServer(options: {
+  readonly messageBytesMax: number
+  /** Without it, messages to many clients are written one by one. */
+  readonly sender?: BatchSender | undefined
+  /** Override the default limits, for tests. */
+  readonly unfinishedBytesMax?: number
+  readonly unsentBytesMax?: number
+}): WebSocketServer {
+  const { sender, unfinishedBytesMax = webSocketLimits.receivedMessagesBytesMax.value } = options
+  const { unsentBytesMax = webSocketLimits.unsentMessagesBytesMax.value } = options
+  const limits = { maxPayload: options.messageBytesMax, maxFragments: FRAGMENTS_MAX }
+  const framing = new Framing({
+    noServer: true,
+    clientTracking: false,
+    ...limits,
+    perMessageDeflate: false,
+    autoPong: false,
+  })
+  const open = new OpenSockets(unfinishedBytesMax, unsentBytesMax)
+  return {
+    batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
+    accept(head, onConnection) {
+      const key = head.headers['sec-websocket-key']
+      if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')
+        return errorResponse(426, 'WebSocket version 13 is required', {
+          upgrade: 'websocket',
+          'sec-websocket-version': '13',
+        })
+      if (head.method !== 'GET' || key === undefined || !/^[+/0-9A-Za-z]{22}==$/.test(key))
+        return errorResponse(400, 'a WebSocket handshake requires GET and a 16-byte key')
+      const accepted = createHash('sha1')
+        .update(key + ACCEPT_SUFFIX)
+        .digest('base64')
+      return {
+        status: 101,
+        headers: { 'sec-websocket-accept': accepted },
+        protocol: 'websocket',
+        upgrade: (socket) => frame(socket, key, { framing, open, onConnection }),
+      }
+    },
+  }
+}
+
+/** The open WebSockets of a server. Pings the idle ones, and bounds the memory of their messages. */
+class OpenSockets {
+  readonly #unfinishedBytesMax: number
+  readonly #sockets = new Set<TrackedSocket>()
+  #unfinishedBytes = 0
+  readonly #unsentBytesMax: number
+  #unsentBytes = 0
+  /** The number of waiting messages that contain each large part. */
+  readonly #sharedParts = new Map<Uint8Array, number>()
+
+  constructor(unfinishedBytesMax: number, unsentBytesMax: number) {
+    this.#unsentBytesMax = unsentBytesMax
+    this.#unfinishedBytesMax = unfinishedBytesMax
+    const sweep = createSweeper(this.#sockets, (one) => {
+      if (one.isSuspended) markActive(one, performance.now()) // its pong would not be read
+      checkIdle(one, performance.now())
+    })
+    everyTick(SWEEP_MS, sweep)
+  }
+
+  add(one: TrackedSocket): void {
+    this.#sockets.add(one)
+    if (this.#sockets.size === MANY_SOCKETS) keepHeapSmall()
+  }
+
+  /** Changes the memory that is counted for a socket. Above the limit, the largest holder is disconnected. */
+  hold(one: TrackedSocket, changeBytes: number): void {
+    one.unfinishedBytes += changeBytes
+    this.#unfinishedBytes += changeBytes
+    if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
+      largest(this.#sockets, (each) => each.unfinishedBytes + each.backlogBytes)?.cut()
+  }
+
+  /** Counts the messages that wait for a socket's owner, and decides whether the socket is still read. */
+  setBacklog(one: TrackedSocket, bytes: number): void {
+    if (!this.#sockets.has(one)) return
+    this.#unfinishedBytes += bytes - one.backlogBytes
+    one.backlogBytes = bytes
+    const isTight = this.#unfinishedBytes > this.#unfinishedBytesMax / 2
+    one.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
+  }
+
+  /** Counts parts that start or stop waiting for a client. Above the limit, the largest backlog is dropped. */
+  holdUnsent(parts: ByteParts, change: 1 | -1): void {
+    for (const part of parts) {
+      if (typeof part !== 'string' && part.length >= SHARED_PART_BYTES_MIN) {
+        const before = this.#sharedParts.get(part) ?? 0
+        if (before + change === 0) this.#sharedParts.delete(part)
+        else this.#sharedParts.set(part, before + change)
+        if (before > 0 && before + change > 0) continue
+      }
+      this.#unsentBytes += change * (PIECE_BYTES + part.length)
+    }
+    // Later, because dropping a backlog in the middle of its own write would corrupt it.
+    if (change > 0 && this.#unsentBytes > this.#unsentBytesMax) queueMicrotask(() => this.#shedUnsent())
+  }
+
+  #shedUnsent(): void {
+    while (this.#unsentBytes > this.#unsentBytesMax) {
+      const slowest = largest(this.#sockets, ({ sender }) => sender.queuedBytes)
+      if (slowest === undefined) return
+      slowest.sender.stop()
+      slowest.cut()
+    }
+  }
+
+  delete(one: TrackedSocket): void {
+    this.hold(one, -one.unfinishedBytes)
+    this.setBacklog(one, 0)
+    this.#sockets.delete(one)
+  }
+}
+
+interface FrameDeps {
+  readonly framing: Framing
+  readonly open: OpenSockets
+  readonly onConnection: (connection: ServedWebSocket) => void
+}
+
+/** Runs the WebSocket protocol on an upgraded socket. `key` is the handshake's Sec-WebSocket-Key. */
+function frame(socket: UpgradedSocket, key: string, { framing, open, onConnection }: FrameDeps): SocketOwner {
+  /** Received bytes that belong to no complete message or control frame yet. */
+  let unframedBytes = 0
+  const throttle = new ReadThrottle(socket, (bytes) => {
+    if (watched !== undefined) {
+      markActive(watched, performance.now())
+      unframedBytes += bytes.length
+      open.hold(watched, PIECE_BYTES + bytes.length)
+    }
+    return stream.push(bytes)
+  })
+  const sender = new MessageSender(socket.write, {
+    onHeld: (parts, change) => open.holdUnsent(parts, change),
+    onBroken: () => framed?.close(CLOSE_INTERNAL_ERROR, 'a response was interrupted'),
+  })
+  const stream: Duplex = streamOver(socket, throttle, sender)
+  // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
+  // is never reported to the client.
+  const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
+  const request = { method: 'GET', headers } as unknown as IncomingMessage
+  let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
+  let framed: WebSocket | undefined
+  let watched: TrackedSocket | undefined
+  framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
+    framed = made
+    const one: TrackedSocket = {
+      sender,
+      ping: () => made.readyState === WebSocket.OPEN && made.ping(),
+      cut: () => made.terminate(),
+      acceptedBytes: () => sender.writtenBytes - socket.unreadBytes(),
+      lastActiveMs: performance.now(),
+      isPinged: false,
+      acceptedBefore: 0,
+      unfinishedBytes: 0,
+      backlogBytes: 0,
+      isSuspended: false,
+    }
+    watched = one
+    open.add(one)
+    const release = (): void => {
+      unframedBytes = 0
+      open.hold(one, -one.unfinishedBytes)
+    }
+    made.on('message', release)
+    // Control frames may arrive in the middle of a message.
+    const onControl = ({ length }: Buffer): void => {
+      unframedBytes -= FRAME_BYTES + length
+      if (unframedBytes > 0) open.hold(one, -FRAME_BYTES - length)
+      else release()
+      throttle.controlFrame(one.lastActiveMs)
+    }
+    made.on('ping', onControl).on('pong', onControl)
+    replyToPings(made)
+    const served = servedSocket(made, { socket, sender }, (handler) => (leave = handler))
+    const setBacklog = (bytes: number): void => {
+      open.setBacklog(one, bytes)
+      throttle.setSuspended(one.isSuspended)
+    }
+    onConnection({ ...served, setBacklog, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
+  })
+  return {
+    onBytes: (bytes) => throttle.push(bytes),
+    onWritable: () => sender.onWritable(),
+    onDraining: () => leave(),
+    onClosed() {
+      throttle.close()
+      sender.stop()
+      if (watched !== undefined) open.delete(watched)
+      stream.push(null)
+      stream.destroy()
+    },
+  }
+}
+
+/** Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
+function replyToPings(framed: WebSocket): void {
+  let last: Buffer | undefined
+  framed.on('ping', (data) => {
+    if (last === undefined)
+      queueMicrotask(() => {
+        framed.pong(last)
+        last = undefined
+      })
+    last = data
+  })
+}
+
+interface TrackedSocket extends MonitoredClient {
+  readonly sender: MessageSender
+  /** The memory used by data received since the last complete message. */
+  unfinishedBytes: number
+  /** The memory used by complete messages that wait to be handled. */
+  backlogBytes: number
+  /** True while that backlog keeps the socket from being read. */
+  isSuspended: boolean
+}
+
+function largest(
+  open: Iterable<TrackedSocket>,
+  bytesOf: (one: TrackedSocket) => number,
+): TrackedSocket | undefined {
+  let found: TrackedSocket | undefined
+  for (const one of open) if (bytesOf(one) > (found === undefined ? 0 : bytesOf(found))) found = one
+  return found
+}
+
+function servedSocket(
+  framed: WebSocket,
+  { socket, sender }: { readonly socket: UpgradedSocket; readonly sender: MessageSender },
+  onDraining: ServedWebSocket['onDraining'],
+): ServedWebSocket {
+  framed.on('error', () => {}) // `close` follows
+  let isClosing = false
+  const isOpen = (): boolean => !isClosing && framed.readyState === WebSocket.OPEN
+  return {
+    send: (...messages) => (isOpen() ? sender.send(messages) : undefined),
+    sendStream: (message) => (isOpen() ? sender.sendStream(message) : message.cancel()),
+    flushed: () => sender.flushed(),
+    unreadBytes: () => sender.queuedBytes + socket.unreadBytes(),
+    onMessage(handler) {
+      framed.on('message', (data) => handler(data as Buffer)) // `ws` delivers a Buffer with its default `nodebuffer` type
+    },
+    onLost: (handler) => void framed.once('close', handler),
+    onDraining,
+    close(code, reason) {
+      isClosing = true
+      if (sender.queuedBytes === 0) framed.close(code, reason)
+      else void sender.flushed()?.then(() => framed.close(code, reason))
+    },
+  }
+}
+
+/**
+ * Adapts the socket to a Duplex for `ws`, which writes only control frames. Writes complete immediately: the HTTP server counts unread bytes,
+ * and closes a connection that has too many.
+ */
+function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: MessageSender): Duplex {
+  let begun = false
+  const write = (frame: readonly Uint8Array[]): void =>
+    sender.betweenFrames(() => {
+      socket.write(frame)
+      if (frame[0]?.[0] === CLOSE_FRAME) sender.stop() // no message may follow (RFC 6455 §5.5.1)
+    })
+  return new Duplex({
+    read: () => throttle.resume(),
+    write(bytes: Uint8Array, _encoding, done) {
+      // The first write of `ws` is the 101 response head, which the client has already received.
+      if (begun) write([bytes])
+      begun = true
+      done()
+    },
+    writev(chunks, done) {
+      write(chunks.map(({ chunk }) => chunk as Uint8Array))
+      done()
+    },
+    final(done) {
+      sender.betweenFrames(() => socket.end())
+      done()
+    },
+    destroy(error, done) {
+      socket.cut()
+      done(error)
+    },
+  })
+}
+
+function errorResponse(
+  status: number,
+  body: string,
+  headers: Readonly<Record<string, string>> = {},
+): HttpResponse<BufferedBody> {
+  return { status, headers: { 'content-type': 'text/plain', ...headers }, body }
+}

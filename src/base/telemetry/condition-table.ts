@@ -1,0 +1,546 @@
+/**
+ * The table of health conditions: named states in which a member of the cluster is degraded.
+ *
+ * This table is the only source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and
+ * `drover status` all read it, so an operator sees the same name everywhere. tools/monitoring/causes.ts assigns each to an alert.
+ */
+import { assert } from '#base/lib/assert.ts'
+
+export interface Condition {
+  /** The log message when the condition starts, and the text that `/ready` returns. */
+  readonly message: string
+  /** The log message when the condition clears. */
+  readonly resolved: string
+  readonly remedy: string
+  /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
+  readonly ready: 'ready' | 'unready'
+  /** The log level of `message`. An `error` pages, and an `info` condition may last for ever. */
+  readonly level: 'error' | 'warn' | 'info'
+}
+
+export const CONDITIONS = {
+  'replica/catching-up': {
+    message: 'catching up with the feed',
+    resolved: 'caught up with the feed; serving',
+    remedy: 'wait; the log reports the progress',
+    ready: 'unready',
+    level: 'info',
+  },
+  'replica/behind': {
+    message: 'sync is behind the feed',
+    resolved: 'sync has caught up with the feed',
+    remedy: 'it catches up automatically; if it does not, check the load of the machine and its disk',
+    ready: 'unready',
+    level: 'warn',
+  },
+  'replica/bad-frame': {
+    message: 'sync has stopped at a bad frame',
+    resolved: 'sync has resumed',
+    remedy:
+      "see the log for the reason; stop the master that published the frame and start a new generation, or install a fixed release and remove the store's directory",
+    ready: 'unready',
+    level: 'error',
+  },
+  'replica/no-masters': {
+    message: 'the replica cannot fetch state from before its feed: reads of that state need a node',
+    resolved: 'the replica can fetch missing state',
+    remedy: 'start the replica with --masters',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'replica/trace-format-mismatch': {
+    message: 'a node has trace_* in another format than the cluster, so their results differ',
+    resolved: 'no node has trace_* in another format than the cluster',
+    remedy:
+      "set --trace-format on all replicas: to the node's format once your callers expect it, or else to the present one. The log names both",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'replica/trace-format-pinned': {
+    message: '--trace-format differs from the format of a node, which therefore serves no trace_*',
+    resolved: '--trace-format matches the nodes',
+    remedy: "change --trace-format on all replicas once your callers expect the node's format",
+    ready: 'ready',
+    level: 'info',
+  },
+  'replica/short-history': {
+    message: 'state history is shorter than configured: it has reached its size limit, or the disk is low',
+    resolved: 'state history is no longer limited by its size',
+    remedy:
+      'raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'store/disk-low': {
+    message: 'the disk is full: block writes are paused',
+    resolved: 'disk space is available again: block writes have resumed',
+    remedy: 'free disk space; writing resumes automatically',
+    ready: 'unready',
+    level: 'error',
+  },
+  'store/damaged': {
+    message:
+      'a damaged store or chunk is being replaced: other replicas or the node serve its data meanwhile',
+    resolved: 'the damaged store or chunk has been replaced',
+    remedy: 'the repair is automatic, but check the disk and the memory of this machine',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'state-sync/stalled': {
+    message: 'state sync is stalled: the node serves the missing state',
+    resolved: 'state sync has resumed',
+    remedy: "see the replica's log for the reason; it retries automatically",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'state-sync/no-source': {
+    message: 'state sync has no source: state is fetched on demand from the node',
+    resolved: 'state sync has found a source',
+    remedy:
+      'name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'trie/no-state': {
+    message: 'the state trie cannot be built: this replica has no source of the full state',
+    resolved: 'the state trie has a source of the full state',
+    remedy:
+      'set --state sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'trie/stalled': {
+    message: 'the build of the state trie is stalled',
+    resolved: 'the build of the state trie has resumed',
+    remedy: 'see the log for the reason, such as low disk space; it retries automatically',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'trie/mismatch': {
+    message:
+      'the copy of the state does not match the state root: other replicas or the node serve state until it is repaired',
+    resolved: 'the copy of the state is no longer known to be wrong',
+    remedy:
+      'the replica copies the state again; if it is based on a snapshot, create a new one from another replica',
+    ready: 'ready',
+    level: 'error',
+  },
+  'replica/wrong-state': {
+    message:
+      'the store does not match the state root, and no new copy of the state has helped: this replica is out of service',
+    resolved: 'the store matches the state root again',
+    remedy:
+      'the store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory',
+    ready: 'unready',
+    level: 'error',
+  },
+  'backfill/stalled': {
+    message: 'backfill is stalled: the node serves the older blocks',
+    resolved: 'backfill has resumed',
+    remedy:
+      "see the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'backfill/pruned': {
+    message: 'backfill has stopped: the nodes have pruned the older blocks, and no replica has them',
+    resolved: 'backfill has found a source of older blocks',
+    remedy:
+      'lower --block-history, or add a master whose node has these blocks; backfill then continues by itself',
+    ready: 'ready',
+    level: 'info',
+  },
+  'feed/unreachable': {
+    message: 'the feed is unreachable or rejects the connection: retrying',
+    resolved: 'the feed is reachable again',
+    remedy: 'see the log for the reason; check the feed host or the brokers, and the network',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/truncated': {
+    message: 'the feed has lost its newest records: waiting for the masters to publish those blocks again',
+    resolved: 'continuing on the feed after the loss of its newest records',
+    remedy:
+      'check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/damaged': {
+    message: 'the next record on the feed is damaged',
+    resolved: 'the feed is readable again',
+    remedy: 'see the log for its place; repair the feed, or start a new generation',
+    ready: 'ready',
+    level: 'error',
+  },
+  'feed/silent': {
+    message: 'the feed is connected, but delivers no records',
+    resolved: 'the feed is delivering records again',
+    remedy: 'check that a master is running, and see its log for why it cannot append',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/stale': {
+    message:
+      'no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again',
+    resolved: 'the feed is delivering records steadily again: this replica is ready',
+    remedy:
+      'with feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters',
+    ready: 'unready',
+    level: 'error',
+  },
+  'feed/low-retention': {
+    message: 'feed retention is low: after more than a short downtime, a replica would need a snapshot',
+    resolved: 'feed retention is sufficient again',
+    remedy: 'avoid stopping this replica for long, and increase the retention of the feed',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/masters-differ': {
+    message:
+      'two masters have derived different changes for a block: gateways send state reads and calls to the nodes',
+    resolved: 'the feed no longer has different changes for a block',
+    remedy:
+      'drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file)',
+    ready: 'ready',
+    level: 'error',
+  },
+  'memory/low': {
+    message: 'memory is low: delaying new requests',
+    resolved: 'memory has recovered',
+    remedy: 'give the process more memory, or add replicas',
+    ready: 'ready',
+    level: 'error',
+  },
+  'gateway/head-stalled': {
+    message: 'the served head is stalled although a newer head exists',
+    resolved: 'the served head is advancing again',
+    remedy: 'compare the releases and options of the replicas; see the gateway log for the reason',
+    ready: 'ready',
+    level: 'error',
+  },
+  'gateway/head-behind': {
+    message: 'the served head lags behind the node',
+    resolved: 'the served head has caught up with the node',
+    remedy: 'check the feed, the masters and the replicas; reads continue at the served head',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/following-node': {
+    message: 'the head follows the node, because the feed or the replicas have stalled',
+    resolved: 'replicas serve the head again',
+    remedy:
+      'check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/head-held': {
+    message: 'the head is stalled, and does not follow the node because of the load or of --follow-node',
+    resolved: 'the head is no longer held',
+    remedy:
+      'repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/duplicate-id': {
+    message: 'two members have the same id',
+    resolved: 'all members have different ids again',
+    remedy:
+      "the gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/feed-missing': {
+    message: 'the linked replicas do not have the head that the gateways serve',
+    resolved: 'the linked replicas are no longer missing the served head',
+    remedy:
+      'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control',
+    ready: 'ready',
+    level: 'error',
+  },
+  'gateway/no-lease': {
+    message: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
+    resolved: 'the gateway obtains read leases again',
+    remedy:
+      'check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded',
+    ready: 'unready',
+    level: 'error',
+  },
+  'gateway/voters-gone': {
+    message: 'none of the gateways that may coordinate the group responds, and this one is not among them',
+    resolved: 'the gateway group has a coordinator again',
+    remedy:
+      'start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force',
+    ready: 'unready',
+    level: 'error',
+  },
+  'gateway/no-control-store': {
+    message:
+      'the gateway cannot reach the control store: without it, a gateway that crashes stops the group until it is back',
+    resolved: 'the gateway reaches the control store again',
+    remedy: 'check the quorum of the control store and the network to it',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/zero-length-leases': {
+    message:
+      'the gateway was late for two head switches within a minute, so each of its reads waits for a round trip to the coordinator',
+    resolved: 'the gateway obtains full read leases again',
+    remedy: 'check this machine for CPU saturation, and the network to the coordinator for packet loss',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/no-masters': {
+    message: 'the gateway has no masters: transactions and the reads that need a node fail',
+    resolved: 'the gateway has a master',
+    remedy:
+      'check that a master runs and reaches its node; list the internal addresses of the masters in --masters, or start one with --join',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/part-missing': {
+    message: 'no replica stores one part of the chain: the calls that read it fail',
+    resolved: 'the replicas store all parts of the chain',
+    remedy: 'add a replica with --serve all, or one each with --serve state and --serve index',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'maintenance/overdue': {
+    message: 'maintenance of a node is taking longer than announced',
+    resolved: 'maintenance is no longer overdue',
+    remedy: 'drover maintain --status shows which node is affected',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'chain/stalled': {
+    message: 'the chain is stalled: masters send heartbeats, but none has a new block',
+    resolved: 'the chain is no longer reported as stalled',
+    remedy: 'check the nodes and their consensus clients',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'head/stale': {
+    message: "the head is too old for the chain's block time",
+    resolved: 'the head is recent again',
+    remedy: "check the nodes and their consensus clients, the masters, the feed, and this machine's clock",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'master/id-in-use': {
+    message: 'another master is running with this id: this one waits until it stops',
+    resolved: 'the other master with this id has stopped',
+    remedy: 'give each master its own --id, or delete the file `id` from a copied data directory',
+    ready: 'unready',
+    level: 'error',
+  },
+  'master/client-syncing': {
+    message: 'the node is syncing: a new feed begins only after it has synced',
+    resolved: 'the node has synced',
+    remedy: "wait; if the master's log shows no progress, check the node's peers and its consensus client",
+    ready: 'unready',
+    level: 'warn',
+  },
+  'master/client-unreachable': {
+    message: 'the node is unreachable',
+    resolved: 'the node is reachable again',
+    remedy: 'check the node, the network and the --client address',
+    ready: 'unready',
+    level: 'warn',
+  },
+  'master/client-unsupported': {
+    message: 'the node serves neither witnesses nor proofs below its head: this master publishes no blocks',
+    resolved: 'the node serves the state that blocks need again',
+    remedy: "the master's log and drover doctor name the node's flag to set; the master resumes by itself",
+    ready: 'unready',
+    level: 'error',
+  },
+  'master/client-behind': {
+    message: "the node is behind the cluster's head",
+    resolved: 'the node is no longer reported as behind',
+    remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
+    ready: 'unready',
+    level: 'warn',
+  },
+  'master/block-rejected': {
+    message: 'a block from the node was rejected: this master publishes no later blocks',
+    resolved: 'blocks from the node are accepted again',
+    remedy: "the log names the block and the reason; compare the chain's rules with those of the node",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'master/call-differs': {
+    message:
+      'a replica has served a portable call with another result than the node: similar calls now go to the node',
+    resolved: 'no portable call has differed from the node for an hour, or its fingerprint has changed',
+    remedy:
+      'drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'master/reorg-too-deep': {
+    message:
+      "the node's branch forks below the oldest block that can be undone: this master publishes no blocks",
+    resolved: 'the node is on a branch that this master can follow',
+    remedy:
+      "if the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'master/pipeline-failed': {
+    message: 'proving or publishing has failed: this master only forwards calls until it restarts',
+    resolved: 'this master publishes blocks again',
+    remedy: "the master's log has the error; if it recurs, fix its cause and restart the master",
+    ready: 'unready',
+    level: 'error',
+  },
+  'master/local-store': {
+    message: "the local store cannot be used: this master needs its node's state for each block",
+    resolved: 'the local store is in use or being filled again',
+    remedy:
+      "see the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/ahead': {
+    message: 'the chain has scheduled a fork for which this release has no trusted rules',
+    resolved: 'no fork without trusted rules is scheduled',
+    remedy:
+      'upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/stopped': {
+    message:
+      "a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying",
+    resolved: 'no master is stopped at an unproven block',
+    remedy:
+      "the master's log and drover status give the reason for each source; make the node offer one of them, or upgrade drover",
+    ready: 'ready',
+    level: 'error',
+  },
+  'fork/no-rules': {
+    message:
+      'blocks are followed without trusted rules: nodes serve estimates, traces, fees, and the calls that they have not confirmed',
+    resolved: 'the rules at the head are trusted again',
+    remedy:
+      "see drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/passed': {
+    message:
+      'the masters have rules for the head that this replica lacks: nodes serve calls, fees, transactions and receipts',
+    resolved: 'this replica has the rules for the head again',
+    remedy: 'upgrade this replica; its store is kept',
+    ready: 'ready',
+    level: 'error',
+  },
+  'fork/client-outdated': {
+    message: 'the node does not schedule a fork of this chain, and will leave the chain at that fork',
+    resolved: 'the node schedules all known forks of this chain',
+    remedy: 'upgrade the node; if the fork was postponed, upgrade drover or correct the config file',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/schedules-differ': {
+    message: "the masters' nodes disagree about an upcoming fork",
+    resolved: "the masters' nodes agree about upcoming forks",
+    remedy: 'upgrade all nodes before the fork',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/differs-from-node': {
+    message: 'replicas answer a request differently from the node',
+    resolved: 'this gateway no longer finds a difference from the node',
+    remedy:
+      'drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/replica-differs': {
+    message: 'one replica answers a request differently from the others and the node',
+    resolved: 'this gateway no longer finds a replica that differs',
+    remedy:
+      'drover status names the replica, the request and the field; stop that replica, and rebuild its store',
+    ready: 'ready',
+    level: 'error',
+  },
+  'client/state-changed': {
+    message: 'a dev node has changed its state without a block: it serves the reads that differ',
+    resolved: 'the state read from the dev node matches its blocks again',
+    remedy: 'no action needed: replicas receive the new state with the next block that changes it',
+    ready: 'ready',
+    level: 'info',
+  },
+  'member/unreachable': {
+    message: 'another member cannot reach this process at its advertised address',
+    resolved: 'other members reach this process at its advertised address',
+    remedy:
+      'set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls',
+    ready: 'ready',
+    level: 'warn',
+  },
+} as const satisfies Readonly<Record<string, Condition>>
+
+export type ConditionCode = keyof typeof CONDITIONS
+
+const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
+
+/**
+ * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
+ * of each response.
+ */
+export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/no-rules', 'fork/passed']
+
+/** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
+export function conditionOf(code: string): Condition | undefined {
+  return Object.hasOwn(CONDITIONS, code) ? CONDITIONS[code as ConditionCode] : undefined
+}
+
+/** Formats a condition for an operator: its message, code and remedy. An unknown code is returned as is. */
+export function conditionText(code: string): string {
+  const found = conditionOf(code)
+  return found === undefined ? code : `${found.message} (${code}): ${found.remedy}`
+}
+
+/** Encodes conditions as a bit set in table order, for memory that threads share. */
+export function conditionBits(codes: readonly ConditionCode[]): bigint {
+  assert(CODES.length < 64, 'a bit set fits into a signed 64-bit cell')
+  return codes.reduce((bits, code) => bits | (1n << BigInt(CODES.indexOf(code))), 0n)
+}
+
+/** Decodes a bit set from {@link conditionBits}. */
+export function conditionsIn(bits: bigint): readonly ConditionCode[] {
+  return bits === 0n ? [] : CODES.filter((_, at) => (bits & (1n << BigInt(at))) !== 0n)
+}
+
+/**
+ * Returns the body of a 503 response from `/ready`, or undefined if no condition makes the member unready.
+ *
+ * The `unready` conditions come first, then the others, which may be their cause. For example, a replica with
+ * a wrong secret never catches up because it cannot reach the feed.
+ */
+export function notReadyReason(codes: readonly string[]): string | undefined {
+  const isUnready = (code: string): boolean => conditionOf(code)?.ready === 'unready'
+  if (!codes.some(isUnready)) return undefined
+  const all = new Set([...codes.filter(isUnready), ...codes])
+  return [...all].map(conditionText).join('\n')
+}
+
+/**
+ * Creates a tracker for the condition that a gateway reports to callers: the first of `PUBLIC_CONDITIONS`
+ * that is active on any of its replicas.
+ */
+export function createPublicCondition() {
+  const members = new Map<string, ConditionCode>()
+  let shown: ConditionCode | undefined
+  return {
+    now: () => shown,
+    update(member: string, codes: readonly string[] = []): void {
+      const own = PUBLIC_CONDITIONS.find((code) => codes.includes(code))
+      if (own === members.get(member)) return
+      if (own === undefined) members.delete(member)
+      else members.set(member, own)
+      shown = PUBLIC_CONDITIONS.find((code) => [...members.values()].includes(code))
+    },
+  }
+}

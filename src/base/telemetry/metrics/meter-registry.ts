@@ -1,0 +1,219 @@
+/**
+ * An in-memory Meter. Every thread records into one, and so do unit tests. Recording is a cached lookup by the
+ * identity of the labels object, followed by an addition, which makes it cheap enough for every request.
+ * Aggregation and the Prometheus format are left to base/telemetry/node/prometheus.ts.
+ */
+import { assert } from '#base/lib/assert.ts'
+import type { Labels, LabelSets, ScrapableMeter } from '#base/io/meter.ts'
+
+export interface MeterRegistry extends ScrapableMeter {
+  /** Copies the current values into plain data that can be posted to another thread. */
+  snapshot(): MetricsSnapshot
+  /** Like `snapshot`, but only the metrics that were declared or recorded since the last call. */
+  takeChanges(): MetricsSnapshot
+  /** Adds the counters and histograms of a snapshot to this registry, and ignores its gauges. */
+  absorb(snapshot: MetricsSnapshot): void
+  /** Lists the samples, one on each line, for tests to match against. */
+  render(): string
+}
+
+export type MetricsSnapshot = readonly MetricSnapshot[]
+
+export interface MetricSnapshot extends Descriptor {
+  readonly series: readonly Series[]
+}
+
+interface Descriptor {
+  readonly name: string
+  readonly help: string
+  readonly type: 'counter' | 'gauge' | 'histogram'
+  /** How the values of several threads are combined. */
+  readonly aggregator: 'sum' | 'max'
+  /** Upper bounds of a histogram's buckets, without +Inf. */
+  readonly buckets?: readonly number[]
+  /** The number of combinations of its declared label values. */
+  readonly combinations?: number
+}
+
+interface Series {
+  readonly labels: Labels
+  /** The value of a counter or gauge, or the sum of a histogram's observations. */
+  value: number
+  /** Observations in each bucket of a histogram, including +Inf. Not cumulative. */
+  readonly counts: number[]
+}
+
+/** Series of one metric, unless its label sets allow more. Labels come from closed sets, so more is a bug. */
+const SERIES_MAX = 1_000
+/**
+ * Snapshots round cumulative values to a multiple of 2^-20, so that adding them is exact in any order. Otherwise a
+ * total could fall by a rounding error when a thread exits, and Prometheus would read that as a counter reset.
+ */
+const STEPS_PER_UNIT = 2 ** 20
+const NO_LABELS: Labels = {}
+
+/** Creates an empty registry. Declaring a metric twice returns the same series. */
+export function createMeterRegistry(): MeterRegistry {
+  const metrics = new Map<string, Metric>()
+  const declare = (descriptor: Descriptor): Metric => {
+    const metric = metrics.get(descriptor.name) ?? new Metric(descriptor)
+    assert(metric.descriptor.type === descriptor.type, `the metric ${descriptor.name} has only one type`)
+    metrics.set(descriptor.name, metric)
+    return metric
+  }
+  const gauge = (name: string, help: string, aggregator: Descriptor['aggregator']) => {
+    const metric = declare({ name, help, type: 'gauge', aggregator })
+    return { set: (value: number, labels?: Labels) => void (metric.series(labels).value = value) }
+  }
+  const snapshot = (): MetricsSnapshot => [...metrics.values()].map((metric) => metric.snapshot())
+
+  return {
+    counter(name: string, help: string, labelSets: LabelSets = {}) {
+      const metric = declare({
+        name,
+        help,
+        type: 'counter',
+        aggregator: 'sum',
+        combinations: combinationsOf(labelSets),
+      })
+      for (const labels of initialLabels(labelSets)) metric.series(labels)
+      return { add: (n: number, labels?: Labels) => void (metric.series(labels).value += n) }
+    },
+    gauge: (name: string, help: string) => gauge(name, help, 'max'),
+    additiveGauge: (name, help) => gauge(name, help, 'sum'),
+    histogram(name: string, help: string, buckets: readonly number[], labelSets: LabelSets = {}) {
+      const metric = declare({
+        name,
+        help,
+        type: 'histogram',
+        aggregator: 'sum',
+        buckets,
+        combinations: combinationsOf(labelSets),
+      })
+      const bounds = Float64Array.from(buckets)
+      return {
+        observe(value: number, labels?: Labels) {
+          const series = metric.series(labels)
+          series.value += value
+          ;(series.counts[bucketOf(bounds, value)] as number)++
+        },
+      }
+    },
+    snapshot,
+    takeChanges() {
+      const changed = [...metrics.values()].filter(({ isChanged }) => isChanged)
+      for (const metric of changed) metric.isChanged = false
+      return changed.map((metric) => metric.snapshot())
+    },
+    absorb(other) {
+      for (const { series, ...descriptor } of other) {
+        if (descriptor.type === 'gauge') continue
+        const metric = declare(descriptor)
+        for (const { labels, value, counts } of series) {
+          const own = metric.series(labels)
+          own.value += value
+          counts.forEach((count, i) => ((own.counts[i] as number) += count))
+        }
+      }
+    },
+    render: () => snapshot().flatMap(samplesOf).map(sampleLine).join(''),
+  }
+}
+
+export interface Sample {
+  readonly metricName: string
+  readonly labels: Labels
+  readonly value: number
+}
+
+/** Expands a metric into Prometheus samples. A histogram becomes cumulative `_bucket`s, a `_sum` and a `_count`. */
+export function samplesOf({ name, buckets, series }: MetricSnapshot): readonly Sample[] {
+  return series.flatMap(({ labels, value, counts }) => {
+    if (buckets === undefined) return { metricName: name, labels, value }
+    let total = 0
+    const cumulative = counts.map((count, i) => ({
+      metricName: `${name}_bucket`,
+      labels: { ...labels, le: String(buckets[i] ?? '+Inf') },
+      value: (total += count),
+    }))
+    return [
+      ...cumulative,
+      { metricName: `${name}_sum`, labels, value },
+      { metricName: `${name}_count`, labels, value: total },
+    ]
+  })
+}
+
+class Metric {
+  readonly descriptor: Descriptor
+  isChanged = true
+  readonly #byKey = new Map<string, Series>()
+  readonly #byIdentity = new WeakMap<Labels, Series>()
+  #lastLabels: Labels | undefined
+  #last: Series | undefined
+
+  constructor(descriptor: Descriptor) {
+    this.descriptor = descriptor
+  }
+
+  series(labels = NO_LABELS): Series {
+    this.isChanged = true
+    if (labels !== this.#lastLabels) {
+      this.#last = this.#byIdentity.get(labels) ?? this.#findOrCreate(labels)
+      this.#lastLabels = labels
+    }
+    return this.#last as Series
+  }
+
+  snapshot(): MetricSnapshot {
+    const isCumulative = this.descriptor.type !== 'gauge'
+    const series = [...this.#byKey.values()].map(({ labels, value, counts }) => ({
+      labels,
+      value: isCumulative ? Math.round(value * STEPS_PER_UNIT) / STEPS_PER_UNIT : value,
+      counts: [...counts],
+    }))
+    return { ...this.descriptor, series }
+  }
+
+  #findOrCreate(labels: Labels): Series {
+    const key = JSON.stringify(labels)
+    let series = this.#byKey.get(key)
+    if (series === undefined) {
+      const { buckets, combinations = 0 } = this.descriptor
+      assert(this.#byKey.size < Math.max(SERIES_MAX, combinations), 'labels come from closed sets')
+      series = { labels, value: 0, counts: buckets === undefined ? [] : [...buckets, Infinity].map(() => 0) }
+      this.#byKey.set(key, series)
+    }
+    this.#byIdentity.set(labels, series)
+    return series
+  }
+}
+
+/** Finds the first bound that is at least `value`, by binary search. Returns `bounds.length` for +Inf. */
+function bucketOf(bounds: Float64Array, value: number): number {
+  let low = 0
+  let high = bounds.length
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (value <= (bounds[middle] as number)) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+function combinationsOf(sets: LabelSets): number {
+  return Object.values(sets).reduce((product, { length }) => product * length, 1)
+}
+
+/** Lists the series that start at 0. With several labels there are none, because most combinations never occur. */
+function initialLabels(sets: LabelSets): readonly Labels[] {
+  const [first, second] = Object.entries(sets)
+  if (first === undefined) return [NO_LABELS]
+  return second === undefined ? first[1].map((value) => ({ [first[0]]: value })) : []
+}
+
+/** Formats a sample as a line of the Prometheus text format. */
+export function sampleLine({ metricName, labels, value }: Sample): string {
+  const pairs = Object.entries(labels).map(([label, text]) => `${label}=${JSON.stringify(text)}`)
+  return `${metricName}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
+}

@@ -1,0 +1,77 @@
+/**
+ * Collects the metrics of worker threads in the main thread, which keeps the latest snapshot of each.
+ *
+ * A collection requests a fresh snapshot from every thread and waits for a short time only. A thread that is still
+ * busy contributes its previous snapshot, and is not asked again until it has responded. When a thread exits, its
+ * counters and histograms are kept, so totals never decrease; its gauges are dropped.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import { createMeterRegistry, type MetricsSnapshot } from './meter-registry.ts'
+
+export const SNAPSHOT_TIMEOUT_MS = 250
+
+/** The collector's handle for one thread. */
+export interface CollectedThread {
+  /** Stores the thread's response to the oldest open request, or its final snapshot. */
+  receive(snapshot: MetricsSnapshot): void
+  /** Removes the thread after it has exited. */
+  remove(): void
+}
+
+interface Thread {
+  readonly requestSnapshot: () => void
+  latest: MetricsSnapshot
+  /** Open requests, oldest first. */
+  readonly pending: { readonly sentMs: number; readonly resolve: () => void }[]
+}
+
+export class ThreadCollector {
+  readonly #clock: Clock
+  readonly #threads = new Set<Thread>()
+  readonly #exited = createMeterRegistry()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Adds a thread. `requestSnapshot` must make it send one snapshot. */
+  add(requestSnapshot: () => void): CollectedThread {
+    const thread: Thread = { requestSnapshot, latest: [], pending: [] }
+    this.#threads.add(thread)
+    return {
+      receive(snapshot) {
+        thread.latest = snapshot
+        thread.pending.shift()?.resolve()
+      },
+      remove: () => {
+        if (!this.#threads.delete(thread)) return
+        this.#exited.absorb(thread.latest)
+        for (const { resolve } of thread.pending) resolve()
+      },
+    }
+  }
+
+  /** Requests a snapshot from every responsive thread. Resolves when all have arrived, or after the timeout. */
+  async refresh(): Promise<void> {
+    const nowMs = this.#clock.nowMs()
+    const responses = [...this.#threads]
+      .filter(({ pending }) => nowMs - (pending[0]?.sentMs ?? nowMs) < SNAPSHOT_TIMEOUT_MS)
+      .map(({ pending, requestSnapshot }) => {
+        const { promise, resolve } = Promise.withResolvers<void>()
+        pending.push({ sentMs: nowMs, resolve })
+        requestSnapshot()
+        return promise
+      })
+    if (responses.length === 0) return
+    const done = Promise.withResolvers<void>()
+    const timer = this.#clock.after(SNAPSHOT_TIMEOUT_MS, done.resolve)
+    void Promise.all(responses).then(() => done.resolve())
+    await done.promise
+    timer.cancel()
+  }
+
+  /** Returns the latest snapshot of each running thread, and one with the totals of those that have exited. */
+  snapshots(): readonly MetricsSnapshot[] {
+    return [...[...this.#threads].map(({ latest }) => latest), this.#exited.snapshot()]
+  }
+}

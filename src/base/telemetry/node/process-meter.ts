@@ -1,0 +1,167 @@
+/**
+ * The meters of a running process. The main thread has a `ProcessMeter`, and each worker thread has a meter that is
+ * connected to it by a message port. Threads post what has changed when the main thread requests it, which it does every
+ * second and for every scrape. Any thread can serve `/metrics`: it forwards the scrape to the main thread.
+ */
+import { getHeapStatistics } from 'node:v8'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import { shareFreshRead } from '#base/lib/fresh-read.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Collect, CollectingMeter, Meter, ScrapableMeter } from '#base/io/meter.ts'
+import {
+  createMeterRegistry,
+  type MetricsSnapshot,
+  sampleLine,
+} from '#base/telemetry/metrics/meter-registry.ts'
+import { type CollectedThread, ThreadCollector } from '#base/telemetry/metrics/thread-collector.ts'
+import { Channel } from '#base/io/channel.ts'
+import { createMailbox } from '#base/io/node/thread/mailbox.ts'
+import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
+
+/** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
+const SNAPSHOT_INTERVAL_MS = 1_000
+
+export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
+  /** Renders the metrics of all threads in the Prometheus text format. */
+  render(): Promise<string>
+  /** Returns a port to transfer to a new worker thread, for `createThreadMeter`. */
+  connectThread(): MessagePort
+  /** Includes the metrics of a child process. `requestSnapshot` must make it send the result of its `snapshot`. */
+  connectProcess(requestSnapshot: () => void): CollectedThread
+  /** Copies the metrics that this thread has recorded. */
+  snapshot(): MetricsSnapshot
+  /** Lists the latest metrics of all threads and child processes. */
+  snapshotAll(): MetricsSnapshot
+  /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
+  threadTotal(name: string): number | undefined
+}
+
+interface ThreadMethods {
+  requestSnapshot(): void
+}
+interface MainMethods {
+  snapshot(changes: MetricsSnapshot): void
+  scrape(): Promise<string>
+}
+
+/** Creates the main thread's meter, which polls the worker threads until the scope closes. */
+export function createProcessMeter({
+  clock,
+  log,
+  scope,
+}: {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly scope: Scope
+}): ProcessMeter {
+  const own = createMeterRegistry()
+  const threads = new ThreadCollector(clock)
+  const collected = new Map<string, CollectedCounter>()
+  let renderer: PrometheusRenderer | undefined
+  const render = shareFreshRead(async () => {
+    try {
+      await threads.refresh()
+      renderer ??= loadPrometheusRenderer()
+      const text = await renderer([own.snapshot(), ...threads.snapshots()])
+      return text + [...collected.values()].map(renderCollected).join('')
+    } catch (error) {
+      log.error('cannot render metrics', { error: messageOf(error) })
+      throw error
+    }
+  })
+  scope.spawn('collect thread metrics', async (signal) => {
+    for (;;) {
+      await waitForTick(clock, SNAPSHOT_INTERVAL_MS, signal)
+      void threads.refresh()
+    }
+  })
+  return {
+    ...own,
+    render,
+    collectedCounter: (name, help, _labels, collect) => void collected.set(name, { name, help, collect }),
+    connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
+    connectThread() {
+      const { port1: port, port2: remote } = new MessageChannel()
+      const channel = new Channel<MainMethods, ThreadMethods>(createMailbox(port))
+      const thread = threads.add(() => channel.notify('requestSnapshot', undefined))
+      const latest = new Map<string, MetricsSnapshot[number]>()
+      const snapshot = (changes: MetricsSnapshot): void => {
+        for (const metric of changes) latest.set(metric.name, metric)
+        thread.receive([...latest.values()])
+      }
+      channel.serve({ snapshot, scrape: render })
+      port.on('close', () => thread.remove())
+      port.unref()
+      return remote
+    },
+    snapshotAll: () => [own.snapshot(), ...threads.snapshots()].flat(),
+    threadTotal(name) {
+      const series = threads
+        .snapshots()
+        .flatMap((metrics) => metrics.filter((metric) => metric.name === name))
+        .flatMap((metric) => metric.series)
+      return series.length === 0 ? undefined : series.reduce((sum, { value }) => sum + value, 0)
+    },
+  }
+}
+
+interface CollectedCounter {
+  readonly name: string
+  readonly help: string
+  readonly collect: Collect
+}
+
+/** Bypasses the library, whose aggregation would block the thread for long with the series of thousands of keys. */
+function renderCollected({ name, help, collect }: CollectedCounter): string {
+  const lines = collect().map(([labels, value]) => sampleLine({ metricName: name, labels, value }))
+  return `\n# HELP ${name} ${help}\n# TYPE ${name} counter\n${lines.join('')}`
+}
+
+export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor' | 'gateway'
+
+/**
+ * Creates a worker thread's meter. It posts a final snapshot when the scope closes.
+ *
+ * @param port the result of `ProcessMeter.connectThread`
+ */
+export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Scope): ScrapableMeter {
+  const own = createMeterRegistry()
+  const measureThread = declareThreadMetrics(own, kind)
+  const main = new Channel<ThreadMethods, MainMethods>(createMailbox(port))
+  const postSnapshot = (): void => {
+    measureThread()
+    main.notify('snapshot', own.takeChanges())
+  }
+  main.serve({ requestSnapshot: postSnapshot })
+  scope.defer(() => {
+    postSnapshot()
+    port.close()
+  })
+  return { ...own, render: shareFreshRead(() => main.request('scrape', undefined)) }
+}
+
+/** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */
+export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
+  const busy = meter.counter(
+    'drover_thread_busy_seconds_total',
+    'Worker thread busy time: how long the event loops were not idle, summed over the threads of each kind.',
+    { thread: [thread] },
+  )
+  const heap = meter.gauge(
+    'drover_thread_heap_used_bytes',
+    'Worker thread heap usage: the largest JavaScript heap among the threads of each kind.',
+    { thread: [thread] },
+  )
+  const labels = { thread }
+  let countedMs = 0
+  return () => {
+    const activeMs = Math.max(countedMs, performance.eventLoopUtilization().active)
+    busy.add((activeMs - countedMs) / 1_000, labels)
+    countedMs = activeMs
+    heap.set(getHeapStatistics().used_heap_size, labels)
+  }
+}

@@ -1,0 +1,79 @@
+/**
+ * Prometheus exposition through `@prometheus-io/client`, which aggregates the snapshots of all threads, adds the
+ * standard `process_*` and `nodejs_*` series, and renders the text format.
+ *
+ * Only the main thread loads the library, and only at the first scrape, so a process that nobody monitors pays
+ * neither for loading it nor for its sampling timers.
+ */
+import { createRequire } from 'node:module'
+import type * as Client from '@prometheus-io/client'
+import { type MetricsSnapshot, samplesOf } from '#base/telemetry/metrics/meter-registry.ts'
+
+/** The library's defaults would wake an idle process 110 times a second to sample its event loop. */
+const SAMPLE_INTERVAL_MS = 500
+/** Node measures the time between two samples, so these include the interval. */
+const LAG_METRIC = /^nodejs_eventloop_lag_(min|max|mean|p\d+)_seconds$/
+
+export type PrometheusRenderer = (snapshots: readonly MetricsSnapshot[]) => Promise<string>
+
+/** Loads the library and starts its collectors, which run until the process exits. */
+export function loadPrometheusRenderer(): PrometheusRenderer {
+  // Unlike a failed import(), a failed require() can be retried, for example once file descriptors are available.
+  const { collectDefaultMetrics, Registry } = createRequire(import.meta.url)(
+    '@prometheus-io/client',
+  ) as typeof Client
+  const standard = new Registry()
+  const cpuBefore = process.cpuUsage()
+  collectDefaultMetrics({
+    register: standard,
+    eventLoopUtilizationTimeout: 2 * SAMPLE_INTERVAL_MS,
+    eventLoopMonitoringPrecision: SAMPLE_INTERVAL_MS,
+  })
+  addCpuTime(standard, cpuBefore)
+  return async (snapshots) => {
+    const threads = snapshots.map((snapshot) =>
+      snapshot.map((metric) => ({ ...metric, values: samplesOf(metric) })),
+    )
+    // Child processes report some of the standard series too, which are added to those of this process.
+    const reported = new Set(threads.flat().map(({ name }) => name))
+    const own = (await standard.getMetricsAsJSON()).map((metric) => ({
+      ...metric,
+      values: metric.values.map((value) => ({
+        metricName: metric.name,
+        ...value,
+        ...(LAG_METRIC.test(metric.name) && { value: Math.max(0, value.value - SAMPLE_INTERVAL_MS / 1_000) }),
+      })),
+      aggregator: reported.has(metric.name) ? 'sum' : 'first',
+    }))
+    return Registry.aggregate([own, ...threads]).metrics()
+  }
+}
+
+/** Returns the standard series of this process that its parent adds to its own. */
+export function standardSnapshot(): MetricsSnapshot {
+  const { user, system } = process.cpuUsage()
+  const values = {
+    process_cpu_user_seconds_total: user / 1e6,
+    process_cpu_system_seconds_total: system / 1e6,
+    process_cpu_seconds_total: (user + system) / 1e6,
+    process_resident_memory_bytes: process.memoryUsage.rss(),
+  }
+  return Object.entries(values).map(([name, value]) => ({
+    name,
+    help: name,
+    type: name.endsWith('_total') ? 'counter' : 'gauge',
+    aggregator: 'sum',
+    series: [{ labels: {}, value, counts: [] }],
+  }))
+}
+
+/** Makes the CPU counters start with the process. The library only counts from when its collectors start. */
+function addCpuTime(registry: Client.Registry, { user, system }: NodeJS.CpuUsage): void {
+  const microseconds = {
+    process_cpu_user_seconds_total: user,
+    process_cpu_system_seconds_total: system,
+    process_cpu_seconds_total: user + system,
+  }
+  for (const [name, value] of Object.entries(microseconds))
+    (registry.getSingleMetric(name) as Client.Counter).inc(value / 1e6)
+}

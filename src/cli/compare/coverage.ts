@@ -1,0 +1,53 @@
+/** Tracks which methods and tracers have been compared. Only a result counts: equal errors say nothing about it. */
+import { createPrng } from '#base/lib/prng.ts'
+import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
+import { EMPTY_BLOCK, exampleCalls, METHOD_NAMES, whyNoExample } from '#ethereum/rpc/compare/example-calls.ts'
+import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
+
+/** Methods, tracers (see `nameOf`) and namespaces that were not compared for the same reason. */
+export interface NotCompared {
+  readonly reason: string
+  readonly names: readonly string[]
+}
+
+/** Tracks the methods and tracers that have not been compared. */
+export class Coverage {
+  /** Why each name has not been compared yet. */
+  readonly #reasons = new Map<string, string>()
+
+  /** @param unsent the reason for a method or tracer that gets no verdict */
+  constructor(unsent: string) {
+    for (const method of METHOD_NAMES) {
+      const names = exampleCalls(method, EMPTY_BLOCK, createPrng(0)).map(nameOf)
+      for (const name of names.length > 0 ? names : [method])
+        this.#reasons.set(name, whyNoExample(method) ?? unsent)
+    }
+  }
+
+  /** Adds the namespaces that no table has, from the node's result of `rpc_modules`. */
+  addModules(modules: unknown): void {
+    if (!modules) this.#reasons.set('other namespaces', 'the node does not answer rpc_modules')
+    for (const namespace of Object.keys(modules ?? {}))
+      if (!METHOD_NAMES.some((method) => method.startsWith(`${namespace}_`)))
+        this.#reasons.set(`${namespace}_*`, 'the node has this namespace, but Drover knows no read in it')
+  }
+
+  record(call: Call, verdict: Verdict): void {
+    const [name, reason] = [nameOf(call), whyNotCompared(verdict)]
+    if (reason === undefined) this.#reasons.delete(name)
+    else if (this.#reasons.has(name)) this.#reasons.set(name, reason)
+  }
+
+  notCompared(): NotCompared[] {
+    const groups = Map.groupBy(this.#reasons.keys(), (name) => this.#reasons.get(name) as string)
+    return [...groups].map(([reason, names]) => ({ reason, names: names.sort() }))
+  }
+}
+
+function whyNotCompared(verdict: Verdict): string | undefined {
+  if (verdict.kind === 'different') return undefined
+  if (verdict.kind === 'refused') return 'the gateway refused it'
+  if (verdict.kind === 'skipped') return verdict.reason
+  if (verdict.kind === 'known' && verdict.reason !== 'dialect') return `known difference ${verdict.reason}`
+  return verdict.isEmpty ? 'both returned only errors or empty results' : undefined
+}

@@ -1,0 +1,119 @@
+/** One connection to a JSON-RPC server over HTTP, WebSocket or IPC. It carries one request at a time. */
+import { createSocketClient } from '#service/runtime/client-address.ts'
+import type { WebSocketConnection } from '#base/io/net/web-socket.ts'
+import { createHttpClient } from '#base/io/node/http/client.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
+import { NO_RESPONSE, type Reply, type Request } from '#ethereum/rpc/compare/calls.ts'
+
+const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
+
+/** One side of a comparison: the node or the gateway. */
+export class Endpoint {
+  readonly #url: string
+  readonly #timeoutMs: number
+  readonly #http = createHttpClient()
+  #socket: WebSocketConnection | undefined
+  #settle: ((response: string | Error) => void) | undefined
+
+  constructor(url: string, timeoutMs: number) {
+    this.#url = url
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** Returns one reply for each call, in their order, and the latency. A failure becomes a `NO_RESPONSE` error. */
+  async send(request: Request): Promise<{ readonly replies: readonly Reply[]; readonly ms: number }> {
+    const startMs = performance.now()
+    const failed = (message: string) => request.calls.map(() => ({ error: { code: NO_RESPONSE, message } }))
+    try {
+      const body = requestText(request)
+      const { status, text } = await (this.#url.startsWith('http') ? this.#post(body) : this.#exchange(body))
+      const ms = performance.now() - startMs
+      const replies = parseReplies(text, request.calls.length)
+      return { ms, replies: replies ?? failed(`${status}: ${text.slice(0, 100).trim() || 'empty response'}`) }
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      return { ms: performance.now() - startMs, replies: failed(messageOf(error)) }
+    }
+  }
+
+  async call(method: string, ...params: unknown[]): Promise<Reply> {
+    return (await this.send({ calls: [{ method, params }], isBatch: false })).replies[0] as Reply
+  }
+
+  close(): void {
+    this.#http.close()
+    this.#socket?.close()
+    this.#socket = undefined
+  }
+
+  async #post(body: string) {
+    const response = await this.#http.request(this.#url, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body,
+      timeoutMs: this.#timeoutMs,
+      responseBytesMax: RESPONSE_BYTES_MAX,
+    })
+    return { status: `HTTP ${response.status}`, text: decodeUtf8Lossy(response.body) }
+  }
+
+  async #exchange(body: string) {
+    const socket = (this.#socket ??= await this.#connect())
+    const { promise, resolve } = Promise.withResolvers<string | Error>()
+    this.#settle = resolve
+    const timer = setTimeout(
+      () => resolve(new Error(`no response within ${this.#timeoutMs} ms`)),
+      this.#timeoutMs,
+    )
+    socket.send(body)
+    const response = await promise
+    clearTimeout(timer)
+    if (typeof response === 'string') return { status: 'not JSON-RPC', text: response }
+    this.close() // a late response would be taken for that of the next request
+    throw new Fault('net/unreachable', response.message)
+  }
+
+  async #connect(): Promise<WebSocketConnection> {
+    const limits = { timeoutMs: this.#timeoutMs, messageBytesMax: RESPONSE_BYTES_MAX }
+    const socket = await createSocketClient().connect(this.#url, limits)
+    socket.onMessage((text) => this.#socket === socket && this.#settle?.(text))
+    socket.onLost(() => {
+      if (this.#socket !== socket) return
+      this.#socket = undefined
+      this.#settle?.(new Error('the connection was closed'))
+    })
+    return socket
+  }
+}
+
+/** Formats a request as JSON. The id of a call is its position, counted from 1. */
+export function requestText({ calls, isBatch }: Request): string {
+  const objects = calls.map(({ method, params }, i) => ({ jsonrpc: '2.0', id: i + 1, method, params }))
+  return JSON.stringify(isBatch ? objects : objects[0])
+}
+
+/** Returns undefined if the text is not a JSON-RPC response. An error for the whole batch applies to each call. */
+function parseReplies(text: string, count: number): Reply[] | undefined {
+  let parsed: unknown
+  try {
+    parsed = JSON.parse(text)
+  } catch {
+    return undefined
+  }
+  const objects = [parsed].flat().filter(isReply)
+  if (objects.length === 0) return undefined
+  const byId = new Map(objects.map((object) => [object.id, object]))
+  const missing = { code: NO_RESPONSE, message: 'the response omits this call' }
+  const common = objects.length === 1 ? objects[0]?.error : undefined
+  return Array.from({ length: count }, (_, i) => {
+    const { result, error } = byId.get(i + 1) ?? { error: common ?? missing, result: undefined }
+    return error == null ? { result } : { error }
+  })
+}
+
+function isReply(value: unknown): value is Reply & { readonly id?: unknown } {
+  if (typeof value !== 'object' || value === null) return false
+  const { error } = value as Reply
+  return error == null ? 'result' in value : typeof error.message === 'string'
+}

@@ -1,0 +1,45 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { findAnvil } from './anvil-binary.ts'
+
+const { packages } = JSON.parse(
+  readFileSync(new URL('../../../package-lock.json', import.meta.url), 'utf8'),
+) as {
+  packages: Record<string, { version: string; os?: string | string[]; cpu?: string | string[]; bin?: object }>
+}
+
+const PLATFORMS = [
+  ['darwin', 'arm64'],
+  ['darwin', 'x64'],
+  ['linux', 'arm64'],
+  ['linux', 'x64'],
+  ['win32', 'x64'],
+] as const
+
+for (const [platform, arch] of PLATFORMS)
+  test(`a checkout on ${platform}-${arch} installs Node 24 and the anvil package that findAnvil looks for`, () => {
+    const providerOf = (command: string) =>
+      Object.entries(packages).find(
+        ([, { os, cpu, bin = {} }]) => String(os) === platform && String(cpu) === arch && command in bin,
+      ) ?? assert.fail(`no package provides ${command}`)
+    assert.match(providerOf('node')[1].version, /^24\./)
+    const [path, { version }] = providerOf('anvil')
+    const find = () => findAnvil({ platform, arch, env: {} })
+    if (platform === process.platform && arch === process.arch) assert.ok(find().includes(path))
+    else
+      assert.throws(find, {
+        message: new RegExp(`npm install ${path.replace('node_modules/', '')}@${version}`),
+      })
+  })
+
+test('findAnvil falls back to the PATH, and suggests no package where none exists', (t) => {
+  const PATH = mkdtempSync(join(tmpdir(), 'drover-anvil-'))
+  t.after(() => rmSync(PATH, { recursive: true }))
+  const find = () => findAnvil({ platform: 'freebsd', arch: 'x64', env: { PATH } })
+  assert.throws(find, { code: 'dev/no-anvil', message: /^anvil is not installed: install Foundry/ })
+  writeFileSync(join(PATH, 'anvil'), '')
+  assert.equal(find(), join(PATH, 'anvil'))
+})

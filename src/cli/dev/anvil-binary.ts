@@ -1,0 +1,42 @@
+/** Locates the anvil executable: in Foundry's npm package for this platform, or else on the PATH. */
+import { existsSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { delimiter, dirname, join } from 'node:path'
+import { Fault } from '#base/lib/fault.ts'
+
+/** The version that the dev chain's genesis and flags are written for. */
+const VERSION = '1.7.1'
+const PACKAGES: Readonly<Record<string, string>> = {
+  'darwin-arm64': '@foundry-rs/anvil-darwin-arm64',
+  'darwin-x64': '@foundry-rs/anvil-darwin-amd64',
+  'linux-arm64': '@foundry-rs/anvil-linux-arm64',
+  'linux-x64': '@foundry-rs/anvil-linux-amd64',
+  'win32-x64': '@foundry-rs/anvil-win32-amd64',
+}
+
+type Machine = Pick<NodeJS.Process, 'platform' | 'arch' | 'env'>
+
+/** Returns the path of anvil. @throws Fault dev/no-anvil */
+export function findAnvil({ platform, arch, env }: Machine = process): string {
+  const name = PACKAGES[`${platform}-${arch}`]
+  const found = [
+    ...(name === undefined ? [] : binDirectoryOf(name)),
+    ...(env['PATH']?.split(delimiter) ?? []),
+  ]
+    .map((directory) => join(directory, platform === 'win32' ? 'anvil.exe' : 'anvil'))
+    .find((file) => existsSync(file))
+  if (found !== undefined) return found
+  const fromNpm = name === undefined ? '' : `run "npm install ${name}@${VERSION}", `
+  throw new Fault(
+    'dev/no-anvil',
+    `anvil is not installed: ${fromNpm}install Foundry (https://getfoundry.sh), or use your own node with --client`,
+  )
+}
+
+function binDirectoryOf(name: string): string[] {
+  try {
+    return [join(dirname(createRequire(import.meta.url).resolve(`${name}/package.json`)), 'bin')]
+  } catch {
+    return [] // the package is not installed
+  }
+}

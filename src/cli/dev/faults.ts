@@ -1,0 +1,46 @@
+/**
+ * Executes the fault-injection commands of a dev cluster's dashboard: killing a member, stopping anvil,
+ * starting either again, or triggering a reorg.
+ */
+import type { DevCapabilities } from '#cluster/status/contract.ts'
+import type { DevCommand } from '#cluster/status/page/dev-commands.ts'
+import type { Child } from '#service/runtime/supervisor.ts'
+import type { Anvil } from './anvil.ts'
+import { serveDevCommands } from '#service/dashboard/dashboard-channel.ts'
+
+/** Depth of a triggered reorg. It must not reach anvil's finalized block. */
+const REORG_DEPTH = 3
+
+/**
+ * Offers the dashboard's buttons, and executes their commands.
+ *
+ * @param cluster its `request` is an example to paste into a terminal
+ */
+export function offerFaults(
+  dashboard: Child,
+  cluster: {
+    readonly members: readonly Child[]
+    readonly anvil: Anvil | undefined
+    readonly request: string
+  },
+): void {
+  const { members, anvil, request } = cluster
+  const stopped = new Set<string>()
+  const execute = async (command: DevCommand): Promise<void> => {
+    if (command.kind === 'replaceBlocks')
+      return stopped.has('client') ? undefined : anvil?.replaceBlocks?.(REORG_DEPTH)
+    const { kind, id } = command
+    if (stopped.has(id) === (kind === 'stop')) return // another page was faster
+    const child = members.find(({ name }) => name === id)
+    if (child !== undefined) await (kind === 'stop' ? child.kill() : child.revive())
+    else await anvil?.[kind]()
+    if (!stopped.delete(id)) stopped.add(id)
+  }
+  const capabilities = (): DevCapabilities => ({
+    stoppable: [...(anvil === undefined ? [] : ['client']), ...members.map(({ name }) => name)],
+    stopped: [...stopped],
+    replaceBlocks: anvil?.replaceBlocks === undefined || stopped.has('client') ? 0 : REORG_DEPTH,
+    request,
+  })
+  serveDevCommands(dashboard.mailbox, capabilities, execute)
+}

@@ -1,0 +1,181 @@
+/** The options of `drover dev`. */
+import { tmpdir } from 'node:os'
+import { localStoreOptions } from '#service/options/roles/master.ts'
+import { logOptions } from '#service/runtime/logging.ts'
+import { defaultFloorBeside } from '#cli/doctor/disk-space.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { floorOptions } from '#base/io/storage/disk-floor.ts'
+import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import type { ParsedOptions } from '#service/options/parse.ts'
+import { masterOptions } from '#master/options.ts'
+import { methodListOptions, routeOptions } from '#gateway/forward/options.ts'
+import { checkForwardLists } from '#gateway/forward/policy.ts'
+import { gatewayOptions } from '#gateway/options.ts'
+import { replicaOptions } from '#replica/rpc/options.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { parseEnode } from '#ethereum/devp2p/enode.ts'
+import { backfillOptions } from '#replica/backfill/options.ts'
+import { vhostOptions } from '#base/io/net/ports.ts'
+import { corsOptions, parseCorsOrigins } from '#ethereum/rpc/server/cors.ts'
+import { rpcSettingsOptions } from '#ethereum/rpc/server/settings.ts'
+import { responseSizeOptions } from '#base/io/storage/spools.ts'
+import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
+
+/**
+ * The options of the roles that `drover dev` takes as flags. Each goes into every section of the cluster file that has
+ * its key. All other options of a role are set by editing that file.
+ */
+export const roleOptions = {
+  trie: {
+    ...replicaOptions.trie,
+    help: 'Keep state tries on the replicas, so that they serve eth_getProof and eth_simulateV1',
+  },
+  trustRulesAt: masterOptions.trustRulesAt,
+  stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Node' },
+  lenientParams: gatewayOptions.lenientParams,
+  forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
+  denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
+  preconfirmations: { ...routeOptions.preconfirmations, group: 'JSON-RPC' },
+  idempotentSends: { ...routeOptions.idempotentSends, group: 'JSON-RPC' },
+  ...rpcSettingsOptions,
+  bodyBytesMax: gatewayOptions.bodyBytesMax,
+  requestTimeMaxMs: gatewayOptions.requestTimeMaxMs,
+  txSyncTimeoutMs: routeOptions.txSyncTimeoutMs,
+  txSyncTimeoutMaxMs: routeOptions.txSyncTimeoutMaxMs,
+  ...methodListOptions,
+  ...corsOptions,
+  ...vhostOptions,
+  ...responseSizeOptions,
+  horizon: replicaOptions.horizon,
+  ...backfillOptions,
+  syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
+  freeDiskBytesMin: {
+    ...floorOptions.freeDiskBytesMin,
+    help: `${floorOptions.freeDiskBytesMin.help}. With anvil or another dev node, the default is 128MiB`,
+  },
+  localProving: localStoreOptions.localProving,
+  ...logOptions,
+  logLevel: { ...logOptions.logLevel, default: 'warn' },
+} as const satisfies OptionTable
+
+export const devOptions = {
+  port: {
+    flag: 'port',
+    type: 'integer',
+    default: '8545',
+    min: 1,
+    max: 65_535,
+    value: 'port',
+    help: 'JSON-RPC port: of the gateway, or of a load balancer in front of several. If it is in use, the next free one is used',
+  },
+  dashboardPort: {
+    flag: 'dashboard-port',
+    type: 'integer',
+    default: '8700',
+    min: 1,
+    max: 65_535,
+    value: 'port',
+    help: 'Port of the dashboard. If it is in use, the next free one is used',
+  },
+  masters: {
+    flag: 'masters',
+    type: 'integer',
+    min: 1,
+    max: 8,
+    help: 'Number of masters, all following the same node (default: 2, or 1 with --client)',
+  },
+  replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'Number of replicas' },
+  gateways: {
+    flag: 'gateways',
+    type: 'integer',
+    min: 1,
+    max: 8,
+    help: 'Number of gateways, which share one head (default: 2, or 1 with --client)',
+  },
+  blockTimeMs: {
+    flag: 'block-time',
+    type: 'duration',
+    default: '1s',
+    min: 50,
+    max: 60_000,
+    help: 'Block time of anvil',
+  },
+  dataPath: {
+    flag: 'datadir',
+    type: 'text',
+    value: 'dir',
+    help: 'Directory for the cluster file and the data, kept between runs (default: a temporary directory)',
+  },
+  clientUrl: {
+    flag: 'client',
+    type: 'text',
+    address: 'client',
+    secret: 'url',
+    value: 'url',
+    group: 'Node',
+    help: 'Follow this node instead of anvil: ipc:PATH, ws:// or http://',
+  },
+  chain: masterOptions.chain,
+  genesisPath: {
+    flag: 'genesis',
+    type: 'text',
+    value: 'file',
+    group: 'Node',
+    help: "geth-format genesis file, to execute the node's chain from block 0. Without it, the cluster starts at a recent block",
+  },
+  state: {
+    ...stateSyncOptions.stateMode,
+    choices: ['sync', 'on-demand'],
+    default: 'sync',
+    group: 'Node',
+    help: "How replicas get the node's state: sync downloads all of it in the background; on-demand fetches only what callers read",
+  },
+  json: {
+    flag: 'json',
+    type: 'switch',
+    help: 'Print only one line of JSON, with the path of the cluster file, the JSON-RPC URL and those of the gateways, replicas and dashboard, once they all respond',
+  },
+  ...roleOptions,
+} as const satisfies OptionTable
+
+export type DevOptions = OptionValues<typeof devOptions> & {
+  readonly masters: number
+  readonly gateways: number
+  /** The names of the options that are set, and not left to each role's default. */
+  readonly given: readonly string[]
+}
+
+/** Checks the options against each other, and fills in the defaults that depend on others. @throws Fault options/invalid */
+export function completeOptions({ values, origins }: ParsedOptions<typeof devOptions>): DevOptions {
+  checkForwardLists(values)
+  checkMethodLists(values)
+  parseCorsOrigins(values)
+  const chainFlag = values.genesisPath !== undefined ? '--genesis' : values.chain !== undefined && '--chain'
+  if (chainFlag && values.clientUrl === undefined)
+    throw new Fault(
+      'options/invalid',
+      `${chainFlag} applies only to an external node: add --client, or omit ${chainFlag}`,
+    )
+  for (const enode of values.stateSyncEnodes) parseEnode(enode)
+  const syncsState =
+    values.clientUrl !== undefined && values.genesisPath === undefined && values.state === 'sync'
+  if (values.stateSyncEnodes.length > 0 && !syncsState)
+    throw new Fault(
+      'options/invalid',
+      '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
+    )
+  // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
+  const redundancy = values.clientUrl === undefined ? 2 : 1
+  return {
+    ...values,
+    masters: values.masters ?? redundancy,
+    gateways: values.gateways ?? redundancy,
+    freeDiskBytesMin:
+      origins.freeDiskBytesMin === 'default' && values.clientUrl !== undefined
+        ? defaultFloorBeside(values.clientUrl, values.dataPath ?? tmpdir(), values.freeDiskBytesMin)
+        : values.freeDiskBytesMin,
+    given: Object.entries(origins).flatMap(([name, origin]) =>
+      origin === 'flag' || origin === 'environment' ? name : [],
+    ),
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * Examines a node with the checks that a master makes at startup, and returns their findings. It only
+ * reads from the node.
+ */
+import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
+import { describeFork } from '#ethereum/chain/fork/rules.ts'
+import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { createSocketClient } from '#service/runtime/client-address.ts'
+import { aborted, anySignal } from '#base/lib/abort.ts'
+import { estimateStore } from '#store/size-estimate.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { silent } from '#base/io/logger.ts'
+import { createClock } from '#base/io/node/clock/clock.ts'
+import { createHttpClient } from '#base/io/node/http/client.ts'
+import { createRandom } from '#base/io/node/random/random.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
+import { identify } from '#master/client/identify.ts'
+import { requireMethods } from '#master/client/required-methods.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
+import { changeSourcesFinding, type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
+import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
+import { checkExpectedChain, type ExpectedChain } from '#master/chain/chain-check.ts'
+import { fetchRules, requireAgreement, type RulesSubject } from '#master/rules/chain-config.ts'
+import { probeChangeSources } from '#master/prove/change-sources.ts'
+import { describeRejections } from '#master/rules/choose-rules.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
+import { checkHeadAge } from './head-age.ts'
+import { describeLocalProving } from './local-proving.ts'
+import { describeMissingRules } from './missing-rules.ts'
+import { checkPeerPort } from './peer-port.ts'
+import { checkPortableCalls } from './portable-calls.ts'
+import { checkBlockProof } from './prove-block.ts'
+import { createReadOnlyPeer } from './read-only-peer.ts'
+import { requireClient } from './require-client.ts'
+import { describeUntrustedForks } from './untrusted-forks.ts'
+import { SettingsTracker } from '#master/profile/settings-tracker.ts'
+import { checkOutage } from './outage.ts'
+
+export interface ExamineOptions {
+  readonly clientUrl: string
+  readonly clientTimeoutMs: number
+  readonly genesis: GenesisBlock | undefined
+  readonly expected: ExpectedChain | undefined
+  /** Whether to prove a block, to try each change source, and to find out if replicas can sync from the node. */
+  readonly isThorough: boolean
+  /** The volume to check, except beside a dev node. */
+  readonly disk?: DiskPlan | undefined
+  readonly file?: ClusterFile | undefined
+}
+
+export interface Examination {
+  readonly profile: ClientProfile
+  /** A failed finding has the code of the error with which a master would exit. */
+  readonly findings: readonly (Finding & { readonly code?: string })[]
+}
+
+type Subject = Pick<RulesSubject, 'chain' | 'feed'>
+
+/**
+ * Connects to a node and examines it.
+ *
+ * @throws Fault options/invalid if no node responds at the address, master/missing-method, and the errors of
+ *   ExecutionClient.call
+ */
+export async function examineClient(options: ExamineOptions): Promise<Examination> {
+  const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis, file } = options
+  await requireClient(url)
+  const scope = openScope('examine node')
+  try {
+    const [clock, http] = [createClock(), createHttpClient()]
+    scope.defer(() => http.close())
+    const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
+    const connect = async (): Promise<ExecutionClient> => {
+      const client = createExecutionClient({ url, timeoutMs }, deps)
+      const connected = new AbortController()
+      scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
+      await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
+      if (client.connected()) return retryingClient(client, clock)
+      await requireMethods(retryingClient(client, clock), clock)
+      throw new Fault('master/client-lost', client.disconnectReason?.() ?? 'cannot connect to the node')
+    }
+    // An oversized witness closes its connection, so it gets its own, as in a master.
+    const [client, heavy] = await Promise.all([connect(), connect()])
+    await requireMethods(client, clock)
+    const hasProvenStore = (): boolean => genesis !== undefined
+    const profiles = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })
+    const profile = profiles.now()
+    const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
+    await tracker?.probe()
+    const needsPeer = options.isThorough && genesis === undefined && !profile.isDev
+    const {
+      hasRules = true,
+      hasUntrustedForks,
+      subject,
+      ...rules
+    } = await checkRules(client, profile, options)
+    const isUsable = rules.status === 'ok' || rules.status === 'limited'
+    const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
+    const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
+    const checksSources = isReady && (options.isThorough || isDecisive)
+    const proven = new AbortController()
+    const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(proven.signal, scope.signal))
+    const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
+    const sources = checksSources ? await probeChangeSources(client, proving) : undefined
+    const hasChangeSource = sources !== undefined && sources.proving.length > 0
+    const served = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
+    const mayProve =
+      options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
+    const proof = mayProve && subject ? [await checkBlockProof(client, { ...proving, ...subject })] : []
+    proven.abort() // frees the peer slot for `checkPeerPort`
+    const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
+    const findings = [
+      rules,
+      ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
+      ...served.map((finding) =>
+        finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
+      ),
+      ...proof,
+      ...(isReady && options.isThorough
+        ? await checkPortableCalls(client, hasRules && !hasUntrustedForks, file)
+        : []),
+      ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
+      ...(sources ? [changeSourcesFinding(sources, profile)] : []),
+      ...(tracker ? settingsFindings(tracker.now()) : []),
+      ...(options.disk && genesisHash
+        ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
+        : []),
+      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile)] : []),
+      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock, file }, scope.signal)] : []),
+    ]
+    return { profile, findings }
+  } finally {
+    await scope.close()
+  }
+}
+
+async function checkHead(client: ExecutionClient, wallMs: number): Promise<Finding[]> {
+  const [genesis, head] = await Promise.all([fetchGenesisHeader(client), fetchHead(client)])
+  const finding = head && checkHeadAge({ genesisHash: genesis.hash, head }, wallMs)
+  return finding ? [finding] : []
+}
+
+/** Checks the node's chain, and whether a new feed would have trusted rules. */
+async function checkRules(
+  client: ExecutionClient,
+  { isDev, notReadyReason }: ClientProfile,
+  { genesis: file, expected }: ExamineOptions,
+): Promise<
+  Examination['findings'][number] & {
+    readonly hasRules?: boolean
+    readonly hasUntrustedForks?: true
+    readonly subject?: Subject
+  }
+> {
+  const topic = 'rules'
+  try {
+    const chainId = await fetchChainId(client)
+    const genesis = await (file === undefined
+      ? fetchGenesisHeader(client)
+      : identify(client, file, { isDev }))
+    checkExpectedChain(expected, { chainId, genesis })
+    const name = `${presetNameOf(genesis.hash) ?? 'custom chain'} (chain ID ${chainId})`
+    if (notReadyReason !== undefined && file === undefined)
+      return { topic, status: 'waiting', text: `${name}; its rules are checked once the node is ready` }
+    const given = file
+      ? ({ source: '--genesis', config: file.config } as const)
+      : expected?.config && ({ source: '--chain', config: expected.config } as const)
+    const chain = { chainId, genesis, isDev, given }
+    const verdict = await fetchRules(client, chain)
+    requireAgreement(verdict)
+    const subject = { chain, feed: { ...verdict, base: verdict.head } }
+    const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
+    const { noRules } = verdict.config
+    const forks = describeUntrustedForks(verdict.config, verdict.head)
+    const [missing] = verdict.missingAtClient
+    const limited = (why: string, remedy?: string) =>
+      ({ topic, status: 'limited', text: `${text}; ${why}`, remedy, subject }) as const
+    if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
+      const { text: why, remedy } = await describeMissingRules(client, verdict)
+      return { ...limited(why, remedy), hasRules: false }
+    }
+    if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
+    if (missing)
+      return limited(
+        `the node does not schedule ${describeFork(missing)}`,
+        'upgrade the node before that fork',
+      )
+    if (verdict.rejected.some(({ source }) => source !== 'node config'))
+      return limited(`rejected: ${describeRejections(verdict)}`)
+    return { topic, status: 'ok', text, subject }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    if (isTransientClientError(error)) return { topic, status: 'waiting', text: error.message }
+    return { topic, status: 'failed', text: error.message, code: error.code }
+  }
+}

@@ -1,0 +1,39 @@
+/** Describes a chain that would be followed without rules, and advises a config file only where one can help. */
+import { otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { describeRejections, type RulesVerdict } from '#master/rules/choose-rules.ts'
+
+type Client = Pick<ExecutionClient, 'request'>
+
+const EFFECT = 'so the node would serve estimates, traces, fees and some calls'
+
+/** Explains a verdict that nothing has confirmed. There is no remedy for a chain that needs another rule set. */
+export async function describeMissingRules(
+  client: Client,
+  verdict: RulesVerdict,
+): Promise<{ readonly text: string; readonly remedy?: string }> {
+  const { json, noRules } = verdict.config
+  if (json['parlia'] || (await servesParlia(client)))
+    return {
+      text: `this release has no rule set for BNB Smart Chain, ${EFFECT}. Its own reads are forwarded, but eth_newFinalizedHeaderFilter and eth_newVotesFilter are refused: callers must subscribe to newFinalizedHeaders and newVotes instead`,
+    }
+  const text = `${noRules ?? describeRejections(verdict)}, ${EFFECT}`
+  if (otherChain(json) !== undefined) return { text }
+  return {
+    text,
+    remedy: "if drover supports this chain, pass the node's config or genesis file (--chain FILE)",
+  }
+}
+
+/** Recognises BNB Smart Chain without the admin API, by the header that all validators (-3) have confirmed. */
+async function servesParlia(client: Client): Promise<boolean> {
+  try {
+    const outcome = await client.request('eth_getFinalizedHeader', [-3])
+    return 'result' in outcome && outcome.result instanceof Object && 'hash' in outcome.result
+  } catch (error) {
+    // A proxy may block an unknown method by closing the connection.
+    if (error instanceof Fault) return false
+    throw error
+  }
+}

@@ -1,0 +1,23 @@
+/** Checks that the native modules load on this machine. */
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { silent } from '#base/io/logger.ts'
+import {
+  loadNative,
+  logFallbacksTo,
+  NATIVE_MODULES,
+  nativeFailures,
+} from '#base/io/node/process/native-modules.ts'
+import type { Finding } from '#master/profile/findings.ts'
+
+/** Loads the modules as a replica would, and returns a finding in place of each warning that it would log. */
+export function checkNativeModules(): Finding[] {
+  logFallbacksTo(silent)
+  installCommittedWasm()
+  loadNative('lmdb')
+  return [...nativeFailures()].map(([name, reason]) => ({
+    topic: `native ${name}`,
+    status: 'limited',
+    text: `${NATIVE_MODULES[name].fallback}. Cause: ${reason}`,
+    remedy: 'see docs/introduction/supported.md#platforms',
+  }))
+}

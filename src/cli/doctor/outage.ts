@@ -1,0 +1,67 @@
+/** States how long all masters may be down before the node prunes the state that they need to continue. */
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchHead } from '#master/client/fetch.ts'
+import type { Finding } from '#master/profile/findings.ts'
+import { type ClientProfile, oldestAt, stateSourceOf } from '#master/profile/profile.ts'
+import { remedyFor } from '#master/profile/remedies.ts'
+import { TRIE_DEPTH_BLOCKS } from '#master/chain/start-block.ts'
+
+/** The reboot of a machine takes about this long. */
+const OUTAGE_SECONDS_MIN = 120
+const SAMPLE_BLOCKS = 128
+
+/**
+ * Converts the node's retention into seconds, at the pace of its latest blocks.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function checkOutage(
+  client: ExecutionClient,
+  profile: ClientProfile,
+  { hasRules }: { readonly hasRules: boolean },
+): Promise<Finding> {
+  const topic = 'outage'
+  const { head, state, stateproofs } = profile
+  const source = hasRules ? stateSourceOf(profile) : undefined
+  // A witness needs the trie, which a node may prune long before the values. No node says how far back it builds one.
+  const tries =
+    source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
+  const blocks = Math.min(windowOf(profile.blocks), windowOf(state), source ? tries : TRIE_DEPTH_BLOCKS)
+  if (blocks === Number.POSITIVE_INFINITY)
+    return {
+      topic,
+      status: 'ok',
+      text: 'of any length is safe, because the node is not known to prune state',
+    }
+  // The oldest block may be pruned at any moment, so the sample covers at most the newer half.
+  const from =
+    head - Math.min(SAMPLE_BLOCKS, Math.max(0, Math.ceil((head - oldestAt(profile.blocks, head)) / 2)))
+  const blockTimeMs = await fetchBlockTimeMs(client, from, head)
+  if (blockTimeMs === undefined)
+    return {
+      topic,
+      status: 'unknown',
+      text: `the longest safe one is ${blocks} blocks, but the chain is too short to time them`,
+    }
+  const seconds = Math.floor((blocks * blockTimeMs) / 1_000)
+  const text = `all masters can safely be down for ${seconds} s (${blocks} blocks of ${Math.round(blockTimeMs) / 1_000} s); a longer outage leaves a gap to bridge`
+  if (seconds >= OUTAGE_SECONDS_MIN) return { topic, status: 'ok', text }
+  const remedy = `run a master on a second machine; or ${remedyFor('state', profile)}`
+  return { topic, status: 'limited', text, remedy }
+}
+
+/** Returns the mean block time between two heights by their timestamps, or undefined if those do not advance. */
+async function fetchBlockTimeMs(
+  client: ExecutionClient,
+  from: number,
+  to: number,
+): Promise<number | undefined> {
+  // The timestamp of a genesis block is arbitrary.
+  const [first, last] = await Promise.all([fetchHead(client, Math.max(1, from)), fetchHead(client, to)])
+  if (first === undefined || last === undefined || last.timestamp <= first.timestamp) return undefined
+  return (1_000 * (last.timestamp - first.timestamp)) / (last.number - first.number)
+}
+
+function windowOf(retention: ClientProfile['state']): number {
+  return retention.kind === 'refused' ? 0 : (retention.window ?? Number.POSITIVE_INFINITY)
+}

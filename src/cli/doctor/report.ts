@@ -1,0 +1,31 @@
+/** Runs the checks of `drover doctor` within a time limit, and turns their failures into findings. */
+import { Fault } from '#base/lib/fault.ts'
+import type { Finding } from '#master/profile/findings.ts'
+
+/** Longer than each check takes when its packets are dropped, so that its own, more precise message is the usual one. */
+export const CHECK_TIMEOUT_MS = 8_000
+
+/** Runs a check. A Fault becomes a failed finding, whose message already says what to do. */
+export async function attempt(
+  topic: string,
+  check: () => readonly Finding[] | Promise<readonly Finding[]>,
+): Promise<readonly (Finding & { readonly code?: string })[]> {
+  try {
+    return await check()
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return [{ topic, status: 'failed', text: error.message, code: error.code }]
+  }
+}
+
+/** Waits for work that may hang on the network or on DNS. @throws Fault net/timeout */
+export async function inTime<T>(what: string, work: Promise<T>, timeoutMs = CHECK_TIMEOUT_MS): Promise<T> {
+  const { promise, reject } = Promise.withResolvers<never>()
+  const message = `no response from ${what} within ${timeoutMs / 1_000} s: check the address, DNS and the firewall`
+  const timer = setTimeout(() => reject(new Fault('net/timeout', message)), timeoutMs)
+  return Promise.race([work, promise]).finally(() => clearTimeout(timer))
+}
+
+export function formatMs(ms: number): string {
+  return `${ms.toFixed(ms < 10 ? 1 : 0)} ms`
+}

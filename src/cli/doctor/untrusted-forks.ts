@@ -1,0 +1,38 @@
+/** Describes the forks of a chain that would send calls to the node. */
+import { lacksRules } from '#ethereum/chain/fork/fork-schedule.ts'
+import { type ChainConfig, describeFork, hasReached, type ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'
+import { LACKING_RULES_REMEDY } from '#master/rules/chain-config.ts'
+
+/**
+ * Names the active and upcoming forks that are unknown or untested, and what to do about them. Returns undefined if
+ * there are none. A running cluster may trust them all the same, by its evidence or its setting.
+ */
+export function describeUntrustedForks(
+  { unknownForks, untestedForks = [], json }: ChainConfig,
+  head: ChainPoint,
+): { readonly text: string; readonly remedy: string } | undefined {
+  const isActive = (fork: ScheduledFork): boolean => hasReached(head, fork)
+  const [unknown, untested] = [unknownForks.filter(isActive), untestedForks.findLast(isActive)]
+  const upcoming = [...unknownForks, ...untestedForks].filter((fork) => !isActive(fork))
+  const names = (forks: readonly ScheduledFork[]): string => forks.map(describeFork).join(', ')
+  const ahead = `the node schedules ${names(upcoming)}, for which this release has no trusted rules`
+  const reason =
+    unknown.length > 0
+      ? `this release does not know ${names(unknown)}`
+      : untested && `the rules of ${describeFork(untested)} have never run against a real node`
+  if (reason === undefined)
+    return upcoming.length === 0
+      ? undefined
+      : {
+          text: ahead,
+          remedy:
+            'upgrade drover before that fork, or the node will serve estimates, traces, fees and some calls',
+        }
+  return {
+    text: `${reason}, so the node may have to serve estimates, traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
+    remedy: unknown.some((fork) => lacksRules(fork, json))
+      ? LACKING_RULES_REMEDY
+      : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/hard-fork.md)',
+  }
+}

@@ -1,0 +1,231 @@
+/**
+ * Creates the built-in control store among gateways that know only each other's addresses, and keeps its voters in line
+ * with that list.
+ *
+ * Only the gateway with the lowest address creates a store, with itself as the one member, and only after every other listed
+ * gateway has responded that it belongs to none. All others start empty and add themselves through Raft. Two gateways that list
+ * each other therefore never create two stores, however the list grows, shrinks or is reordered.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import { createProblemLog, type Logger } from '#base/io/logger.ts'
+import type { MemberAddress } from '#cluster/control/codec/raft-messages.ts'
+import type { Random } from '#base/io/random.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { MemberSpec, Topology } from './requests.ts'
+
+const RETRY_MS = 250
+const RECHECK_MS = 5_000
+const SLOW_RETRY_MS = 1_000
+/** Gateways start in any order, so a shorter wait is not logged. */
+const QUIET_MS = 2_000
+const VOTERS = 3
+/** Nine digits make it unlikely that a gateway ever draws an id that the store has seen. */
+const [ID_MIN, IDS] = [100_000_000, 900_000_000]
+
+export interface Candidate {
+  /** This gateway's advertised address. */
+  readonly address: string
+  /** The addresses of all gateways that embed a member, including this one. */
+  readonly listed: readonly string[]
+}
+
+export interface BootstrapDeps {
+  /** Sends one request to the member at `address`, without following a redirect. @throws Fault */
+  readonly ask: (
+    address: string,
+    request:
+      | { readonly kind: 'members' }
+      | { readonly kind: 'changeMembers'; readonly assignments: readonly MemberSpec[] },
+  ) => Promise<Topology>
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/**
+ * Returns a member's id and, if it is to create the store, the initial members. A member with an empty data directory may
+ * have to wait for the other gateways.
+ */
+export async function identifyMember(
+  { storedId, ...candidate }: Candidate & { readonly storedId: number | undefined },
+  deps: BootstrapDeps & { readonly random: Random },
+  signal: AbortSignal,
+): Promise<{ readonly id: number; readonly initialMembers: readonly MemberAddress[] }> {
+  if (storedId !== undefined) return { id: storedId, initialMembers: [] }
+  const id = drawMemberId(deps.random)
+  if (!(await shouldCreateStore(candidate, deps, signal))) return { id, initialMembers: [] }
+  deps.log.info('creating the control store', { gateways: candidate.listed })
+  return { id, initialMembers: [{ id, address: candidate.address }] }
+}
+
+/** Draws the id of a new member. */
+export function drawMemberId(random: Random): number {
+  return ID_MIN + Math.floor(random.unit() * IDS)
+}
+
+/**
+ * Returns whether a member may discard its files: the others have a leader and a responsive majority, and thus every
+ * committed entry. A standalone member can rejoin only in the place of a member with its address, so there must be one.
+ */
+export async function canRejoin(
+  { address, listed, isStandalone }: Candidate & { readonly isStandalone: boolean },
+  deps: BootstrapDeps,
+): Promise<boolean> {
+  try {
+    const { topology } = await findLeader(
+      listed.filter((other) => other !== address),
+      deps,
+    )
+    if (isStandalone && !topology.members.some((member) => member.address === address)) return false
+    const voters = topology.members.filter(({ as }) => as === 'voter')
+    return (
+      2 * voters.filter((voter) => voter.isResponsive && voter.address !== address).length > voters.length
+    )
+  } catch (error) {
+    if (error instanceof Fault) return false
+    throw error
+  }
+}
+
+async function shouldCreateStore(
+  { address, listed }: Candidate,
+  deps: BootstrapDeps,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { clock, log } = deps
+  if (!listed.includes(address) || listed.some((other) => other < address)) return false
+  const others = listed.filter((other) => other !== address)
+  const waiting = createProblemLog(log, {
+    message: 'waiting for the other gateways: the control store is created once all of them have started',
+    resolved: 'the other gateways have responded',
+  })
+  for (const sinceMs = clock.nowMs(); ; await clock.sleep(RETRY_MS, signal)) {
+    const responses = await askAll(others, deps)
+    const exists = responses.some((response) => !(response instanceof Fault) && response.store !== undefined)
+    const errors = responses.filter((response) => response instanceof Fault)
+    if (exists || errors.length === 0) {
+      waiting.resolved()
+      return !exists
+    }
+    if (clock.nowMs() - sinceMs > QUIET_MS)
+      waiting.report({
+        gateways: others.filter((_, i) => responses[i] instanceof Fault),
+        error: errors[0]?.message,
+      })
+  }
+}
+
+/**
+ * Makes a running member a voter if the store needs it, now or later. Runs until `signal` is aborted.
+ *
+ * @param onSettled called whenever the store has a leader and needs no change from this member
+ * @param plan chooses the change, by default as a gateway does
+ */
+export async function maintainMembership(
+  self: Candidate & { readonly id: number },
+  deps: BootstrapDeps & { readonly onSettled: () => void; readonly plan?: typeof planChange },
+  signal: AbortSignal,
+): Promise<never> {
+  const { ask, clock, log, onSettled, plan = planChange } = deps
+  const failing = createProblemLog(log, {
+    job: 'control-join',
+    message: 'cannot join the control store yet',
+    resolved: 'joined the control store',
+  })
+  let hasSettled = false
+  let sinceMs = clock.nowMs()
+  const pauseMs = (): number =>
+    hasSettled ? RECHECK_MS : clock.nowMs() - sinceMs > QUIET_MS ? SLOW_RETRY_MS : RETRY_MS
+  for (; ; await clock.sleep(pauseMs(), signal)) {
+    try {
+      const { address, topology } = await findLeader([...new Set([...self.listed, self.address])], deps)
+      const assignments = plan(self, topology)
+      if (assignments.length > 0) {
+        if (hasSettled) sinceMs = clock.nowMs()
+        hasSettled = false
+        await ask(address, { kind: 'changeMembers', assignments })
+      }
+      failing.resolved()
+      hasSettled = true
+      onSettled()
+    } catch (error) {
+      if (!(error instanceof Fault) || signal.aborted) throw error
+      // The member itself reports a store that loses its leader later.
+      if (!hasSettled && clock.nowMs() - sinceMs > QUIET_MS) failing.report({ error: error.message })
+    }
+  }
+}
+
+/**
+ * Returns the change that a member asks of the leader. The first three listed gateways vote, or only the first of fewer,
+ * because a second voter would add a point of failure. A voter stays as long as it is listed or responds.
+ */
+function planChange(
+  { id, address, listed }: Candidate & { readonly id: number },
+  { members }: Topology,
+): MemberSpec[] {
+  const own = members.find((member) => member.id === id)
+  if (own !== undefined && own.address !== address) return [{ id, as: own.as, address }]
+  const voters = members.filter((member) => member.as === 'voter')
+  const isGone = (member: (typeof members)[number]): boolean =>
+    member.id !== id &&
+    (member.address === address || (!listed.includes(member.address) && member.isResponsive === false))
+  // A gateway returns with a new id if it has lost its disk, or was restarted before the leader could reach it.
+  const former = members.filter((member) => member.id !== id && member.address === address)
+  const remaining = voters.filter((voter) => !isGone(voter))
+  const vacancies = (listed.length < VOTERS ? 1 : VOTERS) - remaining.length
+  const successors = listed
+    .filter((other) => !remaining.some((voter) => voter.address === other))
+    .slice(0, Math.max(0, vacancies))
+  if (own?.as === 'voter' || !successors.includes(address)) return []
+  const gone = former.some(({ as }) => as === 'voter') ? [] : voters.filter(isGone).slice(0, 1)
+  const removals = [...former, ...gone].map((member) => ({ id: member.id, as: 'removed' }) as const)
+  return [{ id, as: 'voter', address }, ...removals]
+}
+
+/** Returns the change with which a member takes the place of those that had its address before. */
+export function planReplacement({ id, address }: MemberAddress, { members }: Topology): MemberSpec[] {
+  const former = members.filter((member) => member.id !== id && member.address === address)
+  if (former.length === 0) return []
+  const as = former.some((member) => member.as === 'voter') ? 'voter' : 'learner'
+  return [{ id, as, address }, ...former.map((member) => ({ id: member.id, as: 'removed' }) as const)]
+}
+
+/** Returns the address at which the leader responded, which is newer than the one in the store if it has moved. */
+async function findLeader(
+  listed: readonly string[],
+  deps: BootstrapDeps,
+): Promise<{ address: string; topology: Topology }> {
+  const responses = await askAll(listed, deps)
+  const reports = listed.flatMap((address, i) => {
+    const topology = responses[i]
+    return topology === undefined || topology instanceof Fault || topology.leader === 0
+      ? []
+      : { address, topology }
+  })
+  const [newest] = reports.toSorted(
+    (a, b) => b.topology.term - a.topology.term || Number(isLeader(b)) - Number(isLeader(a)),
+  )
+  if (newest !== undefined && isLeader(newest)) return newest
+  const address = newest?.topology.members.find(({ id }) => id === newest.topology.leader)?.address
+  if (address !== undefined) {
+    const found = { address, topology: await deps.ask(address, { kind: 'members' }) }
+    if (isLeader(found)) return found
+  }
+  const silent = listed.filter((_, i) => responses[i] instanceof Fault)
+  throw new Fault(
+    'control/no-leader',
+    `the control store has no leader${silent.length > 0 ? `; no response from ${silent.join(', ')}` : ''}`,
+  )
+}
+
+function isLeader({ topology }: { readonly topology: Topology }): boolean {
+  return topology.leader === topology.id
+}
+
+function askAll(addresses: readonly string[], { ask }: BootstrapDeps): Promise<(Topology | Fault)[]> {
+  const keepFault = (error: unknown): Fault => {
+    if (error instanceof Fault) return error
+    throw error
+  }
+  return Promise.all(addresses.map((address) => ask(address, { kind: 'members' }).catch(keepFault)))
+}

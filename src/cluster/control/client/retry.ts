@@ -1,0 +1,75 @@
+/** Retry with jittered backoff, shared by the Raft and etcd clients of the control store. */
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Random } from '#base/io/random.ts'
+
+export interface RetryTimeouts {
+  /** Timeout of the whole call, including retries. */
+  readonly timeoutMs: number
+  /** Timeout of the first attempt. Later attempts get more time. */
+  readonly attemptMs: number
+}
+
+export interface RetryDeps {
+  readonly clock: Clock
+  readonly random: Random
+}
+
+const TRANSIENT_CODES: ReadonlySet<string | undefined> = new Set([
+  'net/unreachable',
+  'net/timeout',
+  'net/lost',
+  'control/busy',
+  'control/no-leader',
+])
+const PAUSE_MIN_MS = 4
+/** Cap of the retry backoff, which is about an eighth of the time since the first attempt. */
+const BACKOFF_MAX_MS = 1_000
+
+/**
+ * Runs `attempt` until it succeeds or the call times out. The backoff grows with the elapsed time, so the end
+ * of a short election is noticed quickly and a long outage costs little.
+ *
+ * @throws Fault control/unavailable on timeout, or any non-transient Fault of `attempt`
+ */
+export async function retry<T>(
+  { timeoutMs, attemptMs }: RetryTimeouts,
+  { clock, random }: RetryDeps,
+  attempt: (timeoutMs: number) => Promise<T>,
+): Promise<T> {
+  const startMs = clock.nowMs()
+  let cause: unknown = 'earlier writes used up the timeout'
+  for (let elapsedMs = 0; elapsedMs < timeoutMs; elapsedMs = clock.nowMs() - startMs) {
+    try {
+      return await attempt(Math.min(attemptMs + elapsedMs / 2, timeoutMs - elapsedMs))
+    } catch (error) {
+      if (!isTransient(error)) throw error
+      cause = error
+    }
+    await clock.sleep(Math.min(PAUSE_MIN_MS + elapsedMs / 8, BACKOFF_MAX_MS) * (1 - random.unit() / 2))
+  }
+  throw new Fault(
+    'control/unavailable',
+    `control store request timed out: ${messageOf(cause)}`,
+    {},
+    { cause },
+  )
+}
+
+/**
+ * Awaits one poll of a watch. Resolves to undefined as soon as the signal is aborted, or if the store is
+ * unavailable.
+ */
+export function awaitPoll<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  const { promise, resolve, reject } = Promise.withResolvers<T | undefined>()
+  const leave = (): void => resolve(undefined)
+  signal.addEventListener('abort', leave)
+  work.then(resolve, (error: unknown) =>
+    faultCode(error) === 'control/unavailable' ? leave() : reject(error),
+  )
+  return promise.finally(() => signal.removeEventListener('abort', leave))
+}
+
+export function isTransient(error: unknown): boolean {
+  return TRANSIENT_CODES.has(faultCode(error))
+}

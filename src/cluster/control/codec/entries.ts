@@ -1,0 +1,17 @@
+/**
+ * Encoding of Raft entries in messages and in the journal: each entry's data follows the JSON on a line of
+ * its own. The data is itself JSON, and inside a string it would be escaped and unescaped at every hop.
+ */
+import { assert } from '#base/lib/assert.ts'
+import type { Entry } from '#cluster/control/raft/messages.ts'
+
+export function withoutData(entries: readonly Entry[]): { entries: Entry[]; lines: string[] } {
+  const lines = entries.map(({ data }) => data)
+  assert(!lines.some((line) => line.includes('\n')), 'entry data must not contain a newline')
+  return { entries: entries.map((entry) => ({ ...entry, data: '' })), lines }
+}
+
+export function withData(entries: readonly Entry[], lines: readonly string[]): Entry[] {
+  assert(entries.length === lines.length, 'each entry must have one data line')
+  return entries.map((entry, i) => ({ ...entry, data: lines[i] as string }))
+}

@@ -1,0 +1,175 @@
+/**
+ * Low-level client of etcd's JSON API, with failover between members. The API encodes bytes as base64 and
+ * 64-bit integers as strings, and omits empty fields.
+ */
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { afterGrace } from '#base/io/pauses.ts'
+import type { PeerTable } from '#cluster/net/peers.ts'
+import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
+import { type EtcdMember, EtcdMembers } from './members.ts'
+
+export interface EtcdKeyValue {
+  readonly key: string
+  readonly value?: string
+  readonly mod_revision: string
+}
+
+/** The fields that Drover reads, across all response types. */
+export interface EtcdResponse {
+  readonly header?: { readonly revision: string; readonly cluster_id?: string; readonly member_id?: string }
+  readonly kvs?: readonly EtcdKeyValue[]
+  readonly responses?: readonly { readonly response_range?: EtcdResponse }[]
+  readonly TTL?: string
+  readonly events?: readonly { readonly type?: 'DELETE'; readonly kv: EtcdKeyValue }[]
+  readonly created?: boolean
+  readonly canceled?: boolean
+  readonly compact_revision?: string
+}
+
+/** gRPC status codes. */
+export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
+const [EXHAUSTED, OUT_OF_RANGE] = [8, 11]
+const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
+const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
+
+/** A call takes a round trip to the member, and another from there to a quorum. */
+const CALL_TIMEOUTS = 2
+
+export interface EtcdDeps {
+  readonly gateway: EtcdGateway
+  readonly clock: Clock
+  /** Receives a row for each member. */
+  readonly peers?: PeerTable | undefined
+}
+
+type Request = Parameters<EtcdGateway['post']>[1]
+
+/** Any etcd member accepts any call, so this client sticks to one member until it fails. */
+export class EtcdApi {
+  readonly #members: EtcdMembers
+  readonly #deps: EtcdDeps
+
+  constructor(
+    { addresses, namespace }: { readonly addresses: readonly string[]; readonly namespace: string },
+    deps: EtcdDeps,
+  ) {
+    this.#deps = deps
+    // The member responds by itself, provided that it has a leader.
+    const probe = {
+      path: 'kv/range',
+      body: { key: toEtcd(`${namespace}/`), serializable: true },
+      needsLeader: true,
+    }
+    this.#members = new EtcdMembers(addresses, {
+      ...deps,
+      probe: (member, timeoutMs) => this.#callAt(member, probe, timeoutMs),
+    })
+  }
+
+  /** Number of times that the member in use has failed. */
+  get failovers(): number {
+    return this.#members.failovers
+  }
+
+  /**
+   * Makes one attempt at a call. A distant member gets more time than `timeoutMs`.
+   *
+   * @returns the response, or undefined if the call refers to a lease that has ended, or to a compacted revision.
+   * @throws Fault net/*, control/no-leader, control/full, control/etcd
+   */
+  async call(path: string, body: object, timeoutMs: number): Promise<EtcdResponse | undefined> {
+    const member = this.#members.current()
+    const { roundTrip } = member
+    const neededMs = roundTrip.smoothedMs() === undefined ? 0 : CALL_TIMEOUTS * roundTrip.timeoutMs()
+    const needsLeader = !('serializable' in body && body.serializable)
+    try {
+      return await this.#callAt(member, { path, body, needsLeader }, Math.max(timeoutMs, neededMs))
+    } catch (error) {
+      this.#members.failed(member)
+      if (faultCode(error) === 'net/response-too-large')
+        throw new Fault('control/too-many', 'the list is too long: use a longer prefix')
+      throw error
+    }
+  }
+
+  /** Yields the responses to a streaming call, until `stop` is aborted or the member goes down. */
+  stream(path: string, body: object, stop: AbortController): AsyncGenerator<EtcdResponse | undefined> {
+    return this.#post(this.#members.current(), { path, body, needsLeader: true }, stop)
+  }
+
+  close(): void {
+    this.#members.close()
+    this.#deps.gateway.close()
+  }
+
+  async #callAt(member: EtcdMember, request: Request, timeoutMs: number): Promise<EtcdResponse | undefined> {
+    const stop = new AbortController()
+    const timer = afterGrace(this.#deps.clock, timeoutMs, () => stop.abort())
+    try {
+      const responses: (EtcdResponse | undefined)[] = []
+      for await (const response of this.#post(member, request, stop)) responses.push(response)
+      if (responses.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
+      return responses[0]
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  async *#post(
+    { address, requests }: EtcdMember,
+    request: Request,
+    stop: AbortController,
+  ): AsyncGenerator<EtcdResponse | undefined> {
+    requests.add(stop)
+    try {
+      for await (const document of this.#deps.gateway.post(address, request, stop.signal))
+        yield parseResponse(document, address)
+    } finally {
+      requests.delete(stop)
+    }
+  }
+}
+
+/** Unwraps a response document. Streams wrap responses in `result` and errors in `error`. */
+function parseResponse(document: unknown, address: string): EtcdResponse | undefined {
+  const wrapped = (document ?? {}) as { result?: object; error?: object }
+  const response: EtcdResponse & { code?: number; message?: string } =
+    wrapped.result ?? wrapped.error ?? wrapped
+  if (response.header !== undefined) return response
+  const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = response
+  if (code === NOT_FOUND && message.includes('lease')) return undefined
+  if (code === OUT_OF_RANGE && message.includes('compacted')) return undefined
+  const description = `etcd at ${address} returned an error: ${message}`
+  if (message.includes('space exceeded')) throw new Fault('control/full', description)
+  throw TRANSIENT_CODES.includes(code)
+    ? new Fault('control/no-leader', description)
+    : new Fault('control/etcd', description)
+}
+
+const latin1 = (text: string): string =>
+  /^[ -~]*$/.test(text) ? text : Array.from(utf8(text), (byte) => String.fromCharCode(byte)).join('')
+
+export function toEtcd(text: string): string {
+  return btoa(latin1(text))
+}
+
+/** Decodes a base64 key or value. @throws Fault control/etcd if it is not UTF-8 */
+export function fromEtcd(base64 = ''): string {
+  try {
+    return fromUtf8(Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)))
+  } catch (cause) {
+    throw new Fault(
+      'control/etcd',
+      "invalid UTF-8 in etcd: another program has written to Drover's keys",
+      {},
+      { cause },
+    )
+  }
+}
+
+/** Returns the etcd range of all keys with a prefix. Byte 255 never occurs in UTF-8, so it ends the range. */
+export function rangeOf(prefix: string): { key: string; range_end: string } {
+  return { key: toEtcd(prefix), range_end: btoa(`${latin1(prefix)}\xff`) }
+}

@@ -1,0 +1,45 @@
+/**
+ * Finds out whether etcd discards its old revisions. By default it keeps them all, so regular writes would exhaust its
+ * quota. Drover does not compact it, because other programs may need their history.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type EtcdApi, toEtcd } from './api.ts'
+
+/** About 100 MB of head records. */
+export const REVISIONS_MAX = 40_000
+const PROBE_INTERVAL_MS = 60_000
+const PROBE_TIMEOUT_MS = 5_000
+export const COMPACTION_REMEDY =
+  'start it with --auto-compaction-mode=revision --auto-compaction-retention=10000'
+
+/**
+ * Returns a function that takes the current revision, and tells whether etcd is known to keep fewer than `revisionsMax`.
+ * It reads `key` at an old revision in the background.
+ */
+export function trackCompaction(
+  key: string,
+  { api, clock, log }: { readonly api: EtcdApi; readonly clock: Clock; readonly log?: Logger },
+  revisionsMax = REVISIONS_MAX,
+): (current: number) => boolean {
+  let [compacted, dueMs, hasWarned] = [0, -Infinity, false]
+  const probe = async (revision: number): Promise<void> => {
+    dueMs = clock.nowMs() + PROBE_INTERVAL_MS
+    try {
+      const isKept =
+        (await api.call('kv/range', { key: toEtcd(key), revision }, PROBE_TIMEOUT_MS)) !== undefined
+      if (!isKept) compacted = revision
+      else if (!hasWarned)
+        log?.warn(`etcd keeps too many revisions to record the served head: ${COMPACTION_REMEDY}`)
+      hasWarned = isKept
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error // other calls report an etcd that is down
+    }
+  }
+  return (current) => {
+    const old = current - revisionsMax / 2
+    if (old > compacted && clock.nowMs() >= dueMs) void probe(old)
+    return current < compacted + revisionsMax
+  }
+}

@@ -1,0 +1,52 @@
+/**
+ * Raft follower: handles appends, heartbeats and snapshots from the leader of the current term (paper §5.3,
+ * §7).
+ */
+import { assert } from '#base/lib/assert.ts'
+import { Log } from './log.ts'
+import type { MemberId } from './membership.ts'
+import type { Body, BodyOf } from './messages.ts'
+import { become, type Raft, send } from './state.ts'
+
+export function onLeaderMessage(
+  raft: Raft,
+  leader: MemberId,
+  body: BodyOf<'append' | 'heartbeat' | 'snapshot'>,
+): void {
+  assert(raft.role.kind !== 'leader', 'a term must have only one leader')
+  if (raft.role.kind !== 'follower') become(raft, { kind: 'follower' })
+  raft.leader = leader
+  raft.elapsedTicks = 0
+  if (body.kind === 'append') send(raft, leader, onAppend(raft, body))
+  else if (body.kind === 'heartbeat') send(raft, leader, onHeartbeat(raft, body))
+  else send(raft, leader, onSnapshot(raft, body))
+}
+
+function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>): Body {
+  if (previous.index < log.commit) return { kind: 'appended', index: log.commit }
+  if (!log.has(previous))
+    return { kind: 'mismatch', index: previous.index, hint: log.lastPossibleMatch(previous) }
+  // A delayed append must not truncate entries from a newer one.
+  for (const entry of entries) if (!log.has(entry)) log.put(entry)
+  const index = previous.index + entries.length
+  log.commitTo(Math.min(commit, index))
+  return { kind: 'appended', index }
+}
+
+function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heartbeat'>): Body {
+  raft.log.commitTo(commit)
+  raft.leaseTicks = raft.options.electionTicks
+  return { kind: 'heartbeatReply', round, cause, leaseUntilMs: sentMs + raft.options.leaseMs }
+}
+
+function onSnapshot(raft: Raft, { mark }: BodyOf<'snapshot'>): Body {
+  // Keep the entries after a matching one, because the leader may have counted them.
+  if (raft.log.has(mark)) raft.log.commitTo(mark.index)
+  if (mark.index > raft.log.commit) {
+    raft.log = new Log(mark, [])
+    raft.membership = mark.membership
+    raft.snapshot = raft.out.install = mark
+    raft.isInstalling = true
+  }
+  return { kind: 'appended', index: raft.log.commit }
+}

@@ -1,0 +1,80 @@
+/**
+ * Request handler of the control store: dispatches a validated request from the `control` service or from
+ * HTTP.
+ */
+import { controlLimits, LONG_POLL_MS } from '#cluster/control/client/limits.ts'
+import {
+  errorReply,
+  type Reply,
+  type ControlRequest,
+  checkListSize,
+} from '#cluster/control/client/requests.ts'
+import type { Driver } from '#cluster/control/server/member/driver.ts'
+import type { Responder } from '#cluster/control/server/member/member.ts'
+import type { Store } from '#cluster/control/server/store/store.ts'
+import { transferLeadership, changeMembers, topologyOf } from './membership.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+
+/** A partitioned member rejects its watchers after this time. */
+const WATCH_READ = { read: { staleMs: LONG_POLL_MS / 2 } }
+
+export function handleRequest(
+  { member, reads, writes, watches, persistence }: Driver,
+  request: ControlRequest,
+  respond: Responder,
+): void {
+  const { scope, dataDir } = member
+  if (scope.signal.aborted) return respond(errorReply('control/no-leader', 'this member is stopping'))
+  switch (request.kind) {
+    case 'get':
+      return reads.whenReadable(
+        request,
+        () => respond({ revision: member.store.revision, item: member.store.get(request.key) }),
+        respond,
+      )
+    case 'list':
+      return reads.whenReadable(
+        request,
+        () => reads.queueScan(() => respond(listOf(member.store, request.prefix)), respond),
+        respond,
+      )
+    case 'changes':
+      return reads.whenReadable(
+        { ...WATCH_READ, atLeast: request.after },
+        () => watches.add(request, respond),
+        respond,
+      )
+    case 'run':
+      return writes.submit(request, respond)
+    case 'members':
+      return respond(topologyOf(member))
+    // Confirm leadership first: a deposed leader must not report a change as complete.
+    case 'changeMembers':
+      return reads.whenReadable({}, () => respond(changeMembers(member, request.assignments)), respond)
+    case 'transfer':
+      return reads.whenReadable({}, () => respond(transferLeadership(member, request.to)), respond)
+    case 'snapshot':
+      return scope.spawn('take a snapshot for an operator', async () => {
+        const snapshotting = persistence.snapshot()
+        if (snapshotting === undefined)
+          return respond(errorReply('control/busy', 'another snapshot is being written'))
+        await snapshotting
+        const { mark, files } = dataDir.snapshots.manifest
+        respond({ index: mark.index, files })
+      })
+    case 'chunk':
+      return scope.spawn('read a snapshot', async () => {
+        const chunk = await dataDir.snapshots.chunk(request.name, request.offset).catch((error: unknown) => {
+          if (faultCode(error) !== 'control/damaged') throw error
+          member.log.error('rewriting a damaged snapshot', { error: messageOf(error) })
+          persistence.repair()
+        })
+        respond(chunk ?? errorReply('control/too-old', 'the snapshot is no longer available'))
+      })
+  }
+}
+
+function listOf(store: Store, prefix: string): Reply {
+  const items = store.list(prefix, controlLimits.controlListMax.value)
+  return checkListSize(items) ?? { revision: store.revision, items }
+}

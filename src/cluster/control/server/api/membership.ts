@@ -1,0 +1,168 @@
+/**
+ * Handles an operator's membership changes and leadership transfers. Each request states a target. The leader
+ * takes one step towards it and returns `control/busy` until it is reached, so a request is safe to repeat,
+ * even on the next leader.
+ */
+import { controlLimits } from '#cluster/control/client/limits.ts'
+import {
+  type ErrorReply,
+  errorReply,
+  type MemberSpec,
+  type Topology,
+} from '#cluster/control/client/requests.ts'
+import {
+  applyMembershipChange,
+  type Membership,
+  membersOf,
+  reachedByQuorum,
+  memberRoleOf,
+} from '#cluster/control/raft/membership.ts'
+import { propose } from '#cluster/control/raft/proposals.ts'
+import { type Member, redirect } from '#cluster/control/server/member/member.ts'
+import { quotaOf } from '#cluster/control/server/member/writes.ts'
+import { entryData } from '#cluster/control/server/store/store.ts'
+
+/**
+ * A learner may be promoted once it lags by at most this many entries, because it will not delay commits for
+ * long (Raft thesis §4.2.1).
+ */
+const LAG_ENTRIES_MAX = 16
+
+const invalid = (reason: string): ErrorReply => errorReply('control/members', reason)
+const notYet = (reason: string): ErrorReply => errorReply('control/busy', reason)
+
+export function topologyOf(member: Member): Topology {
+  const { raft, store, dataDir } = member
+  const members = membersOf(raft.membership).flatMap((id) => {
+    const address = store.addresses.get(id)
+    return address === undefined
+      ? []
+      : [{ id, address, as: memberRoleOf(raft.membership, id), ...healthOf(member, id) }]
+  })
+  return {
+    id: raft.options.id,
+    store: dataDir.identity.store,
+    term: raft.term,
+    commit: raft.log.commit,
+    leader: raft.leader,
+    members,
+  }
+}
+
+function healthOf(
+  { raft, clock, settings }: Member,
+  id: number,
+): { match: number; isResponsive: boolean } | undefined {
+  const progress = raft.role.kind === 'leader' ? raft.role.progress.get(id) : undefined
+  return (
+    progress && {
+      match: progress.match,
+      isResponsive: id === settings.id || progress.leaseUntilMs > clock.nowMs(),
+    }
+  )
+}
+
+function isReady(member: Member, id: number): boolean {
+  const health = healthOf(member, id)
+  return (
+    health?.isResponsive === true &&
+    health.match > 0 &&
+    health.match + LAG_ENTRIES_MAX >= member.raft.log.commit
+  )
+}
+
+export function successorOf(member: Member): number | undefined {
+  return member.raft.membership.voters.find((id) => id !== member.settings.id && isReady(member, id))
+}
+
+export function transferLeadership(member: Member, to: number): Topology | ErrorReply {
+  const { raft } = member
+  if (raft.role.kind !== 'leader') return redirect(member)
+  if (to === raft.leader) return topologyOf(member)
+  if (memberRoleOf(raft.membership, to) !== 'voter')
+    return invalid(`member ${to} is not a voter: see \`drover control members\``)
+  if (!isReady(member, to)) return notYet(`member ${to} is unresponsive or behind`)
+  member.step({ kind: 'transfer', member: to })
+  return notYet(`leadership transfer to member ${to} is in progress`)
+}
+
+export function changeMembers(member: Member, specs: readonly MemberSpec[]): Topology | ErrorReply {
+  const { role, membership, log } = member.raft
+  if (role.kind !== 'leader') return redirect(member)
+  if (role.changeIndex > log.applied || membership.outgoing.length > 0)
+    return notYet('a membership change is in progress')
+  const target = applyMembershipChange(membership, { transition: 'through', assignments: specs })
+  if (typeof target === 'string') return invalid('cannot remove the last voter')
+  const problem = validateChange(specs, { ...target, outgoing: [] }, member)
+  if (problem !== undefined) return invalid(problem)
+  const outstanding = specs.filter(({ id, as }) => memberRoleOf(membership, id) !== as)
+  const moved = specs.find(
+    ({ id, address }) =>
+      address !== undefined && member.store.addresses.has(id) && member.store.addresses.get(id) !== address,
+  )
+  if (moved !== undefined) return proposeAddress(member, moved)
+  if (outstanding.length === 0) return topologyOf(member)
+  const newMembers = outstanding.filter(({ id }) => memberRoleOf(membership, id) === 'removed')
+  if (newMembers.length > 0)
+    return proposeChange(
+      member,
+      newMembers.map((spec) => ({ ...spec, as: 'learner' })),
+    )
+  const lagging = outstanding.find(({ id, as }) => as === 'voter' && !isReady(member, id))
+  if (lagging !== undefined)
+    return notYet(
+      `member ${lagging.id} remains a learner until it responds and has caught up: start it and try again`,
+    )
+  if (reachedByQuorum(target, (id) => Number(isReady(member, id))) === 0)
+    return notYet('too few of the remaining voters are responsive: remove dead members first')
+  const successor = target.voters.includes(member.settings.id)
+    ? undefined
+    : membership.voters.find((id) => target.voters.includes(id) && isReady(member, id))
+  return successor === undefined ? proposeChange(member, outstanding) : transferLeadership(member, successor)
+}
+
+function validateChange(
+  specs: readonly MemberSpec[],
+  target: Membership,
+  { raft, store }: Member,
+): string | undefined {
+  const membersMax = controlLimits.controlMembersMax.value
+  const present = new Set([...membersOf(raft.membership), ...membersOf(target)])
+  if (present.size > membersMax) return `a store has at most ${membersMax} members`
+  if (new Set(specs.map(({ id }) => id)).size < specs.length) return 'a member is listed twice'
+  for (const { id, as, address } of specs) {
+    const known = store.addresses.get(id)
+    if (known === undefined) {
+      if (as === 'removed' || address === undefined) return `there is no member ${id}`
+    } else if (as !== 'removed' && memberRoleOf(raft.membership, id) === 'removed')
+      return `id ${id} has been used before: choose a new one`
+    const owner = membersOf(target).find((other) => other !== id && store.addresses.get(other) === address)
+    if (address !== undefined && owner !== undefined)
+      return `${address} is already the address of member ${owner}`
+  }
+  return undefined
+}
+
+/** Moves a member. One that responds at its old address stays there, because the new process must be a copy of it. */
+function proposeAddress(member: Member, { id, address }: MemberSpec): ErrorReply {
+  if (id !== member.settings.id && healthOf(member, id)?.isResponsive)
+    return invalid(`member ${id} still responds at ${member.store.addresses.get(id)}: stop it there first`)
+  propose(member.raft, {
+    data: entryData(quotaOf(member), [JSON.stringify({ kind: 'address', id, address })]),
+  })
+  member.wake()
+  return notYet('address change started')
+}
+
+function proposeChange(member: Member, specs: readonly MemberSpec[]): ErrorReply {
+  const operations = specs.flatMap(({ id, address }) =>
+    address === undefined ? [] : [JSON.stringify({ kind: 'address', id, address })],
+  )
+  const assignments = specs.map(({ id, as }) => ({ id, as }))
+  propose(member.raft, {
+    data: entryData(quotaOf(member), operations),
+    change: { transition: assignments.length > 1 ? 'through' : 'direct', assignments },
+  })
+  member.wake()
+  return notYet('membership change started')
+}

@@ -1,0 +1,237 @@
+/**
+ * Creates, restores and transfers a member's snapshot, which consists of a full file, increments and a
+ * manifest that lists them.
+ *
+ * New files are synced first, then the manifest is replaced, then old files are deleted. A crash at any point
+ * therefore leaves either the old snapshot or the new one. The caller must not run `create`, `fetch` and
+ * `adopt` concurrently.
+ */
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { DiskFile } from '#base/io/storage/disk.ts'
+import type { SnapshotMetadata } from '#cluster/control/raft/messages.ts'
+import type { Store } from '#cluster/control/server/store/store.ts'
+import { rowBytes, type Table } from '#cluster/control/server/store/table.ts'
+import { type Manifest, SNAPSHOT_NAME, type SnapshotFile } from '#cluster/control/codec/raft-messages.ts'
+import { damaged, type DiskDeps, writeMetadataFile } from './metadata-file.ts'
+import { CHUNK_HEAD_BYTES, encodeChunks, isValidChunk, readChunk, rowsOf } from './snapshot-file.ts'
+
+/** How long an old snapshot is kept after another member has requested it. */
+const SNAPSHOT_GRACE_MS = 10_000
+/** Files of an incremental snapshot; at this limit the next snapshot is a full one. */
+const SNAPSHOT_FILES_MAX = 64
+export const MANIFEST = 'manifest'
+/** Syncing a large file all at once would delay the journal's syncs on the same disk. */
+const SYNC_EVERY_CHUNKS = 64
+const RESTORE_SHARE_MAX = 1.5
+
+/**
+ * Chooses between a full and an incremental snapshot. Increments may add up to half of the full file. That
+ * alone does not bound a restore after many deletions, so all files together must also stay within 1.5 times
+ * the live data.
+ */
+export function nextKind(
+  files: readonly SnapshotFile[],
+  bytes: { readonly changed: number; readonly live: number },
+): 'full' | 'increment' {
+  const [full, ...increments] = files
+  if (full === undefined || files.length >= SNAPSHOT_FILES_MAX) return 'full'
+  const added = increments.reduce((sum, file) => sum + file.bytes, bytes.changed)
+  return added > full.bytes / 2 || full.bytes + added > RESTORE_SHARE_MAX * bytes.live ? 'full' : 'increment'
+}
+
+export class Snapshots {
+  manifest: Manifest
+  readonly #chunkBytes: number
+  readonly #deps: DiskDeps
+  /** Snapshots that other members are fetching, and until when they are kept. */
+  readonly #pinned = new Map<Manifest, number>()
+
+  constructor(manifest: Manifest, chunkBytes: number, deps: DiskDeps) {
+    this.manifest = manifest
+    this.#chunkBytes = chunkBytes
+    this.#deps = deps
+  }
+
+  /** Loads the snapshot into an empty store. @throws Fault control/damaged, disk/* */
+  async restore(store: Store): Promise<void> {
+    for (const { name, bytes } of this.manifest.files) {
+      const end = await this.#scan(name, (chunk) => {
+        for (const [table, row] of rowsOf(chunk)) store.restore(store.tables[table] as Table, row)
+      })
+      if (end !== bytes) throw damaged(`${name} is damaged at byte ${end}`)
+    }
+  }
+
+  /** Reads and checks the snapshot's files. It may run alongside any other method. @throws Fault control/damaged, disk/* */
+  async verify(): Promise<void> {
+    const { manifest } = this
+    for (const { name, bytes } of manifest.files) {
+      const read: DiskFile['read'] = (offset, length) =>
+        this.#deps.disk
+          .read(name, offset, length, 'uncached')
+          .catch((error: unknown) => (manifest === this.manifest ? Promise.reject(error) : new Uint8Array()))
+      const end = await this.#scan(name, () => {}, { read })
+      if (manifest !== this.manifest) return // its files may have been deleted
+      if (end < bytes) throw damaged(`${name} is damaged at byte ${end}`)
+    }
+  }
+
+  /**
+   * Writes a snapshot of the store as of this call. The store may be modified right away.
+   *
+   * @throws Fault disk/*
+   */
+  async create(store: Store, mark: SnapshotMetadata, forced?: 'full'): Promise<void> {
+    const { revision, tables } = store
+    const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
+    const kind = forced ?? nextKind(this.manifest.files, this.#sizesOf(tables))
+    const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
+    for (const table of tables) table.changed.clear()
+    // The name has a random part, because a member also holds files from other members.
+    const name = `snapshot-${mark.index}-${toHex(this.#deps.random.bytes(8)).slice(2)}.${kind}`
+    // A file left by a killed or failed run would keep a full disk full.
+    await this.#removeUnused([])
+    const chunks = encodeChunks(rows, this.#chunkBytes, this.#deps.checksum)
+    const bytes = await this.#write(name, 0, chunks).catch(async (error: unknown) => {
+      await this.#removeUnused([])
+      throw error
+    })
+    const files = [...(kind === 'full' ? [] : this.manifest.files), { name, bytes }]
+    await this.adopt({ mark, revision, addresses, files })
+  }
+
+  /**
+   * Downloads another member's snapshot files. Complete chunks that are already on disk, even from an earlier
+   * run, are not requested again.
+   */
+  async fetch(
+    { files }: Manifest,
+    requestChunk: (name: string, offset: number) => Promise<Uint8Array>,
+  ): Promise<void> {
+    const { checksum } = this.#deps
+    async function* rest({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
+      for (let offset = from; offset < bytes; ) {
+        const chunk = await requestChunk(name, offset)
+        if (!isValidChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
+          throw new Fault('handshake/protocol', `a chunk of ${name} arrived damaged`)
+        offset += chunk.length
+        yield chunk
+      }
+    }
+    await this.#removeUnused(files)
+    for (const file of files) {
+      const from = await this.#scan(file.name, () => {})
+      await this.#write(file.name, from, rest(file, from))
+    }
+  }
+
+  /** Makes files that were already written the current snapshot. @throws Fault disk/* */
+  async adopt(manifest: Manifest): Promise<void> {
+    await this.#deps.disk.syncDirectory()
+    await writeMetadataFile(MANIFEST, manifest, this.#deps)
+    this.manifest = manifest
+    await this.#removeUnused([])
+  }
+
+  /**
+   * Checks whether the files are much larger than the live data, as happens after deletions, which free a lot
+   * of space but write little log. An excess of one chunk is not worth a snapshot.
+   */
+  isBloated({ tables }: Store): boolean {
+    return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
+  }
+
+  pin(manifest = this.manifest): Manifest {
+    this.#pinned.set(manifest, this.#deps.clock.nowMs() + SNAPSHOT_GRACE_MS)
+    return manifest
+  }
+
+  /**
+   * Reads one chunk for a member that is fetching a snapshot.
+   *
+   * @returns undefined if the file is not pinned or the offset is invalid.
+   * @throws Fault control/damaged, disk/*
+   */
+  async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
+    const pinned = [...this.#pinned.keys()].filter(({ files }) => files.some((file) => file.name === name))
+    for (const manifest of pinned) this.pin(manifest)
+    if (pinned.length === 0) return undefined
+    const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#deps.checksum))
+    if (chunk !== undefined) return chunk
+    const end = await this.#scan(name, () => {})
+    if (pinned[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
+    throw damaged(`${name} is damaged at byte ${end}`)
+  }
+
+  #sizesOf(tables: readonly Table[]): { changed: number; live: number } {
+    let changed = 0
+    for (const table of tables) for (const row of table.changed.values()) changed += rowBytes(row)
+    changed += CHUNK_HEAD_BYTES * Math.ceil(changed / this.#chunkBytes)
+    return { changed, live: totalBytes(tables) }
+  }
+
+  /** Passes each valid chunk of a file to `onChunk`, and returns the offset after the last one. */
+  #scan(
+    name: string,
+    onChunk: (chunk: Uint8Array) => void,
+    reader?: Pick<DiskFile, 'read'>,
+  ): Promise<number> {
+    return this.#using(name, async (file) => {
+      for (let offset = 0; ; ) {
+        const chunk = await readChunk(reader ?? file, offset, this.#deps.checksum)
+        if (chunk === undefined) return offset
+        onChunk(chunk)
+        offset += chunk.length
+      }
+    })
+  }
+
+  #write(
+    name: string,
+    from: number,
+    chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
+  ): Promise<number> {
+    return this.#using(name, async (file) => {
+      if ((await file.size()) > from) await file.truncate(from)
+      let [end, count] = [from, 0]
+      // The next run must not resume on pages that a failed sync has left in the cache.
+      const sync = (): Promise<void> =>
+        file.sync().catch((error: unknown) => file.truncate(from).then(() => Promise.reject(error)))
+      for await (const chunk of chunks) {
+        await file.write(end, [chunk])
+        end += chunk.length
+        if (++count % SYNC_EVERY_CHUNKS === 0) await sync()
+      }
+      await sync()
+      return end
+    })
+  }
+
+  async #removeUnused(wanted: readonly SnapshotFile[]): Promise<void> {
+    const { disk, clock, log } = this.#deps
+    for (const [manifest, untilMs] of this.#pinned) if (untilMs < clock.nowMs()) this.#pinned.delete(manifest)
+    const kept = [...wanted, ...[this.manifest, ...this.#pinned.keys()].flatMap(({ files }) => files)]
+    for (const name of await disk.list()) {
+      if (!SNAPSHOT_NAME.test(name) || kept.some((file) => file.name === name)) continue
+      await disk
+        .remove(name)
+        .catch((error: unknown) =>
+          log.warn('cannot delete old snapshot file, will retry later', { name, error: messageOf(error) }),
+        )
+    }
+  }
+
+  async #using<T>(name: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
+    const file = await this.#deps.disk.open(name)
+    try {
+      return await use(file)
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+export function totalBytes(parts: readonly { readonly bytes: number }[]): number {
+  return parts.reduce((sum, { bytes }) => sum + bytes, 0)
+}

@@ -1,0 +1,154 @@
+/**
+ * Outbound connections from a control store member to its peers. Every member dials every other one, and
+ * sends only on the connections that it has dialled.
+ */
+import { ConnectionPool } from '#cluster/control/client/connections.ts'
+import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
+import { distanceMs } from '#cluster/net/distance.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { DialDeps } from '#cluster/net/dial.ts'
+import { membersOf } from '#cluster/control/raft/membership.ts'
+import type { Message } from '#cluster/control/raft/messages.ts'
+import { encodePeerMessage, type PeerMessage } from '#cluster/control/codec/raft-messages.ts'
+import type { Member } from './member.ts'
+import { withoutSuperseded } from './superseded.ts'
+
+/** Distinct members that this member will ever dial. */
+const KNOWN_MEMBERS_MAX = 1_024
+
+export class Peers {
+  readonly pool: ConnectionPool
+  /**
+   * Addresses that peers advertised for themselves. A lagging member does not find a new leader's address in
+   * its store.
+   */
+  readonly advertised = new Map<number, string>()
+  readonly #member: Member
+  readonly #outbox: Message[] = []
+  readonly #down = new Set<string>()
+  /**
+   * Handshake results by the address of each open connection. A connection may predate its member, because a
+   * new member can take over an old one's address.
+   */
+  readonly #hosts = new Map<string, ServerInfo>()
+
+  constructor(member: Member, { transport, peers }: Pick<DialDeps, 'transport' | 'peers'>) {
+    const {
+      settings: { id, secret },
+      dataDir: { identity },
+      clock,
+      random,
+    } = member
+    this.#member = member
+    this.pool = new ConnectionPool(
+      () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
+      {
+        transport,
+        peers,
+        clock,
+        random,
+        onHandshake: (address, host) => {
+          this.#hosts.set(address, host)
+          this.#recordJournal(Number(/^control (\d+)$/.exec(host.name)?.[1]))
+        },
+        onLost: (address, fault) => this.#onLost(address, fault),
+      },
+    )
+  }
+
+  addressOf(id: number): string | undefined {
+    const [stored, advertised] = [this.#member.store.addresses.get(id), this.advertised.get(id)]
+    // The leader may have moved in an entry that this member can only get by responding to it.
+    return id === this.#member.raft.leader ? (advertised ?? stored) : (stored ?? advertised)
+  }
+
+  /** Returns the round trip to the farthest connected voter. */
+  farthestVoterMs(): number {
+    const { voters } = this.#member.raft.membership
+    return Math.max(0, ...voters.map((id) => distanceMs(this.pool.roundTripTo(this.addressOf(id) ?? ''))))
+  }
+
+  /** Queues messages to other members until `flush`. Messages to this member are delivered immediately. */
+  send(messages: readonly Message[]): void {
+    const { settings, step } = this.#member
+    for (const message of messages)
+      if (message.to === settings.id) step({ kind: 'received', message })
+      else this.#outbox.push(message)
+  }
+
+  /**
+   * Sends the queued messages now, so that followers work while the leader responds to its clients, which
+   * takes milliseconds.
+   */
+  flush(): void {
+    if (this.#outbox.length === 0) return
+    for (const message of withoutSuperseded(this.#outbox.splice(0))) {
+      const address = this.addressOf(message.to)
+      if (address !== undefined && this.#recordJournal(message.to))
+        this.pool.send(address, encodePeerMessage(this.#toPeerMessage(message)))
+    }
+    this.pool.flush()
+  }
+
+  /** Probes all peers, which keeps the connections between followers ready for an election. */
+  probe(timeoutMs: number): void {
+    const { log, scope } = this.#member
+    const addresses = new Set(Array.from(this.#others(), ([, address]) => address))
+    for (const address of this.#down) if (!addresses.has(address)) this.#down.delete(address)
+    for (const [id, address] of this.#others()) {
+      this.#recordJournal(id)
+      scope.spawn('probe a member', async () => {
+        try {
+          await this.pool.request(address, { kind: 'members' }, timeoutMs)
+          if (this.#down.delete(address)) log.info('control store member is reachable again', { id, address })
+        } catch (error) {
+          if (!(error instanceof Fault) || scope.signal.aborted) throw error
+          if (!this.#down.has(address))
+            log.warn('control store member is unreachable', { id, error: error.message })
+          this.#down.add(address)
+        }
+      })
+    }
+  }
+
+  #toPeerMessage(message: Message): PeerMessage {
+    const { store, dataDir } = this.#member
+    const address = store.addresses.get(message.from)
+    if (message.body.kind !== 'snapshot') return { message, address }
+    const manifest = dataDir.snapshots.pin()
+    return { message: { ...message, body: { kind: 'snapshot', mark: manifest.mark } }, address, manifest }
+  }
+
+  #others(): [id: number, address: string][] {
+    const { raft, store, settings } = this.#member
+    const members = membersOf(raft.membership)
+    return [...store.addresses].filter(([id]) => id !== settings.id && members.includes(id))
+  }
+
+  /**
+   * Records the journal identity of the process at a member's address, before that process is sent a vote or
+   * an entry. A second process with the same id listens elsewhere, so it receives neither and cannot replace
+   * the first.
+   *
+   * @returns false if the limit of known members is reached, in which case the member is sent no messages.
+   */
+  #recordJournal(id: number): boolean {
+    const { dataDir, scope } = this.#member
+    const { journals } = dataDir.identity
+    if (journals[id] !== undefined) return true
+    if (Object.keys(journals).length >= KNOWN_MEMBERS_MAX) return false
+    const host = this.#hosts.get(this.addressOf(id) ?? '')
+    if (host?.name !== `control ${id}` || host.about.length === 0) return true
+    journals[id] = fromUtf8(host.about)
+    scope.spawn("save a member's journal identity", () => dataDir.saveIdentity())
+    return true
+  }
+
+  #onLost(address: string, fault: Fault): void {
+    const { scope, step } = this.#member
+    this.#hosts.delete(address)
+    if (fault.code === 'control/data-lost') scope.spawn('connect to a member', () => Promise.reject(fault))
+    for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
+  }
+}

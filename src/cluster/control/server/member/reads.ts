@@ -1,0 +1,115 @@
+/**
+ * Decides when a member's local state is fresh enough to serve a read. All waiting reads share one ReadIndex
+ * request to the leader. A read that arrives after that request was sent waits for the next one.
+ */
+import { type ReadOptions, errorReply } from '#cluster/control/client/requests.ts'
+import { NO_MEMBER } from '#cluster/control/raft/membership.ts'
+import { leasedIndex } from '#cluster/control/raft/reads.ts'
+import type { ReadPoint } from '#cluster/control/raft/state.ts'
+import { PENDING_READS_MAX } from '#cluster/control/server/limits.ts'
+import { DRIFT } from '#cluster/control/server/settings.ts'
+import { type Responder, BUSY, type Member, redirect } from './member.ts'
+
+/** Queued list requests; more fail with `control/busy`. */
+const QUEUED_LISTS_MAX = 256
+
+interface PendingRead {
+  readonly atLeast: number
+  readonly serve: () => void
+  readonly reject: Responder
+}
+
+const UNCONFIRMED = errorReply('control/no-leader', 'no leader has confirmed the read')
+const REVISION_AHEAD = errorReply(
+  'control/store-mismatch',
+  'this store has not reached a revision that the client has seen: it was recreated',
+)
+const READ_INDEX_ELECTIONS_MAX = 4
+
+export class Reads {
+  readonly #member: Member
+  readonly #waiting: PendingRead[] = []
+  #batch: { readonly readers: PendingRead[]; readonly sentMs: number; index: number } | undefined
+  readonly #scans: Omit<PendingRead, 'atLeast'>[] = []
+  #id: number
+  /** The store contains every write that had completed by this time. */
+  #freshMs = Number.NEGATIVE_INFINITY
+
+  constructor(member: Member) {
+    this.#member = member
+    // Start at a random id, because a reply to a previous run of this process may still be in flight.
+    this.#id = member.random.bytes(6).reduce((id, byte) => id * 256 + byte, 0)
+  }
+
+  whenReadable(options: ReadOptions, serve: () => void, reject: Responder): void {
+    if (this.#canServeLocally(options)) return serve()
+    if (this.#member.raft.leader === NO_MEMBER) return reject(redirect(this.#member))
+    if (this.#waiting.length >= PENDING_READS_MAX) return reject(BUSY)
+    this.#waiting.push({ serve, reject, atLeast: options.atLeast ?? 0 })
+    if (this.#batch === undefined) this.#member.wake()
+  }
+
+  /**
+   * Queues a read that scans all keys. One runs per event loop iteration, so that a burst does not delay
+   * heartbeats.
+   */
+  queueScan(serve: () => void, reject: Responder): void {
+    if (this.#scans.length >= QUEUED_LISTS_MAX) return reject(BUSY)
+    if (this.#scans.push({ serve, reject }) === 1) this.#scanSoon()
+  }
+
+  #scanSoon(): void {
+    this.#member.afterTurn(() => {
+      const scan = this.#scans.shift()
+      if (this.#scans.length > 0) this.#scanSoon()
+      if (this.#member.raft.isInstalling) scan?.reject(BUSY)
+      else scan?.serve()
+    })
+  }
+
+  #canServeLocally({ read, atLeast = 0 }: ReadOptions): boolean {
+    const { raft, store, clock } = this.#member
+    // A member that has not joined yet would report every key as absent.
+    if (raft.isInstalling || raft.log.applied === 0 || store.revision < atLeast) return false
+    if (read === 'lease')
+      return (leasedIndex(raft, clock.nowMs()) ?? Number.POSITIVE_INFINITY) <= raft.log.applied
+    if (typeof read === 'object') return (clock.nowMs() - this.#freshMs) * DRIFT < read.staleMs
+    return read === 'any'
+  }
+
+  confirmed({ id, index }: ReadPoint): void {
+    if (id === this.#id && this.#batch !== undefined) this.#batch.index = index
+  }
+
+  advance(): void {
+    const { raft, clock } = this.#member
+    const batch = this.#batch
+    if (batch !== undefined) {
+      if (raft.isInstalling || raft.log.applied < batch.index) return
+      this.#batch = undefined
+      this.#freshMs = batch.sentMs
+      for (const { serve, reject, atLeast } of batch.readers) {
+        if (atLeast > this.#member.store.revision) reject(REVISION_AHEAD)
+        else serve()
+      }
+    }
+    if (this.#waiting.length === 0) return
+    this.#batch = {
+      readers: this.#waiting.splice(0),
+      sentMs: clock.nowMs(),
+      index: Number.POSITIVE_INFINITY,
+    }
+    this.#member.step({ kind: 'read', id: ++this.#id })
+  }
+
+  expire(nowMs: number): void {
+    if (nowMs - (this.#batch?.sentMs ?? nowMs) > READ_INDEX_ELECTIONS_MAX * this.#member.settings.electionMs)
+      this.abandon()
+  }
+
+  abandon(): void {
+    const readers = [...(this.#batch?.readers ?? []), ...this.#waiting.splice(0)]
+    this.#batch = undefined
+    for (const { reject } of readers) reject(UNCONFIRMED)
+  }
+}

@@ -1,0 +1,83 @@
+/** Verifies a complete frame against its feed records and against the commitments in its block header. */
+import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
+import {
+  hasUnknownParts,
+  opaqueBodyDifference,
+  opaqueReceiptsDifference,
+} from '#ethereum/chain/block/opaque.ts'
+import { blockDifference, receiptsDifference } from '#ethereum/chain/block/verify-block.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
+import { decodeFrame, frameDigestOf } from './frame.ts'
+import type { Compressor } from './section.ts'
+
+/** `digest` checks hashes, links and digests. `strict` also checks all roots of the header. */
+export type VerifyMode = 'digest' | 'strict'
+
+/** The frame's identity from its feed records. */
+type ExpectedFrame = Omit<CompleteFrame, 'producer'>
+
+export type FrameVerdict =
+  | { readonly kind: 'good'; readonly frame: Frame }
+  | { readonly kind: 'bad'; readonly reason: string }
+
+/**
+ * Decodes a frame and verifies that its digest, block, parent and delta hash match its feed records. In
+ * `strict` mode it also checks the header's roots.
+ *
+ * @returns `good` with the decoded frame, or `bad` with the reason. Invalid bytes never throw.
+ */
+export function checkFrame(
+  bytes: Uint8Array,
+  expected: ExpectedFrame,
+  verify: VerifyMode,
+  compress: Compressor,
+): FrameVerdict {
+  const digest = frameDigestOf(bytes)
+  if (digest !== expected.frameDigest)
+    return bad(`its bytes have the digest ${digest}, not ${expected.frameDigest}`)
+  let frame: Frame
+  try {
+    frame = decodeFrame(bytes, compress, 'covered')
+  } catch (error) {
+    return bad(messageOf(error)) // any error means a bad frame, because the bytes come from another process
+  }
+  const reason =
+    findIdentityMismatch(frame, expected) ?? (verify === 'strict' ? findRootMismatch(frame) : undefined)
+  return reason === undefined ? { kind: 'good', frame } : bad(reason)
+}
+
+function findIdentityMismatch(
+  { block: { header }, deltaHash }: Frame,
+  expected: ExpectedFrame,
+): string | undefined {
+  if (header.hash !== expected.block.hash || header.number !== expected.block.number)
+    return `it contains block ${header.number} ${header.hash}`
+  if (header.parentHash !== expected.parent)
+    return `its parent is ${header.parentHash}, not ${expected.parent}`
+  return toHex(deltaHash) === expected.deltaHash
+    ? undefined
+    : 'its delta differs from the one in the feed records'
+}
+
+/**
+ * Checks a frame's body and receipts against the roots in its header. Gas and the bloom are compared too, unless
+ * the block is without rules or has parts that this release does not know.
+ *
+ * @returns a description of the first mismatch, or undefined if all match.
+ */
+export function findRootMismatch(frame: BlockFrame): string | undefined {
+  const { block, receipts } = frame
+  const difference =
+    frame.withoutRules || hasUnknownParts(frame)
+      ? (opaqueBodyDifference(block, frame.clientJson) ?? opaqueReceiptsDifference(block, receipts))
+      : (blockDifference(block) ?? receiptsDifference(block, receipts))
+  return (
+    difference && `${difference.field} is ${difference.computed}, but its header has ${difference.expected}`
+  )
+}
+
+function bad(reason: string): FrameVerdict {
+  return { kind: 'bad', reason }
+}

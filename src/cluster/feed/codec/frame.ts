@@ -1,0 +1,277 @@
+/**
+ * Encodes and decodes frames. A frame is one protobuf message with separately compressed and hashed sections;
+ * long frames are split into parts. Decoding checks all digests, the header hash, the transaction hashes, and
+ * the form and hash of the delta.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { beforeProblem } from '#ethereum/chain/delta/delta-check.ts'
+import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
+import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
+import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
+import {
+  type BlockFrame,
+  type Frame,
+  LEVELS,
+  type Level,
+  SOURCES,
+  type Withdrawal,
+} from '#ethereum/chain/block/frame.ts'
+import { parseClientJson } from '#ethereum/chain/block/client-json.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { decodeAnyReceipt, decodeReceipt, encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { hasMessage } from '#ethereum/chain/transaction/system-types.ts'
+import { isOpaque, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { concatBytes, equalBytes, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault, messageOf, unlessFault } from '#base/lib/fault.ts'
+import type { FramePart } from '#cluster/feed/records/records.ts'
+import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
+import { decodeDelta, encodeDelta } from './delta-section.ts'
+import {
+  BeforeSectionSchema,
+  type Frame as FrameMessage,
+  FrameSchema,
+  ReceiptsSectionSchema,
+  TransactionsSectionSchema,
+  type Withdrawals,
+} from './gen/drover/feed/v1/feed_pb.js'
+import { create, fromBinary, toBinary } from './protobuf.ts'
+import { type Compressor, type DigestMode, openSection, packSection } from './section.ts'
+
+/** Maximum size of a part's data. It keeps a record below Kafka's default limit of 1 MB. */
+export const PART_BYTES_MAX = 900_000
+
+/** Encodes a frame as protobuf, compressing and hashing each section separately (docs/internals/feed.md §2). */
+export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
+  const { block, receipts, delta, before } = frame
+  const encoded = frame.encodedReceipts ?? receipts.map(encodeReceipt)
+  const pack = (raw: Uint8Array) => packSection(raw, compressor) as never
+  return toBinary(
+    FrameSchema,
+    create(FrameSchema, {
+      header: block.header.rlp,
+      deltaHash: frame.deltaHash,
+      source: enumValue(SOURCES, frame.source),
+      level: enumValue(LEVELS, frame.level),
+      sendersClaimed: frame.senders === 'claimed',
+      transactions: pack(
+        toBinary(
+          TransactionsSectionSchema,
+          create(TransactionsSectionSchema, {
+            raw: concatBytes(...block.transactions.map(({ raw }) => raw)),
+            lengths: block.transactions.map(({ raw }) => raw.length),
+            hashes: concatBytes(...block.transactions.map(({ hash }) => hash)),
+            senders: concatBytes(...block.senders),
+          }),
+        ),
+      ),
+      receipts: pack(
+        toBinary(
+          ReceiptsSectionSchema,
+          create(ReceiptsSectionSchema, {
+            encoded: concatBytes(...encoded),
+            lengths: encoded.map(({ length }) => length),
+          }),
+        ),
+      ),
+      delta: pack(encodeDelta(delta)),
+      ommers: block.ommers.map(({ rlp }) => rlp),
+      ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),
+      ...(before && { before: pack(encodeBefore(before)) }),
+      withoutRules: frame.withoutRules === true,
+      ...(frame.clientJson && { clientJson: pack(utf8(JSON.stringify(frame.clientJson))) }),
+      extraElements: [...(block.extraElements ?? [])],
+    }),
+  )
+}
+
+/** Encodes a block and its receipts as a frame with an empty delta, for snapshots and backfill. */
+export function encodeBlockFrame(frame: BlockFrame, compressor: Compressor): Uint8Array {
+  const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
+  return encodeFrame(
+    { ...frame, delta, deltaHash: deltaHash(delta), senders: 'claimed', source: 'file', level: 'none' },
+    compressor,
+  )
+}
+
+/**
+ * Decodes a frame and verifies its section digests, transaction hashes, code hashes and delta hash.
+ *
+ * @param digests `covered` skips the section digests, if the caller has already checked the digest of
+ *   `bytes`. Hashing the decompressed sections would take longer than the rest of the decoding.
+ * @throws Fault codec/malformed, chain/*, compress/damaged
+ */
+export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: DigestMode = 'check'): Frame {
+  const message = parse(bytes)
+  const delta = decodeDelta(openSection(message.delta, 'delta', compressor, digests))
+  const hash = deltaHash(delta)
+  if (!equalBytes(hash, message.deltaHash))
+    throw malformed(`the delta hashes to ${toHex(hash)}, not to ${toHex(message.deltaHash)}`)
+  const { transactions, senders } = decodeTransactions(message, compressor, digests)
+  const receiptsSection = fromBinary(
+    ReceiptsSectionSchema,
+    openSection(message.receipts, 'receipts', compressor, digests),
+  )
+  const receipts = splitByLengths(receiptsSection.encoded, receiptsSection.lengths, 'receipts').map(
+    (raw) =>
+      // A master that knows the rules has computed the receipts, but they may be of a fork that this release lacks.
+      (message.withoutRules ? undefined : unlessFault(() => decodeReceipt(raw))) ?? decodeAnyReceipt(raw),
+  )
+  if (receipts.length !== transactions.length)
+    throw malformed(`${transactions.length} transactions and ${receipts.length} receipts`)
+  if (message.clientJson && !message.withoutRules) throw malformed("a block with rules has the node's JSON")
+  const clientJson =
+    message.clientJson && openSection(message.clientJson, "node's fields", compressor, digests)
+  return {
+    block: {
+      header: headerFromRlp(message.header),
+      transactions,
+      senders,
+      ommers: message.ommers.map(headerFromRlp),
+      ...(message.withdrawals && { withdrawals: decodeWithdrawals(message.withdrawals) }),
+      ...(message.extraElements.length > 0 && { extraElements: message.extraElements.map(checkedRlp) }),
+    },
+    receipts,
+    delta,
+    deltaHash: hash,
+    ...(message.before && {
+      before: decodeBefore(openSection(message.before, 'values before', compressor, digests), delta),
+    }),
+    senders: message.sendersClaimed ? 'claimed' : 'recovered',
+    source: enumName(SOURCES, message.source, 'source'),
+    level: level(message.level),
+    ...(message.withoutRules && { withoutRules: true }),
+    ...(clientJson && { clientJson: parseClientJson(fromUtf8(clientJson), transactions.length) }),
+  }
+}
+
+function checkedRlp(bytes: Uint8Array): Uint8Array {
+  decodeRlp(bytes)
+  return bytes
+}
+
+/** The identity of a frame, which each of its parts contains. */
+export interface FrameIdentity {
+  readonly block: BlockRef
+  readonly parent: BlockHash
+  readonly deltaHash: Hex
+  readonly level: Level
+}
+
+/**
+ * Splits an encoded frame into parts of `partBytesMax` bytes; the last may be shorter. They must be appended
+ * in this order.
+ */
+export function splitFrame(
+  { block, parent, deltaHash: delta, level: proven, bytes }: FrameIdentity & { readonly bytes: Uint8Array },
+  partBytesMax: number = PART_BYTES_MAX,
+): FramePart[] {
+  const frameDigest = frameDigestOf(bytes)
+  const count = Math.max(1, Math.ceil(bytes.length / partBytesMax))
+  return Array.from({ length: count }, (_, index) => ({
+    kind: 'framePart' as const,
+    block,
+    parent,
+    frameDigest,
+    deltaHash: delta,
+    level: proven,
+    index,
+    count,
+    bytes: bytes.subarray(index * partBytesMax, (index + 1) * partBytesMax),
+  }))
+}
+
+/** keccak-256 of an encoded frame. */
+export function frameDigestOf(bytes: Uint8Array): Hex {
+  return toHex(keccak256(bytes))
+}
+
+function parse(bytes: Uint8Array): FrameMessage {
+  try {
+    return fromBinary(FrameSchema, bytes)
+  } catch (cause) {
+    throw new Fault('codec/malformed', `a frame is malformed: ${messageOf(cause)}`, {}, { cause })
+  }
+}
+
+function decodeTransactions(
+  message: FrameMessage,
+  compressor: Compressor,
+  digests: DigestMode,
+): { transactions: Transaction[]; senders: Uint8Array[] } {
+  const section = fromBinary(
+    TransactionsSectionSchema,
+    openSection(message.transactions, 'transactions', compressor, digests),
+  )
+  const transactions = splitByLengths(section.raw, section.lengths, 'transactions').map((raw) =>
+    decodeAnyTransaction(raw),
+  )
+  fixed(section.senders, 20 * transactions.length, 'senders')
+  fixed(section.hashes, 32 * transactions.length, 'transaction hashes')
+  for (const [i, transaction] of transactions.entries()) {
+    const hash = section.hashes.subarray(32 * i, 32 * i + 32)
+    if (equalBytes(transaction.hash, hash)) continue
+    if (message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction))
+      throw malformed(`transaction ${i} does not have the hash in the frame`)
+    transactions[i] = { ...transaction, hash }
+  }
+  return { transactions, senders: transactions.map((_, i) => section.senders.subarray(20 * i, 20 * i + 20)) }
+}
+
+function splitByLengths(bytes: Uint8Array, lengths: readonly number[], what: string): Uint8Array[] {
+  let at = 0
+  const pieces = lengths.map((length) => bytes.subarray(at, (at += length)))
+  if (at !== bytes.length)
+    throw malformed(`the ${what} are ${bytes.length} bytes, but their lengths add up to ${at}`)
+  return pieces
+}
+
+function encodeBefore({ exists, nonces, balances, codeHashes, slotValues }: ValuesBefore): Uint8Array {
+  return toBinary(
+    BeforeSectionSchema,
+    create(BeforeSectionSchema, {
+      accountExists: exists,
+      accountNonces: nonces,
+      accountBalances: balances,
+      accountCodeHashes: codeHashes,
+      slotValues,
+    }),
+  )
+}
+
+function decodeBefore(bytes: Uint8Array, delta: Delta): ValuesBefore {
+  const message = fromBinary(BeforeSectionSchema, bytes)
+  const before: ValuesBefore = {
+    exists: message.accountExists,
+    nonces: message.accountNonces,
+    balances: message.accountBalances,
+    codeHashes: message.accountCodeHashes,
+    slotValues: message.slotValues,
+  }
+  const problem = beforeProblem(before, delta)
+  if (problem !== undefined) throw malformed(`the state values before the block are invalid: ${problem}`)
+  return before
+}
+
+function withdrawalFields(withdrawals: readonly Withdrawal[]): object {
+  return {
+    indexes: withdrawals.map(({ index }) => index),
+    validatorIndexes: withdrawals.map(({ validatorIndex }) => validatorIndex),
+    addresses: concatBytes(...withdrawals.map(({ address }) => address)),
+    amounts: withdrawals.map(({ amount }) => amount),
+  }
+}
+
+function decodeWithdrawals({ indexes, validatorIndexes, addresses, amounts }: Withdrawals): Withdrawal[] {
+  if (validatorIndexes.length !== indexes.length || amounts.length !== indexes.length)
+    throw malformed('the columns of withdrawals have different lengths')
+  fixed(addresses, 20 * indexes.length, 'withdrawal addresses')
+  return indexes.map((index, i) => ({
+    index,
+    validatorIndex: validatorIndexes[i] as bigint,
+    address: addresses.subarray(20 * i, 20 * i + 20),
+    amount: amounts[i] as bigint,
+  }))
+}

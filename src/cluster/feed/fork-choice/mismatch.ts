@@ -1,0 +1,41 @@
+/**
+ * Detects that two masters have derived different changes for one block (decision 103). Honest masters derive the same
+ * delta, whatever their nodes and sources are, and a master publishes its frame if the feed has only other deltas.
+ *
+ * A mismatch decides nothing, because the first complete frame wins. It is a part of the fork choice state so that
+ * every reader of the feed reports it, also after a restart, until a new generation replaces the feed.
+ */
+import { isHealFrame } from '#ethereum/chain/block/frame.ts'
+import type { CompleteFrame, FeedEffect, Mismatch } from './effects.ts'
+import type { FeedState } from './machine-state.ts'
+
+/** Number of blocks to compare. Masters derive the same block within a few blocks of each other. */
+const COMPARED_BLOCKS = 32
+
+/** Records the delta hash of a block's first complete frame. */
+export function recordFirstFrame(
+  state: FeedState,
+  { block, producer, deltaHash, level }: CompleteFrame,
+): void {
+  const first = { hash: block.hash, producer, deltaHash, level }
+  state.firstFrames = [...state.firstFrames, first].slice(-COMPARED_BLOCKS)
+}
+
+/** Compares a frame with the first one of its block. Returns an alarm for the feed's first mismatch. */
+export function detectMismatch(
+  state: FeedState,
+  producer: string,
+  { block, deltaHash, level }: Pick<CompleteFrame, 'block' | 'deltaHash' | 'level'>,
+): FeedEffect[] {
+  const first = state.firstFrames.find(({ hash }) => hash === block.hash)
+  if (first === undefined || first.deltaHash === deltaHash || state.mismatch !== undefined) return []
+  // A dev node changes its state without a block, and masters may divide a gap's difference in different ways.
+  if (state.allowRewind || isHealFrame(level) || isHealFrame(first.level)) return []
+  state.mismatch = { block, producer, level, against: first.producer, levelAgainst: first.level }
+  return [{ kind: 'alarm', alarm: { code: 'mismatch', ...state.mismatch } }]
+}
+
+/** Formats a mismatch for operators. The master whose frame was accepted is listed first. */
+export function describeMismatch({ block, against, levelAgainst, producer, level }: Mismatch): string {
+  return `${against} (level ${levelAgainst}) and ${producer} (level ${level}) differ about block ${block.number}`
+}

@@ -1,0 +1,292 @@
+/**
+ * A master's queue of frames and head events, and the rules that let masters publish each block only once
+ * (docs/internals/fork-choice.md).
+ *
+ * Every master proves every block, and claims it shortly before the proof is due. The first claimant has rank 0
+ * for that block (`claims.ts`) and publishes immediately, and rank r after r grace periods. A master
+ * skips a frame only after reading back a complete frame of the same block with the same delta, so no block
+ * is lost if a master dies mid-frame. The queue's order is the feed's order: parents precede children, and a
+ * head follows its frame. Time, rank and the set of complete frames are passed in as arguments.
+ */
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Level } from '#ethereum/chain/block/frame.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Hex } from '#base/lib/bytes.ts'
+import type { HeadEvent } from '#cluster/feed/records/records.ts'
+
+/** Maximum number of proven frames that are not on the feed yet. At the limit the master stops proving. */
+export const FRAMES_MAX = 64
+/** Maximum number of frames and head events together. */
+const ITEMS_MAX = 2 * FRAMES_MAX
+/** Maximum size of the frames in one append. A larger frame is still appended, on its own. */
+export const APPEND_BYTES_MAX = 8 * 1024 * 1024
+/**
+ * Maximum number of appended frames that are tracked until they are read back. An evicted frame may be
+ * published twice.
+ */
+const UNCONFIRMED_MAX = 1_024
+/**
+ * A master sends heartbeats more often than this. A longer pause between two decisions means that the process
+ * was suspended and its view of the feed is stale.
+ */
+export const SUSPENDED_AFTER_MS = 1_500
+/**
+ * After this many consecutive reads that each took `SUSPENDED_AFTER_MS`, the feed counts as slow: another
+ * read would be no fresher.
+ */
+const SLOW_READS_MAX = 2
+/**
+ * A block is claimed this long before its proof can be expected, so that the claim is read back meanwhile. With an
+ * earlier claim, a master that proves slowly would hold up a faster one.
+ */
+const CLAIM_LEAD_MS = 50
+/** A proof is expected after the shortest of this many recent proving times. */
+const PROVING_TIMES_MAX = 8
+
+type FrameKey = Pick<ProvenFrame, 'block' | 'deltaHash'>
+
+/** A proven frame, ready for the feed. */
+export interface ProvenFrame {
+  readonly block: BlockRef
+  readonly deltaHash: Hex
+  readonly level: Level
+  readonly withoutRules?: boolean | undefined
+  readonly bytes: Uint8Array
+}
+
+/** What decides a master's turn to publish a frame. */
+export type Candidate = Pick<ProvenFrame, 'block' | 'level' | 'withoutRules'>
+
+/** A master's rank for one frame. */
+export interface Turn {
+  readonly rank: number
+  /** True if no master has claimed the block yet, and this one may. */
+  readonly isClaimable?: boolean
+}
+
+export type QueueItem<F extends ProvenFrame> =
+  | { readonly kind: 'frame'; readonly frame: F; readonly provenMs: number }
+  | { readonly kind: 'head'; readonly event: HeadEvent }
+
+/** The inputs to a publishing decision. */
+export interface PublishContext {
+  readonly nowMs: number
+  /**
+   * Returns the master's turn. Undefined while the feed has no record from this master, because the other
+   * masters cannot take it into account yet.
+   */
+  readonly turn: (frame: Candidate) => Turn | undefined
+  readonly graceMs: number
+  /**
+   * When the current connection to the feed was opened. Earlier time does not count towards the grace period,
+   * because no master could publish.
+   */
+  readonly openSinceMs: number
+  /** See {@link CompleteFrames.needs}. */
+  readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
+}
+
+export type PublishAction<F extends ProvenFrame> =
+  | { readonly kind: 'nothing' }
+  /** Wait until this time. Infinity: wait until a record is read back. */
+  | { readonly kind: 'wait'; readonly untilMs: number }
+  /**
+   * The grace period is over. Read the feed to its end, call `caughtUp`, and call `next` again: this master
+   * must publish every frame that is still missing.
+   */
+  | { readonly kind: 'catchUp' }
+  /** Append these items together and in this order, then call `appended` or `lost`. */
+  | { readonly kind: 'append'; readonly items: readonly QueueItem<F>[] }
+
+/**
+ * Queues a master's proven frames and head events, and decides when to append them to the feed. It performs
+ * no I/O: the caller executes the action that `next` returns.
+ */
+export class PublishQueue<F extends ProvenFrame> {
+  #items: QueueItem<F>[] = []
+  /** The number of items, from the first on, that are being appended. */
+  #appending = 0
+  /** Frames that were appended but not read back yet. */
+  #unconfirmed: FrameKey[] = []
+  #head: BlockRef | undefined
+  #safe: BlockRef | undefined
+  #finalized: BlockRef | undefined
+  #caughtUpMs = Number.NEGATIVE_INFINITY
+  /** Time of the last call to `next`, and time of the last call that came after a long pause. */
+  #polledMs: number | undefined
+  #resumedMs = Number.NEGATIVE_INFINITY
+  #slowReads = 0
+  /** The block that is being proven. */
+  #proving: { readonly block: BlockRef; readonly sinceMs: number } | undefined
+  #provingTimesMs: number[] = []
+  /** The next frame is assumed to be of the same kind as the last one. */
+  #lastKind: Omit<Candidate, 'block'> = { level: 'root' }
+  /** The last head event that was sent. Claims repeat it, because older releases reject a new kind of record. */
+  #sentHead: HeadEvent | undefined
+  /** The claims that were sent for unpublished blocks, and when each was acknowledged. */
+  #claims: { readonly block: BlockRef; appendedMs?: number }[] = []
+
+  /** Reports that the master has begun to fetch and prove the node's new head. */
+  expectFrame(block: BlockRef, nowMs: number): void {
+    // The last proof gave no frame, so the others should not wait for an early claim of the next.
+    if (this.#proving !== undefined) this.#provingTimesMs = []
+    this.#proving = { block, sinceMs: nowMs }
+  }
+
+  /** Adds a proven block. Parents must come before children. */
+  addFrame(frame: F, nowMs: number): void {
+    const { block, level, withoutRules } = frame
+    if (this.#proving?.block.hash === block.hash)
+      this.#provingTimesMs = [...this.#provingTimesMs, nowMs - this.#proving.sinceMs].slice(
+        -PROVING_TIMES_MAX,
+      )
+    this.#proving = undefined
+    this.#lastKind = { level, withoutRules }
+    const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
+    if (!known && !this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame)))
+      this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
+  }
+
+  /** Reports a new head of the node. Its block must already be proven, by this process or an earlier one. */
+  addHead(head: BlockRef): void {
+    this.#head = head
+    const finality = {
+      ...(this.#safe && { safe: this.#safe }),
+      ...(this.#finalized && { finalized: this.#finalized }),
+    }
+    const last = this.#items.at(-1)
+    const replaced = last?.kind === 'head' && this.#isUnsent(last) && sameBlock(last.event.head, head)
+    if (replaced) this.#items.pop()
+    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...finality } })
+  }
+
+  /** Updates the node's safe and finalized blocks. A change is published with the last head. */
+  setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
+    const [newSafe, newFinalized] = [safe ?? this.#safe, finalized ?? this.#finalized]
+    if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return
+    this.#safe = newSafe
+    this.#finalized = newFinalized
+    if (this.#head !== undefined) this.addHead(this.#head)
+  }
+
+  /**
+   * Drops frames that were read back. Returns the number of queued frames that were dropped because the feed
+   * already has them.
+   */
+  dropPublished({ needs }: PublishContext): number {
+    assert(this.#appending === 0, 'frames must not be dropped during an append')
+    const before = this.#items.length
+    this.#items = this.#items.filter(
+      (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
+    )
+    this.#unconfirmed = this.#unconfirmed.filter(({ block, deltaHash }) => needs(block, deltaHash))
+    return before - this.#items.length
+  }
+
+  /** Decides the next action. Call `dropPublished` first. */
+  next(context: PublishContext): PublishAction<F> {
+    assert(this.#appending === 0, 'only one append may be in flight')
+    const { nowMs, openSinceMs } = context
+    const isLate = nowMs - (this.#polledMs ?? openSinceMs) > SUSPENDED_AFTER_MS
+    this.#slowReads = isLate && this.#caughtUpMs === this.#polledMs ? this.#slowReads + 1 : 0
+    if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs
+    this.#polledMs = nowMs
+    for (const claim of this.#claims) claim.appendedMs ??= nowMs
+    const items: QueueItem<F>[] = []
+    let bytes = 0
+    let hold: PublishAction<F> | undefined
+    for (const item of this.#items) {
+      if (item.kind === 'frame') {
+        hold = this.#hold(item.frame, item.provenMs, context)
+        bytes += item.frame.bytes.length
+        if (hold !== undefined || (bytes > APPEND_BYTES_MAX && items.length > 0)) break
+      } else this.#sentHead = item.event
+      items.push(item)
+    }
+    this.#appending = items.length
+    if (items.length === 0 && hold?.kind === 'catchUp') return hold
+    items.push(...this.#claim(context))
+    if (items.length > 0) return { kind: 'append', items }
+    const claimMs = this.#claimDueMs()
+    const isClaimNext = claimMs > nowMs && claimMs < (hold?.kind === 'wait' ? hold.untilMs : Infinity)
+    return isClaimNext ? { kind: 'wait', untilMs: claimMs } : (hold ?? { kind: 'nothing' })
+  }
+
+  appended(): void {
+    const sent = this.#items.splice(0, this.#appending)
+    this.#appending = 0
+    for (const item of sent) {
+      if (item.kind !== 'frame') continue
+      const { block, deltaHash } = item.frame
+      this.#unconfirmed = [...this.#unconfirmed.slice(1 - UNCONFIRMED_MAX), { block, deltaHash }]
+    }
+  }
+  /**
+   * Call this after an append of unknown outcome, or after reconnecting to the feed. From then on only
+   * records that are read back count.
+   */
+  lost(): void {
+    this.#appending = 0
+    this.#unconfirmed = []
+    this.#claims = []
+    this.#sentHead = undefined
+  }
+  /** Reports that the feed was read to its end, in a read that began at `startedMs`. */
+  caughtUp(startedMs: number): void {
+    this.#caughtUpMs = startedMs
+  }
+
+  isEmpty(): boolean {
+    return this.#items.length === 0
+  }
+  /** True while the queue is full. The master then proves no more blocks. */
+  isFull(): boolean {
+    const frames = this.#items.filter(({ kind }) => kind === 'frame').length
+    return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
+  }
+
+  /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
+  #hold(frame: F, provenMs: number, context: PublishContext): PublishAction<F> | undefined {
+    const { nowMs, graceMs, openSinceMs } = context
+    const turn = context.turn(frame)
+    if (turn === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
+    // Even the leader waits for its claim to be read back, but not forever.
+    const rank = turn.isClaimable && this.#sentHead !== undefined ? turn.rank + 1 : turn.rank
+    const claimedMs = this.#claims.find(({ block }) => sameBlock(block, frame.block))?.appendedMs ?? provenMs
+    const graceOverMs =
+      rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, claimedMs, openSinceMs) + rank * graceMs
+    // A process that was suspended still has its old rank, but other masters may have published the blocks
+    // since.
+    const dueMs = Math.max(graceOverMs, this.#resumedMs)
+    if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
+    return this.#caughtUpMs < dueMs ? { kind: 'catchUp' } : undefined
+  }
+  /** Returns a head event with the claims that are due, if there are any, and marks them as sent. */
+  #claim({ nowMs, turn }: PublishContext): QueueItem<F>[] {
+    if (this.#sentHead === undefined) return []
+    const due = this.#items
+      .slice(this.#appending)
+      .flatMap((item): Candidate[] => (item.kind === 'frame' ? [item.frame] : []))
+    if (this.#proving && nowMs >= this.#claimDueMs())
+      due.push({ ...this.#lastKind, block: this.#proving.block })
+    this.#claims = this.#claims.filter((claim) => due.some(({ block }) => sameBlock(block, claim.block)))
+    const unclaimed = due.filter(
+      (frame) => !this.#claims.some(({ block }) => sameBlock(block, frame.block)) && turn(frame)?.isClaimable,
+    )
+    if (unclaimed.length === 0) return []
+    this.#claims.push(...unclaimed.map(({ block }) => ({ block })))
+    const claims = unclaimed.map(({ block }) => block.hash)
+    return [{ kind: 'head', event: { ...this.#sentHead, claims } }]
+  }
+  /** Returns when to claim the block that is being proven. Infinity if there is none, or no proving time is known. */
+  #claimDueMs(): number {
+    return (this.#proving?.sinceMs ?? Infinity) + Math.min(...this.#provingTimesMs) - CLAIM_LEAD_MS
+  }
+  #isUnsent(item: QueueItem<F>): boolean {
+    return this.#items.indexOf(item) >= this.#appending
+  }
+}
+
+function sameFrame(a: FrameKey, b: FrameKey): boolean {
+  return sameBlock(a.block, b.block) && a.deltaHash === b.deltaHash
+}

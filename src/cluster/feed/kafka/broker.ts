@@ -1,0 +1,146 @@
+/**
+ * A Kafka broker at one address. It requests the broker's view of a topic, which also serves as the heartbeat: it measures the
+ * round trip and keeps the broker's row in the table of peers.
+ */
+import { createResolver, type Resolve } from '#base/io/node/net/resolver.ts'
+import type { PeerId, PeerTable } from '#cluster/net/peers.ts'
+import { RoundTrip } from '#cluster/net/round-trip.ts'
+import type { KafkaSecurity } from './address.ts'
+import { BrokerConnection, type Response } from './connection.ts'
+import { faultOf, kafkaCodes } from './faults.ts'
+
+/** Errors that come with a complete response. */
+const TOPIC_STATES = ['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE', 'REPLICA_NOT_AVAILABLE']
+const NO_TOPIC_ID = /^[0-]*$/
+
+/** A topic and its first partition. Brokers are identified by their node IDs. */
+export interface KafkaTopic {
+  /** The topic's UUID, or its name before Kafka 2.8. */
+  readonly id: string
+  readonly partitions: number
+  /** Negative if there is none. */
+  readonly leader: number
+  /** Increases with each election. */
+  readonly leaderEpoch: number
+  readonly replicas: readonly number[]
+  readonly inSync: readonly number[]
+}
+
+/** What one broker reports. It is stale if that broker is cut off from the controller. */
+export interface BrokerView {
+  /** The advertised addresses of the live brokers. */
+  readonly addresses: ReadonlyMap<number, string>
+  readonly controller: number
+  readonly topic: KafkaTopic | undefined
+}
+
+export interface BrokerDeps {
+  /** Receives a row for each broker. */
+  readonly peers?: PeerTable | undefined
+  /** Pass one that outlives the client, so that its addresses are still known when a feed is reopened without DNS. */
+  readonly resolver?: Resolve | undefined
+}
+
+export class Broker {
+  readonly address: string
+  readonly roundTrip = new RoundTrip()
+  readonly #security: KafkaSecurity
+  readonly #peers: PeerTable | undefined
+  readonly #resolver: Resolve
+  #peer: PeerId
+  #connection: BrokerConnection | undefined
+  /** Set while the connection is in the table of peers. */
+  #unlist: ReturnType<PeerTable['add']> | undefined
+  #isEstablished = false
+  #isClosed = false
+
+  constructor(
+    address: string,
+    security: KafkaSecurity,
+    { peers, resolver = createResolver() }: BrokerDeps = {},
+  ) {
+    this.address = address
+    this.#security = security
+    this.#peers = peers
+    this.#resolver = resolver
+    this.#peer = { direction: 'outbound', service: 'kafka', role: 'feed', name: undefined, address }
+  }
+
+  /** Opens another connection, which the caller must close. */
+  connect(): BrokerConnection {
+    if (this.#isClosed) throw new Error('the connection was closed')
+    return new BrokerConnection(this.address, this.#security, {
+      roundTrip: this.roundTrip,
+      resolver: this.#resolver,
+    })
+  }
+
+  /** Returns the broker's view of a topic, connecting if necessary. @throws Fault feed/lost, feed/rejected */
+  async view(topic: string): Promise<BrokerView> {
+    try {
+      if (this.#connection?.isClosed() !== false) {
+        this.#connection = this.connect()
+        this.#disconnected()
+      }
+      const [connection, isSample, startMs] = [this.#connection, this.#isEstablished, performance.now()]
+      const view = viewOf(await requestMetadata(connection, topic))
+      if (isSample) this.roundTrip.add(performance.now() - startMs)
+      if (!connection.isClosed()) this.#connected(connection, view)
+      return view
+    } catch (error) {
+      const fault = faultOf(error, this.address, `get metadata of topic ${topic}`)
+      this.#disconnected()
+      if (!this.#isClosed) this.#peers?.fail(this.#peer, fault)
+      throw fault
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#connection?.close()
+    this.#disconnected()
+  }
+
+  #connected(connection: BrokerConnection, { addresses }: BrokerView): void {
+    if (this.#isEstablished) return
+    this.#isEstablished = true
+    const id = [...addresses].find(([, address]) => address === this.address)?.[0]
+    if (id !== undefined) this.#peer = { ...this.#peer, name: `broker ${id}` }
+    this.#unlist = this.#peers?.add(this.#peer, connection)
+  }
+
+  #disconnected(): void {
+    this.#isEstablished = false
+    this.#unlist?.()
+    this.#unlist = undefined
+  }
+}
+
+async function requestMetadata(connection: BrokerConnection, topic: string): Promise<Response<'Metadata'>> {
+  try {
+    return await connection.request('Metadata', () => [[topic], false, false])
+  } catch (error) {
+    const { response } = error as { response?: Response<'Metadata'> }
+    if (response === undefined || !kafkaCodes(error).some((code) => TOPIC_STATES.includes(code))) throw error
+    return response
+  }
+}
+
+function viewOf({ brokers, controllerId, topics: [found] }: Response<'Metadata'>): BrokerView {
+  const first = found?.partitions.find(({ partitionIndex }) => partitionIndex === 0)
+  return {
+    addresses: new Map(
+      brokers.map(({ nodeId, host, port }) => [nodeId, `${host.includes(':') ? `[${host}]` : host}:${port}`]),
+    ),
+    controller: controllerId,
+    topic: found &&
+      first && {
+        id: NO_TOPIC_ID.test(found.topicId) ? String(found.name) : found.topicId,
+        partitions: found.partitions.length,
+        leader: first.leaderId,
+        leaderEpoch: first.leaderEpoch,
+        replicas: first.replicaNodes,
+        inSync: first.isrNodes,
+      },
+  }
+}

@@ -1,0 +1,187 @@
+/**
+ * One connection to a Kafka broker. The client library provides TLS, SASL and the wire format. Its producer, consumer and
+ * admin clients are not used, because they trust the first broker that accepts a connection (decision 11).
+ *
+ * A connection is never reopened. It fails, with all its requests, when the broker stays silent while one is pending.
+ */
+import { once } from 'node:events'
+import { connect, isIP, type Socket } from 'node:net'
+import { TLSSocket } from 'node:tls'
+import * as kafka from '@platformatic/kafka'
+import { lookupOptions, type Resolve } from '#base/io/node/net/resolver.ts'
+import type { RoundTripView } from '#cluster/net/round-trip.ts'
+import type { KafkaSecurity } from './address.ts'
+import { kafkaLimits } from './limits.ts'
+
+/** Silence is counted in checks, so that a pause of this process is not mistaken for a pause of the broker. */
+const CHECK_MS = 250
+const SILENT_MS_MIN = kafkaLimits.kafkaSilenceTimeoutMs.value
+/** Connecting takes several round trips without a byte of a response. */
+const SILENT_TIMEOUTS = 4
+/** The library's own timeouts ignore both pauses and progress, so they are only a last resort. */
+const LIBRARY_TIMEOUT_MS = 600_000
+
+/** The requests that a feed needs. The library gives all versions of one the same signature. */
+interface Apis {
+  Metadata: typeof kafka.metadataV12.api
+  Produce: typeof kafka.produceV11.api
+  Fetch: typeof kafka.fetchV17.api
+  ListOffsets: typeof kafka.listOffsetsV9.api
+  CreateTopics: typeof kafka.createTopicsV7.api
+  DeleteTopics: typeof kafka.deleteTopicsV6.api
+  DeleteRecords: typeof kafka.deleteRecordsV2.api
+  DescribeConfigs: typeof kafka.describeConfigsV4.api
+  DescribeLogDirs: typeof kafka.describeLogDirsV4.api
+}
+type Arguments<Name extends keyof Apis> =
+  Parameters<Apis[Name]['async']> extends [unknown, ...infer Rest] ? Rest : never
+export type Response<Name extends keyof Apis> = Exclude<Awaited<ReturnType<Apis[Name]['async']>>, boolean>
+type AnyApi = { async(connection: kafka.Connection, ...args: readonly unknown[]): Promise<unknown> }
+
+export interface ConnectionDeps {
+  readonly roundTrip: RoundTripView
+  readonly resolver: Resolve
+}
+
+interface Pending {
+  readonly name: keyof Apis
+  readonly waitMs: number
+  readonly reject: (error: unknown) => void
+}
+
+export class BrokerConnection {
+  readonly roundTrip: RoundTripView
+  readonly #connection: kafka.Connection
+  readonly #versions: Promise<kafka.apiVersionsV1.ApiVersionsResponse>
+  readonly #pending = new Set<Pending>()
+  readonly #checks: NodeJS.Timeout
+  /** Undefined until the broker's name is resolved. */
+  #socket: Socket | undefined
+  #bytesRead = 0
+  #silentMs = 0
+  #failure: Error | undefined
+
+  /** Starts to connect to `address`, a `host:port` whose name is resolved anew. */
+  constructor(
+    address: string,
+    { tlsAuthorities, sasl }: KafkaSecurity,
+    { roundTrip, resolver }: ConnectionDeps,
+  ) {
+    this.roundTrip = roundTrip
+    const colon = address.lastIndexOf(':')
+    const host = address.slice(0, colon).replace(/^\[|\]$/g, '')
+    const connection = new kafka.Connection('drover', {
+      connectTimeout: LIBRARY_TIMEOUT_MS,
+      requestTimeout: LIBRARY_TIMEOUT_MS,
+      ...(tlsAuthorities !== undefined && { tls: tlsAuthorities === '' ? {} : { ca: tlsAuthorities } }),
+      // The certificate is checked against this name, and hosted brokers route by it (SNI).
+      ...(tlsAuthorities !== undefined && !isIP(host) && { tlsServerName: host }),
+      ...(sasl !== undefined && { sasl: { ...sasl } }),
+    })
+    this.#connection = connection
+    this.#checks = setInterval(() => this.#check(), CHECK_MS).unref()
+    connection.on('error', (error) => this.close(error))
+    connection.on('close', () => {
+      this.close(new Error('the broker closed the connection'))
+      connection.close(() => {}) // cancels its timer for SASL reauthentication
+    })
+    this.#versions = this.#open(host, Number(address.slice(colon + 1)), resolver)
+    this.#versions.catch((error: Error) => this.close(error))
+  }
+
+  isClosed(): boolean {
+    return this.#failure !== undefined
+  }
+
+  /** Returns for how long a response has been outstanding without a byte arriving. */
+  silentMs(): number {
+    return this.#silentMs
+  }
+
+  isSilent(): boolean {
+    return this.#silentMs > SILENT_MS_MIN / 2
+  }
+
+  /**
+   * Sends a request in the newest version that both sides support.
+   *
+   * @param argumentsFor returns the request's arguments for that version
+   * @param waitMs how long the broker may work or wait before it responds
+   * @throws the library's errors, or the reason why the connection was closed
+   */
+  request<Name extends keyof Apis>(
+    name: Name,
+    argumentsFor: (version: number) => [...Arguments<Name>],
+    waitMs = 0,
+  ): Promise<Response<Name>> {
+    if (this.#failure !== undefined) return Promise.reject(this.#failure)
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+    const pending = { name, waitMs, reject }
+    this.#pending.add(pending)
+    this.#send(name, argumentsFor).then(resolve, reject)
+    return promise.finally(() => this.#pending.delete(pending)) as Promise<Response<Name>>
+  }
+
+  /** Closes the connection at once, and fails its pending requests with `reason`. */
+  close(reason = new Error('the connection was closed')): void {
+    if (this.#failure !== undefined) return
+    this.#failure = reason
+    clearInterval(this.#checks)
+    for (const { reject } of this.#pending) reject(reason)
+    const socket = this.#socket
+    // After an ordinary close the kernel keeps retransmitting, and the append could land after newer ones.
+    const isAppending = [...this.#pending].some(({ name }) => name === 'Produce')
+    if (isAppending && this.#connection.isConnected() && !(socket instanceof TLSSocket))
+      socket?.resetAndDestroy()
+    else socket?.destroy(reason)
+  }
+
+  async #open(
+    host: string,
+    port: number,
+    resolver: Resolve,
+  ): Promise<kafka.apiVersionsV1.ApiVersionsResponse> {
+    const ip = isIP(host) ? host : await this.#findAddress(host, port, resolver)
+    if (this.#failure !== undefined) throw this.#failure
+    const connected = this.#connection.connect(ip, port)
+    this.#socket = this.#connection.socket
+    await connected
+    return kafka.apiVersionsV1.api.async(this.#connection, 'drover', '1')
+  }
+
+  /** Returns an IP address of a name that accepts connections. The library cannot be given a resolver. */
+  async #findAddress(host: string, port: number, resolver: Resolve): Promise<string> {
+    const addresses = await resolver(host)
+    if (this.#failure !== undefined) throw this.#failure
+    if (addresses.length === 1 && addresses[0] !== undefined) return addresses[0].address
+    const socket = (this.#socket = connect({ host, port, ...lookupOptions(async () => addresses) }))
+    await once(socket, 'connect')
+    const ip = socket.remoteAddress
+    socket.destroy()
+    if (ip === undefined) throw new Error('the broker closed the connection')
+    return ip
+  }
+
+  async #send(name: keyof Apis, argumentsFor: (version: number) => readonly unknown[]): Promise<unknown> {
+    const offered = (await this.#versions).apiKeys.find((api) => api.name === name)
+    if (this.#failure !== undefined) throw this.#failure
+    const modules = kafka as unknown as Record<string, { api: AnyApi } | undefined>
+    for (let version = offered?.maxVersion ?? -1; version >= (offered?.minVersion ?? 0); version--) {
+      const api = modules[`${name.charAt(0).toLowerCase()}${name.slice(1)}V${version}`]?.api
+      if (api !== undefined) return api.async(this.#connection, ...argumentsFor(version))
+    }
+    throw new Error(`the broker supports no known version of ${name}`)
+  }
+
+  #check(): void {
+    const bytesRead = this.#socket?.bytesRead ?? 0
+    const isWaiting = this.#pending.size > 0 && bytesRead === this.#bytesRead
+    this.#bytesRead = bytesRead
+    this.#silentMs = isWaiting ? this.#silentMs + CHECK_MS : 0
+    const waitMs = Math.max(0, ...[...this.#pending].map((pending) => pending.waitMs))
+    const limitMs = waitMs + Math.max(SILENT_MS_MIN, SILENT_TIMEOUTS * this.roundTrip.timeoutMs())
+    if (this.#silentMs <= limitMs) return
+    const from = this.#socket === undefined ? ' from DNS' : ''
+    this.close(new Error(`no response${from} within ${Math.round(limitMs)} ms`))
+  }
+}

@@ -1,0 +1,267 @@
+/**
+ * The one partition of a feed's topic: sends requests to its leader, and follows that leader from broker to broker.
+ *
+ * A leader that is cut off from the other brokers does not know that it was replaced, and keeps responding with a log that no
+ * longer grows. Every replica of the partition is therefore probed. As soon as one reports a higher leader epoch, or the
+ * leader stops responding, all requests in flight fail. Nothing is retried, and the next request goes to the new leader.
+ */
+import { Fault } from '#base/lib/fault.ts'
+import type { LogBounds } from '#base/io/record-log/record-log.ts'
+import type { Broker, BrokerView, KafkaTopic } from './broker.ts'
+import { ADMIN_WAIT_MS, type KafkaClient } from './client.ts'
+import type { BrokerConnection } from './connection.ts'
+import { appendFault, faultOf, reasonOf } from './faults.ts'
+import { kafkaLimits } from './limits.ts'
+
+const PROBE_INTERVAL_MS = 500
+const APPEND_MS = kafkaLimits.kafkaAppendTimeoutMs.value
+/** Time for a broker to read old records from its disk. */
+const DISK_READ_MS = 2_000
+const PARTITION = 0
+const ALL_IN_SYNC = -1
+const [EARLIEST, LATEST] = [-2n, -1n]
+const NOT_A_REPLICA = -1
+const READ_UNCOMMITTED = 0
+/** The session ID and epoch of a fetch that belongs to no session. */
+const NO_SESSION = [0, -1] as const
+const FETCH_BY_ID_VERSION = 13
+/** Attribute of a control batch, which holds a transaction's markers and no records. */
+const CONTROL = 0x20
+
+export interface KafkaRecord {
+  readonly position: number
+  readonly value: Uint8Array
+  readonly headers: readonly (readonly [Buffer | null, Buffer | null])[]
+}
+
+export interface KafkaValue {
+  readonly value: Uint8Array
+  readonly headers: ReadonlyMap<Buffer, Buffer>
+}
+
+/** A broker handles the requests of a connection one at a time, so those that may wait get a connection each. */
+export type Channel = string | symbol
+
+export class KafkaPartition {
+  readonly id: string
+  readonly #name: string
+  readonly #client: KafkaClient
+  readonly #minInSync: number
+  readonly #connections = new Map<Channel, BrokerConnection>()
+  readonly #probing = new Set<Broker>()
+  readonly #probes: NodeJS.Timeout
+  #topic: KafkaTopic
+  /** Why no request can succeed any more. */
+  #ended: Error | undefined
+
+  /** Takes over `client`, and closes it with itself. */
+  constructor(
+    name: string,
+    { topic, minInSync }: { readonly topic: KafkaTopic; readonly minInSync: number },
+    client: KafkaClient,
+  ) {
+    this.id = topic.id
+    this.#name = name
+    this.#topic = topic
+    this.#minInSync = minInSync
+    this.#client = client
+    this.#probes = setInterval(() => this.#probeAll(), PROBE_INTERVAL_MS).unref()
+  }
+
+  /**
+   * Returns the first retained position, and a position after every record that was readable when this call began.
+   *
+   * A new leader refuses to name an end until it has caught up with its predecessor's (KIP-207). A replaced one is exposed by
+   * the other replicas: a record of a later epoch needs `min.insync.replicas` brokers, and enough are asked to include one.
+   */
+  async offsets(): Promise<LogBounds> {
+    const { leader, leaderEpoch, replicas } = this.#topic
+    const at = async (timestamp: bigint): Promise<number> => {
+      const partitions = [{ partitionIndex: PARTITION, currentLeaderEpoch: leaderEpoch, timestamp }]
+      const { topics } = await this.#request('requests', `get offsets of topic ${this.#name}`, (connection) =>
+        connection.request('ListOffsets', () => [
+          NOT_A_REPLICA,
+          READ_UNCOMMITTED,
+          [{ name: this.#name, partitions }],
+        ]),
+      )
+      return Number(topics[0]?.partitions[0]?.offset ?? 0)
+    }
+    const followers = replicas.filter((id) => id !== leader)
+    // With a minimum of one, any replica can go on alone, and none may be waited for.
+    const needed = this.#minInSync > 1 ? replicas.length - this.#minInSync : 0
+    const [first, next, reports] = await Promise.all([
+      at(EARLIEST),
+      at(LATEST),
+      this.#client.quorum(this.#name, followers, needed),
+    ])
+    for (const { broker, view } of reports) this.#onView(broker, view)
+    if (this.#topic.leaderEpoch !== leaderEpoch)
+      throw new Fault('feed/lost', `the leader of ${this.#name} at ${this.#client.where} has changed`)
+    return { first, next }
+  }
+
+  /**
+   * Appends records as one batch. Returns the position of the first once all replicas that are in sync have it.
+   *
+   * @throws Fault feed/append-unknown, feed/record-too-large, feed/rejected
+   */
+  async append(values: readonly KafkaValue[]): Promise<number> {
+    const messages = values.map(({ value, headers }) => ({
+      topic: this.#name,
+      partition: PARTITION,
+      value: Buffer.from(value.buffer, value.byteOffset, value.byteLength),
+      headers: new Map(headers),
+    }))
+    try {
+      const { responses } = await this.#connection('appends').request(
+        'Produce',
+        () => [ALL_IN_SYNC, APPEND_MS, messages, {}],
+        APPEND_MS,
+      )
+      const first = responses[0]?.partitionResponses[0]?.baseOffset
+      if (first === undefined) throw new Error('the broker returned no offset')
+      return Number(first)
+    } catch (error) {
+      throw appendFault(error, this.#client.where)
+    }
+  }
+
+  /**
+   * Returns records from position `from` on, or none if none arrives within `waitMs`.
+   *
+   * @throws Fault feed/too-old, feed/lost
+   */
+  async fetch(
+    channel: Channel,
+    from: number,
+    { maxBytes, waitMs }: { readonly maxBytes: number; readonly waitMs: number },
+  ): Promise<KafkaRecord[]> {
+    const partition = {
+      partition: PARTITION,
+      fetchOffset: BigInt(from),
+      partitionMaxBytes: maxBytes,
+      currentLeaderEpoch: this.#topic.leaderEpoch,
+      lastFetchedEpoch: -1,
+    }
+    const topicsFor = (version: number) => [
+      { topicId: version >= FETCH_BY_ID_VERSION ? this.id : this.#name, partitions: [partition] },
+    ]
+    const { responses } = await this.#request(channel, `read from position ${from}`, (connection) =>
+      connection.request(
+        'Fetch',
+        (version) => [waitMs, 1, maxBytes, READ_UNCOMMITTED, ...NO_SESSION, topicsFor(version), [], ''],
+        waitMs + DISK_READ_MS,
+      ),
+    )
+    const out: KafkaRecord[] = []
+    for (const batch of responses[0]?.partitions[0]?.records ?? []) {
+      if ((batch.attributes & CONTROL) !== 0) continue
+      for (const { offsetDelta, value, headers } of batch.records) {
+        const position = Number(batch.firstOffset) + offsetDelta
+        // The batch that contains `from` may start at an earlier position.
+        if (position >= from) out.push({ position, value: value ?? new Uint8Array(), headers })
+      }
+    }
+    return out
+  }
+
+  /** Deletes all records before position `first`. */
+  async trim(first: number): Promise<void> {
+    const topics = [{ name: this.#name, partitions: [{ partitionIndex: PARTITION, offset: BigInt(first) }] }]
+    await this.#request('admin', `trim topic ${this.#name}`, (connection) =>
+      connection.request('DeleteRecords', () => [topics, APPEND_MS], APPEND_MS),
+    )
+  }
+
+  /** Returns the size of the partition on its leader's disk. */
+  async bytes(): Promise<number> {
+    const topics = [{ name: this.#name, partitions: [PARTITION] }]
+    const { results } = await this.#request('admin', `get size of topic ${this.#name}`, (connection) =>
+      connection.request('DescribeLogDirs', () => [topics], ADMIN_WAIT_MS),
+    )
+    const partitions = results.flatMap((dir) => dir.topics.flatMap((topic) => topic.partitions))
+    return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
+  }
+
+  /** Returns false if the next request on a channel opens a connection. */
+  isConnected(channel: Channel): boolean {
+    return this.#connections.get(channel)?.isClosed() === false
+  }
+
+  /** Closes the connection of a channel. */
+  release(channel: Channel): void {
+    this.#connections.get(channel)?.close()
+    this.#connections.delete(channel)
+  }
+
+  close(): Promise<void> {
+    this.#end(new Error('the connection was closed'))
+    return this.#client.close()
+  }
+
+  async #request<T>(
+    channel: Channel,
+    what: string,
+    send: (connection: BrokerConnection) => Promise<T>,
+  ): Promise<T> {
+    try {
+      return await send(this.#connection(channel))
+    } catch (error) {
+      throw faultOf(error, this.#client.where, what)
+    }
+  }
+
+  #connection(channel: Channel): BrokerConnection {
+    if (this.#ended !== undefined) throw this.#ended
+    const open = this.#connections.get(channel)
+    if (open?.isClosed() === false) return open
+    const connection = this.#client.broker(this.#topic.leader)?.connect()
+    if (connection === undefined) throw new Error('the topic has no leader')
+    this.#connections.set(channel, connection)
+    return connection
+  }
+
+  #probeAll(): void {
+    for (const broker of this.#client.retain(this.#topic.replicas)) {
+      if (this.#probing.has(broker)) continue
+      this.#probing.add(broker)
+      void this.#client
+        .view(broker, this.#name)
+        .then(
+          (view) => this.#onView(broker, view),
+          (error: unknown) => {
+            if (this.#isLeader(broker))
+              this.#failRequests(new Error(`its leader at ${broker.address}: ${reasonOf(error)}`))
+          },
+        )
+        .finally(() => this.#probing.delete(broker))
+    }
+  }
+
+  #onView(broker: Broker, { topic }: BrokerView): void {
+    if (topic === undefined) return
+    if (topic.id !== this.id) {
+      // Appends name their topic, so they would go to the new one.
+      if (this.#isLeader(broker)) this.#end(new Error('the topic was deleted and created again'))
+    } else if (topic.leaderEpoch > this.#topic.leaderEpoch) {
+      this.#topic = topic
+      this.#failRequests(new Error('the topic has elected another leader'))
+    }
+  }
+
+  #isLeader(broker: Broker): boolean {
+    return broker === this.#client.broker(this.#topic.leader)
+  }
+
+  #end(reason: Error): void {
+    this.#ended ??= reason
+    clearInterval(this.#probes)
+    this.#failRequests(reason)
+  }
+
+  #failRequests(reason: Error): void {
+    for (const connection of this.#connections.values()) connection.close(reason)
+    this.#connections.clear()
+  }
+}

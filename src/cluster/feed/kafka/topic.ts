@@ -1,0 +1,213 @@
+/**
+ * Creates a feed's Kafka topic with the required settings, or validates an existing topic and reports the
+ * command that corrects its settings.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { KafkaTopic } from './broker.ts'
+import type { KafkaClient } from './client.ts'
+import { BATCH_BYTES_MAX } from './limits.ts'
+import { KafkaPartition } from './partition.ts'
+import { kafkaCodes } from './faults.ts'
+
+/** One batch holds a part of a frame or several small records. */
+const MESSAGE_BYTES = 8 << 20
+const REPLICAS_WANTED = 3
+/** How long to poll for a topic that was just created. */
+const NEW_TOPIC_WAIT_MS = 10_000
+const POLL_INTERVAL_MS = 100
+
+interface Rule {
+  readonly setting: string
+  readonly wanted: string
+  readonly holds: (value: string) => boolean
+  /** Ignored for a topic that may delete old records. */
+  readonly isRetention?: true
+  /** What a topic without the setting risks. It is then accepted with a warning. */
+  readonly risk?: string
+}
+
+/**
+ * Settings that every feed needs. Kafka must not delete records by itself, unless the operator allows it: a
+ * new replica may need them.
+ */
+const ALWAYS: readonly Rule[] = [
+  { setting: 'cleanup.policy', wanted: 'delete', holds: (value) => value === 'delete' },
+  { setting: 'retention.ms', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
+  { setting: 'retention.bytes', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
+  // Brokers reject records whose timestamp is an hour ahead. With LogAppendTime a master's wrong clock does
+  // no harm.
+  {
+    setting: 'message.timestamp.type',
+    wanted: 'LogAppendTime',
+    holds: (value) => value === 'LogAppendTime',
+  },
+  {
+    setting: 'max.message.bytes',
+    wanted: String(MESSAGE_BYTES),
+    holds: (value) => Number(value) > BATCH_BYTES_MAX,
+  },
+  // By default, brokers acknowledge a record before they sync it. Some managed ones do not offer this setting.
+  {
+    setting: 'flush.messages',
+    wanted: '1',
+    holds: (value) => value === '1',
+    risk: 'a power cut can lose acknowledged records',
+  },
+]
+/** Ensures that a broker that missed an acknowledged record never becomes the leader. */
+const TWO_REPLICAS: readonly Rule[] = [
+  { setting: 'unclean.leader.election.enable', wanted: 'false', holds: (value) => value === 'false' },
+]
+/**
+ * With three replicas, an acknowledged record also survives the loss of one broker. With two, this setting
+ * would require both brokers to be up at all times.
+ */
+const THREE_REPLICAS: readonly Rule[] = [
+  { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
+  ...TWO_REPLICAS,
+]
+
+export interface TopicOptions {
+  readonly topic: string
+  /** Create the topic if it does not exist, as masters do. A new topic keeps all records. */
+  readonly mayCreate: boolean
+  /** Accept a topic whose retention deletes old records. */
+  readonly allowRetention?: boolean
+  /** Receives a message if the topic could lose records in a power cut, or with a broker. */
+  readonly warn?: ((message: string) => void) | undefined
+}
+
+/**
+ * Looks up a feed's topic, creates it if allowed, and validates its settings.
+ *
+ * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost
+ */
+export async function openTopic(client: KafkaClient, options: TopicOptions): Promise<KafkaPartition> {
+  const { topic: name, mayCreate, warn } = options
+  const existing = await client.topic(name)
+  const topic = existing ?? (mayCreate ? await createTopic(client, name) : undefined)
+  if (topic === undefined || topic.leader < 0)
+    throw new Fault(
+      'feed/topic-missing',
+      topic === undefined
+        ? `there is no topic ${name} at ${client.where}: start a master, which creates it`
+        : `the topic ${name} at ${client.where} has no leader: its brokers are down`,
+      { topic: name },
+    )
+  const { problem, warnings, minInSync } = await inspectTopic(client, topic, options)
+  if (problem !== undefined) throw new Fault('feed/topic-settings', problem, { topic: name })
+  for (const warning of warnings) warn?.(warning)
+  const partition = new KafkaPartition(name, { topic, minInSync }, client)
+  try {
+    if (existing === undefined) await untilReadable(partition)
+    return partition
+  } catch (error) {
+    await partition.close()
+    throw error
+  }
+}
+
+/**
+ * Reads a topic's settings. A `problem` makes it unusable as a feed, while `warnings` concern its durability.
+ *
+ * @throws Fault feed/lost, feed/rejected
+ */
+export async function inspectTopic(
+  client: KafkaClient,
+  { partitions, replicas: { length: replicas } }: KafkaTopic,
+  { topic: name, allowRetention = false }: Pick<TopicOptions, 'topic' | 'allowRetention'>,
+): Promise<{ problem: string | undefined; warnings: readonly string[]; minInSync: number }> {
+  const settings = await client.settings(name)
+  const minInSync = Number(settings.get('min.insync.replicas') ?? 1)
+  const warnings: string[] = []
+  if (replicas < REPLICAS_WANTED && client.brokerCount() >= REPLICAS_WANTED)
+    warnings.push(lowReplicationWarning(name, replicas, client.brokerCount()))
+  if (replicas >= REPLICAS_WANTED && minInSync >= replicas)
+    warnings.push(
+      `the topic ${name} has min.insync.replicas=${minInSync}, so the loss of any broker stops the feed; set it to 2`,
+    )
+  if (partitions !== 1) {
+    const problem = `the topic ${name} has ${partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
+    return { problem, warnings, minInSync }
+  }
+  const command = `kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config`
+  const unmet = rulesFor(replicas, allowRetention).filter(
+    ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
+  )
+  for (const { setting, wanted, risk } of unmet)
+    if (risk !== undefined)
+      warnings.push(
+        `the topic ${name} lacks ${setting}=${wanted}, so ${risk}; set it with: ${command} ${setting}=${wanted}`,
+      )
+  const broken = unmet.filter(({ risk }) => risk === undefined)
+  if (broken.length === 0) return { problem: undefined, warnings, minInSync }
+  const mismatches = broken.map(
+    ({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`,
+  )
+  const corrections = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
+  const hint = broken.some(({ isRetention }) => isRetention)
+    ? ' (or accept the loss of old records with --accept-history-loss)'
+    : ''
+  const problem = `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: ${command} ${corrections}${hint}`
+  return { problem, warnings, minInSync }
+}
+
+/**
+ * Creates the topic with as many replicas as the cluster allows, up to three. Only the controller knows that number, because
+ * brokers do not list one that is down.
+ */
+async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
+  const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
+  for (let replicas = REPLICAS_WANTED; !(await tryCreate(client, name, replicas)); )
+    if (--replicas < fewest)
+      throw new Fault(
+        'feed/topic-missing',
+        `cannot create the topic ${name}: fewer than ${fewest} brokers have ever joined the cluster at ${client.where}. Start the others`,
+        { topic: name },
+      )
+  // The brokers learn of a new topic one after another.
+  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS)) {
+    const topic = await client.topic(name)
+    if (topic !== undefined || performance.now() > endMs) return topic
+  }
+}
+
+/** Creates the topic, without the optional settings if the brokers forbid them. Returns false if brokers are missing. */
+async function tryCreate(client: KafkaClient, name: string, replicas: number): Promise<boolean> {
+  const rules = rulesFor(replicas, false)
+  try {
+    return await client.create(name, replicas, wantedOf(rules))
+  } catch (error) {
+    if (!kafkaCodes(error).some((code) => code === 'POLICY_VIOLATION' || code === 'INVALID_CONFIG'))
+      throw error
+    return client.create(name, replicas, wantedOf(rules.filter(({ risk }) => risk === undefined)))
+  }
+}
+
+/**
+ * Waits until a new topic is readable. A broker lists it before creating the partition's files, and rejects
+ * reads until then.
+ */
+async function untilReadable(partition: KafkaPartition): Promise<void> {
+  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS))
+    try {
+      return void (await partition.offsets())
+    } catch (error) {
+      if (faultCode(error) !== 'feed/lost' || performance.now() > endMs) throw error
+    }
+}
+
+function rulesFor(replicas: number, allowRetention: boolean): readonly Rule[] {
+  const more = replicas >= REPLICAS_WANTED ? THREE_REPLICAS : replicas > 1 ? TWO_REPLICAS : []
+  return [...ALWAYS, ...more].filter(({ isRetention }) => !(allowRetention && isRetention))
+}
+
+function wantedOf(rules: readonly Rule[]): Record<string, string> {
+  return Object.fromEntries(rules.map(({ setting, wanted }) => [setting, wanted]))
+}
+
+function lowReplicationWarning(topic: string, replicas: number, brokers: number): string {
+  const copies = replicas === 1 ? '1 copy' : `${replicas} copies`
+  return `the topic ${topic} has ${copies} on ${brokers} brokers, so one failed disk can lose acknowledged records; give it ${REPLICAS_WANTED} copies with kafka-reassign-partitions.sh, then set min.insync.replicas=2`
+}

@@ -1,0 +1,82 @@
+/**
+ * Assembles frames from their parts. Each producer has at most one unfinished frame, and the first complete
+ * frame of a block wins.
+ */
+import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import { detectMismatch, recordFirstFrame } from '#cluster/feed/fork-choice/mismatch.ts'
+import type { FeedEffect, CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
+import type { FeedState, ProducerState } from '#cluster/feed/fork-choice/machine-state.ts'
+import type { FramePart } from './records.ts'
+import { type BlockTree, sideBlocksRetainedAbove } from '#cluster/feed/fork-choice/tree.ts'
+import { fitsParent } from '#cluster/feed/fork-choice/healing.ts'
+
+/** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
+export function addPart(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  producer: ProducerState,
+  part: FramePart,
+): FeedEffect[] {
+  const effects: FeedEffect[] = []
+  if (!continues(producer, part)) {
+    effects.push(...dropUnfinished(id, producer))
+    // The frame's first part is missing, or the block does not need a frame. All parts of this frame are
+    // ignored.
+    if (part.index !== 0) return effects
+    effects.push(...detectMismatch(state, id, part))
+    if (!isWanted(state, tree, part)) return effects
+    const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
+    producer.unfinished = { ...frame, received: 0 }
+  }
+  const frame = producer.unfinished as NonNullable<ProducerState['unfinished']>
+  frame.received++
+  effects.push({ kind: 'partKept', producer: id, index: part.index })
+  if (frame.received === frame.count) effects.push(...complete(state, tree, id, producer, frame))
+  return effects
+}
+
+export function dropUnfinished(id: string, producer: ProducerState): FeedEffect[] {
+  if (producer.unfinished === undefined) return []
+  producer.unfinished = undefined
+  return [{ kind: 'partsDropped', producer: id }]
+}
+
+function continues({ unfinished }: ProducerState, part: FramePart): boolean {
+  return (
+    unfinished !== undefined &&
+    unfinished.frameDigest === part.frameDigest &&
+    unfinished.count === part.count &&
+    unfinished.received === part.index &&
+    sameBlock(unfinished.block, part.block)
+  )
+}
+
+function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
+  const { block } = frame
+  return (
+    block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
+    !tree.hasCompleteFrame(block) &&
+    fitsParent(state, tree, frame)
+  )
+}
+
+function complete(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  producer: ProducerState,
+  unfinished: NonNullable<ProducerState['unfinished']>,
+): FeedEffect[] {
+  // Since the first part, another producer may have completed its frame, or the block may have been
+  // finalized.
+  if (!isWanted(state, tree, unfinished))
+    return [...detectMismatch(state, id, unfinished), ...dropUnfinished(id, producer)]
+  producer.unfinished = undefined
+  const { received: _received, count: _count, ...rest } = unfinished
+  const frame: CompleteFrame = { ...rest, producer: id }
+  tree.add({ block: frame.block, parent: frame.parent })
+  recordFirstFrame(state, frame)
+  if (frame.level === 'healing') state.healingTo = Math.max(state.healingTo ?? -1, frame.block.number)
+  return [{ kind: 'frameComplete', frame }]
+}

@@ -1,0 +1,16 @@
+/** Limits of a feed host. */
+import type { LimitTable } from '#base/lib/limit.ts'
+
+export const feedHostLimits = {
+  feedConnectionsMax: {
+    value: 1_024,
+    unit: 'connections',
+    what: 'masters and replicas connected to a feed host',
+    over: 'a new connection is rejected',
+  },
+} as const satisfies LimitTable
+
+/** Size of the first segments of a feed that can be trimmed. Later ones grow with the feed. */
+export const SEGMENT_BYTES_MIN = 64 * 1024
+/** Bounds the time to open the log, which reads its last segment. */
+export const SEGMENT_BYTES_MAX = 64 * 1024 * 1024

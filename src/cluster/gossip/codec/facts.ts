@@ -1,0 +1,121 @@
+/**
+ * Schemas of the facts (versioned values, such as a member record or a health report) that members gossip
+ * about themselves, and of the cluster-wide settings. Every field is bounded and unknown fields are dropped,
+ * so a parsed value has a bounded size and a newer release may add fields.
+ */
+import * as v from 'valibot'
+import { Fault } from '#base/lib/fault.ts'
+import { boundedArray, integer, matching, parse, type Schema } from '#base/lib/schema.ts'
+
+export const MEMBERS_MAX = 2_048
+export const VOTES_MAX = 32
+export const OFFERS_MAX = 4
+export const TOP_MAX = 16
+export const SKETCH_REGISTERS = 256
+
+/** Validates a gossiped value and returns a copy without unknown fields. @throws Fault member/malformed */
+export function parseGossip<T>(schema: Schema<T>, value: unknown): T {
+  return parse(schema, value, malformed)
+}
+
+export function malformed(problem: string): Fault {
+  return new Fault('member/malformed', `malformed gossip: message${problem}`)
+}
+
+/** Accepts a bounded string. The default pattern excludes control characters, which a terminal would interpret. */
+export function text(lengthMax: number, pattern = /^\P{Cc}*$/u): Schema<string> {
+  const message = `must be plain text of at most ${lengthMax} characters`
+  return v.pipe(v.string(message), v.maxLength(lengthMax, message), v.regex(pattern, message))
+}
+
+/** Accepts an array of two values. */
+export function pair<A, B>(first: Schema<A>, second: Schema<B>): Schema<readonly [A, B]> {
+  return v.tuple([first, second])
+}
+
+/** Fits the longest host name with a port. */
+export const addressSchema = text(260, /^\P{Cc}+$/u)
+export const hashSchema = matching('a 32-byte hash', /^0x[\da-f]{64}$/)
+export const chainIdSchema = v.union([integer(), matching('a decimal integer', /^\d{16,20}$/)])
+
+const snapshotOffer = v.object({ generation: integer(), block: integer() })
+
+/** A member's identity and the services that it offers. */
+export const memberRecordSchema = v.object({
+  name: text(255),
+  /** `replica`, `master`, `gateway`, `feed host`, `dashboard` … */
+  role: text(32),
+  cluster: v.optional(text(255)),
+  /** The address at which it serves its role. */
+  link: v.optional(addressSchema),
+  /** Masters only. The address never contains credentials. */
+  feed: v.optional(v.object({ address: text(1_024), chainId: chainIdSchema })),
+  /** Set by a master that follows a dev node, which can change state without a block. */
+  isDevNode: v.optional(v.boolean()),
+  /** keccak-256 of the genesis file that it serves. */
+  genesis: v.optional(hashSchema),
+  /** Replicas only: it has the full state from before the feed, or is syncing it from a node. */
+  state: v.optional(v.picklist(['full', 'syncing'])),
+  /** The newest complete snapshot of each generation that it serves on its link. */
+  snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
+  /** Set by a replica that has not caught up yet. */
+  isStarting: v.optional(v.literal(true)),
+  /** Set by a replica that gateways must not use (`--serve none`). */
+  isUnlisted: v.optional(v.literal(true)),
+  hasLeft: v.optional(v.literal(true)),
+})
+
+/** A member's periodic health report. `load` is in requests per second. */
+export const healthReportSchema = v.object({
+  head: v.optional(integer()),
+  generation: v.optional(integer()),
+  load: v.optional(integer()),
+})
+
+/** The members that the reporter could not reach. `atMs` is the reporter's uptime. */
+const votes = boundedArray(
+  v.object({ against: addressSchema, incarnation: integer(), atMs: integer() }),
+  VOTES_MAX,
+)
+
+/** The most frequent names with their counts. No other name has a count above `rest`. */
+const ranking = v.object({ top: boundedArray(pair(text(64), integer()), TOP_MAX), rest: integer() })
+/** `sketch` estimates the number of distinct contracts (cluster/gossip/membership/distinct.ts). */
+const trend = v.object({ methods: ranking, contracts: ranking, sketch: text(SKETCH_REGISTERS, /^[\da-z]*$/) })
+
+/** A fact's version is its owner's uptime in milliseconds when it published the fact. */
+const fact = <T>(value: Schema<T>) => v.optional(v.object({ version: integer(), value }))
+export const TOPICS = ['record', 'report', 'votes', 'trend'] as const
+
+/** Some facts of one member. `upMs` is the sender's estimate of its current uptime, so clocks need not agree. */
+export const entrySchema = v.object({
+  owner: addressSchema,
+  incarnation: integer(),
+  upMs: integer(),
+  facts: v.object({
+    record: fact(memberRecordSchema),
+    report: fact(healthReportSchema),
+    votes: fact(votes),
+    trend: fact(trend),
+  }),
+})
+
+/** A version vector. For each member: its incarnation, then the version of each topic. */
+export const vectorSchema = boundedArray(
+  pair(addressSchema, boundedArray(integer(), 1 + TOPICS.length)),
+  MEMBERS_MAX,
+)
+
+export const settingFields = { name: text(32), value: text(1_024) }
+export const settingSchema = v.object({ ...settingFields, stamp: integer() })
+
+export type MemberRecord = Readonly<v.InferOutput<typeof memberRecordSchema>>
+export type SnapshotOffer = Readonly<v.InferOutput<typeof snapshotOffer>>
+export type HealthReport = Readonly<v.InferOutput<typeof healthReportSchema>>
+export type Ranking = Readonly<v.InferOutput<typeof ranking>>
+export type Trend = Readonly<v.InferOutput<typeof trend>>
+export type Entry = Readonly<v.InferOutput<typeof entrySchema>>
+export type Facts = Readonly<Entry['facts']>
+export type Topic = (typeof TOPICS)[number]
+export type Vector = v.InferOutput<typeof vectorSchema>
+export type Setting = Readonly<v.InferOutput<typeof settingSchema>>

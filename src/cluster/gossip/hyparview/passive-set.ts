@@ -1,0 +1,79 @@
+/**
+ * HyParView's passive set: the backup peers of one node. Entries expire with age, because in a small overlay
+ * no new peer would ever displace a dead one.
+ */
+import type { Prng } from '#base/lib/prng.ts'
+import type { PeerOptions } from './messages.ts'
+
+export class PassiveSet<P> {
+  readonly peers: P[] = []
+  /** For each peer, the local cycle in which it was last seen alive. */
+  readonly #seen: number[] = []
+  readonly #options: PeerOptions
+  readonly #random: Pick<Prng, 'unit'>
+  #cycle = 0
+  /** The number of leading entries that were sent in the last sample. They are evicted first. */
+  #sent = 0
+
+  constructor(options: PeerOptions, random: Pick<Prng, 'unit'>) {
+    this.#options = options
+    this.#random = random
+  }
+
+  age(): void {
+    this.#cycle++
+  }
+
+  add(peer: P, age: number): void {
+    const { peers } = this
+    const seen = this.#cycle - age
+    let at = peers.indexOf(peer)
+    if (at >= 0 && (this.#seen[at] as number) >= seen) return
+    if (at < 0) at = this.#insertionIndex()
+    peers[at] = peer
+    this.#seen[at] = seen
+  }
+
+  remove(peer: P): void {
+    const at = this.peers.indexOf(peer)
+    if (at < 0) return
+    this.#swap(at, this.peers.length - 1)
+    this.peers.pop()
+    this.#seen.pop()
+  }
+
+  /**
+   * Appends up to `count` random entries to `peers` and `ages`, and drops the expired entries that it
+   * encounters.
+   */
+  sample(count: number, peers: P[], ages: number[]): void {
+    let taken = 0
+    while (taken < count && taken < this.peers.length) {
+      this.#swap(taken, taken + ((this.#random.unit() * (this.peers.length - taken)) | 0))
+      const peer = this.peers[taken] as P
+      const age = this.#cycle - (this.#seen[taken] as number)
+      if (age > this.#options.ageCyclesMax) this.remove(peer)
+      else {
+        peers.push(peer)
+        ages.push(age)
+        taken++
+      }
+    }
+    this.#sent = taken
+  }
+
+  #insertionIndex(): number {
+    const { length } = this.peers
+    if (length < this.#options.passiveMax) return length
+    return this.#sent > 0 ? --this.#sent : (this.#random.unit() * length) | 0
+  }
+
+  #swap(a: number, b: number): void {
+    const peer = this.peers[a] as P
+    const seen = this.#seen[a] as number
+    this.peers[a] = this.peers[b] as P
+    this.#seen[a] = this.#seen[b] as number
+    this.peers[b] = peer
+    this.#seen[b] = seen
+  }
+}

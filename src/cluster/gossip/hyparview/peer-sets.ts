@@ -1,0 +1,254 @@
+/**
+ * HyParView membership (Leitão, Pereira and Rodrigues, DSN 2007, section 4).
+ *
+ * A node keeps links to a few neighbours (the active set) and the addresses of more peers (the passive set).
+ * Random walks insert a joining node, shuffles mix the passive sets, and a passive peer replaces a lost
+ * neighbour.
+ *
+ * The two sets are disjoint, and neither contains the node itself. Links eventually become symmetric despite
+ * lost or reordered messages, because a node responds to a keep-alive from a non-neighbour with `disconnect`.
+ */
+import type { Prng } from '#base/lib/prng.ts'
+import type { PeerEffect, PeerEvent, PeerMessage, PeerOptions, Sample } from './messages.ts'
+import { PassiveSet } from './passive-set.ts'
+
+type Effects<P> = Pick<PeerEffect<P>[], 'push'>
+type Message<P, K> = PeerMessage<P> & { readonly kind: K }
+
+/**
+ * Runs HyParView for one node, as a state machine without I/O. `P` identifies a peer and is compared with
+ * `===`.
+ */
+export class PeerSets<P> {
+  readonly #self: P
+  readonly #options: PeerOptions
+  readonly #random: Pick<Prng, 'unit'>
+  readonly #active: P[] = []
+  readonly #passive: PassiveSet<P>
+  /** The peer with a pending neighbour request, and the candidates to try after it. */
+  #pendingPeer: P | undefined
+  #candidates: P[] = []
+  /** True if keep-alives have been sent in this cycle. */
+  #hasProbed = false
+
+  constructor(self: P, options: PeerOptions, random: Pick<Prng, 'unit'>) {
+    this.#self = self
+    this.#options = options
+    this.#random = random
+    this.#passive = new PassiveSet(options, random)
+  }
+
+  get active(): readonly P[] {
+    return this.#active
+  }
+  get passive(): readonly P[] {
+    return this.#passive.peers
+  }
+
+  /**
+   * Handles one event. It appends to `effects`, so a simulation of many nodes allocates no array per step.
+   */
+  step(event: PeerEvent<P>, effects: Effects<P>): void {
+    switch (event.kind) {
+      case 'shuffle':
+        return this.#onShuffle(event, effects)
+      case 'shuffleReply':
+        return this.#integrate(event.sample)
+      case 'cycle':
+        return this.#onCycle(effects)
+      case 'contactFound':
+        return this.#isStranger(event.peer) ? this.#send('join', event.peer, effects) : undefined
+      case 'join':
+        return this.#onJoin(event.from, effects)
+      case 'forwardJoin':
+        return this.#onForwardJoin(event, effects)
+      case 'neighbour':
+        return event.priority === 'low' && this.#isFull() && this.#isStranger(event.from)
+          ? this.#reject(event.from, effects)
+          : this.#accept(event.from, effects)
+      case 'accept':
+        this.#link(event.from, effects)
+        return this.#onResponse(event.from, effects)
+      case 'reject':
+        return this.#onResponse(event.from, effects)
+      case 'disconnect':
+        return this.#onDisconnect(event.from, effects)
+      case 'peerLost':
+        return this.#onLost(event.peer, effects)
+      case 'probe':
+        return this.#probe(effects)
+      case 'keepAlive':
+        return this.#isStranger(event.from) ? this.#send('disconnect', event.from, effects) : undefined
+    }
+  }
+
+  #onJoin(joiner: P, effects: Effects<P>): void {
+    this.#accept(joiner, effects)
+    const ttl = this.#options.activeWalk
+    for (const to of this.#active)
+      if (to !== joiner) effects.push({ kind: 'forwardJoin', from: this.#self, to, joiner, ttl })
+  }
+
+  #onForwardJoin({ from, joiner, ttl }: Message<P, 'forwardJoin'>, effects: Effects<P>): void {
+    const to = ttl > 0 ? this.#nextHop(from, joiner) : undefined
+    if (to === undefined) return this.#isStranger(joiner) ? this.#accept(joiner, effects) : undefined
+    if (ttl === this.#options.passiveWalk) this.#remember(joiner, 0)
+    effects.push({ kind: 'forwardJoin', from: this.#self, to, joiner, ttl: ttl - 1 })
+  }
+
+  #onDisconnect(peer: P, effects: Effects<P>): void {
+    if (!this.#unlink(peer, effects)) return
+    this.#remember(peer, 0)
+    // Each join evicts about five nodes. If each of them contacted every passive peer, a join would cost a
+    // hundred connections. As in the paper, a node that still has most of its links waits for its next cycle.
+    if (this.#isIsolated()) this.#search(effects)
+    else if (this.#pendingPeer === undefined && this.#hasFew()) this.#search(effects, 1)
+  }
+
+  #onLost(peer: P, effects: Effects<P>): void {
+    this.#passive.remove(peer)
+    if (this.#unlink(peer, effects)) this.#search(effects)
+    this.#onResponse(peer, effects)
+  }
+
+  #onCycle(effects: Effects<P>): void {
+    const { shuffleActive, shufflePassive, activeWalk: ttl } = this.#options
+    const active = this.#active
+    const from = this.#self
+    this.#passive.age()
+    this.#hasProbed = false
+    this.#pendingPeer = undefined // treat its response as lost
+    if (!this.#isFull()) this.#search(effects)
+    if (active.length === 0) return
+    // Not in the paper: a few nodes that are linked only to each other are also partitioned from the rest.
+    if (this.#hasFew()) effects.push({ kind: 'findContact' })
+    const peers = [from]
+    const ages = [0]
+    const first = this.#randomIndex(active.length)
+    for (let i = 1; i <= shuffleActive && i <= active.length; i++) {
+      peers.push(active[(first + i) % active.length] as P)
+      ages.push(0)
+    }
+    this.#passive.sample(shufflePassive, peers, ages)
+    effects.push({
+      kind: 'shuffle',
+      from,
+      to: active[first] as P,
+      origin: from,
+      ttl,
+      sample: { peers, ages },
+    })
+  }
+
+  #onShuffle({ from, origin, ttl, sample }: Message<P, 'shuffle'>, effects: Effects<P>): void {
+    const to = ttl > 1 ? this.#nextHop(from, origin) : undefined
+    if (to !== undefined)
+      effects.push({ kind: 'shuffle', from: this.#self, to, origin, ttl: ttl - 1, sample })
+    else if (origin !== this.#self) {
+      const peers: P[] = []
+      const ages: number[] = []
+      this.#passive.sample(sample.peers.length, peers, ages)
+      effects.push({ kind: 'shuffleReply', from: this.#self, to: origin, sample: { peers, ages } })
+      this.#integrate(sample)
+    }
+  }
+
+  #integrate({ peers, ages }: Sample<P>): void {
+    for (let i = 0; i < peers.length; i++) this.#remember(peers[i] as P, ages[i] ?? 0)
+  }
+
+  #search(effects: Effects<P>, candidatesMax = this.#options.passiveMax): void {
+    this.#candidates = []
+    this.#passive.sample(candidatesMax, this.#candidates, [])
+    if (this.#pendingPeer === undefined) this.#requestNext(effects)
+  }
+
+  #onResponse(peer: P, effects: Effects<P>): void {
+    if (peer === this.#pendingPeer) this.#requestNext(effects)
+  }
+
+  #requestNext(effects: Effects<P>): void {
+    const to = (this.#pendingPeer = this.#isFull() ? undefined : this.#candidates.pop())
+    if (to !== undefined)
+      effects.push({ kind: 'neighbour', from: this.#self, to, priority: this.#isIsolated() ? 'high' : 'low' })
+    else if (this.#active.length === 0) effects.push({ kind: 'findContact' })
+  }
+
+  /**
+   * Not in the paper: the active set may be full of dead nodes, so a node that rejects a peer also probes its
+   * links.
+   */
+  #reject(peer: P, effects: Effects<P>): void {
+    this.#send('reject', peer, effects)
+    if (!this.#hasProbed) this.#probe(effects)
+  }
+
+  #probe(effects: Effects<P>): void {
+    this.#hasProbed = true
+    for (const peer of this.#active) this.#send('keepAlive', peer, effects)
+  }
+
+  /**
+   * Emits `accept` before `neighbourUp`, so the peer learns of the link before any other message arrives on
+   * it.
+   */
+  #accept(peer: P, effects: Effects<P>): void {
+    this.#send('accept', peer, effects)
+    this.#link(peer, effects)
+  }
+
+  #link(peer: P, effects: Effects<P>): void {
+    if (!this.#isStranger(peer)) return
+    this.#passive.remove(peer)
+    if (this.#isFull()) {
+      const evicted = this.#active[this.#randomIndex(this.#active.length)] as P
+      this.#send('disconnect', evicted, effects)
+      this.#unlink(evicted, effects)
+      this.#remember(evicted, 0)
+    }
+    this.#active.push(peer)
+    effects.push({ kind: 'neighbourUp', peer })
+  }
+
+  #unlink(peer: P, effects: Effects<P>): boolean {
+    const at = this.#active.indexOf(peer)
+    if (at < 0) return false
+    this.#active[at] = this.#active.at(-1) as P
+    this.#active.pop()
+    effects.push({ kind: 'neighbourDown', peer })
+    return true
+  }
+
+  #remember(peer: P, age: number): void {
+    if (this.#isStranger(peer)) this.#passive.add(peer, age)
+  }
+
+  /** Picks a random neighbour other than `sender` and `origin`. */
+  #nextHop(sender: P, origin: P): P | undefined {
+    const active = this.#active
+    if (active.length <= 2) return active.find((peer) => peer !== sender && peer !== origin)
+    for (;;) {
+      const peer = active[this.#randomIndex(active.length)]
+      if (peer !== sender && peer !== origin) return peer
+    }
+  }
+
+  #send(kind: 'join' | 'accept' | 'reject' | 'disconnect' | 'keepAlive', to: P, effects: Effects<P>): void {
+    effects.push({ kind, from: this.#self, to })
+  }
+  #isStranger(peer: P): boolean {
+    return peer !== this.#self && !this.#active.includes(peer)
+  }
+  #isFull(): boolean {
+    return this.#active.length >= this.#options.activeMax
+  }
+  #hasFew(): boolean {
+    return 2 * this.#active.length < this.#options.activeMax
+  }
+  #isIsolated(): boolean {
+    return this.#active.length === 0
+  }
+  #randomIndex(count: number): number {
+    return (this.#random.unit() * count) | 0
+  }
+}

@@ -1,0 +1,93 @@
+/**
+ * Inspects the gossip network for an operator, without joining it: connects to one member, queries all
+ * members through it, and fetches its membership table.
+ */
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Result } from '#cluster/gossip/codec/frames.ts'
+import { aggregate, type QueryResponses, holders, snapshotHolders } from './membership/query-results.ts'
+import { assessHealth } from './membership/health.ts'
+import { Settings } from './membership/settings.ts'
+import { Table } from './membership/table.ts'
+import { trending } from './membership/trending.ts'
+import type { MemberDeps } from './member.ts'
+import { createRequestTracker } from './net/requests.ts'
+import { Links } from './net/links.ts'
+
+const ANY_BLOCK = { above: -1 }
+
+export interface InspectOptions {
+  readonly join: readonly string[]
+  readonly secret: string | undefined
+  readonly timeoutMs: number
+  readonly set?: { readonly name: string; readonly value: string } | undefined
+}
+
+export type GossipReport = ReturnType<typeof reportOf>
+
+/**
+ * Connects to the first reachable address in `options.join`, applies `options.set` if present, and returns a
+ * report on all members.
+ *
+ * @throws Fault member/rejected, member/malformed, handshake/*, net/*
+ */
+export async function inspectGossip(
+  options: InspectOptions,
+  deps: Pick<MemberDeps, 'transport' | 'clock' | 'random'>,
+): Promise<GossipReport> {
+  const { sendRequest, onResponse, lost } = createRequestTracker(
+    (peer, frame) => links.send(peer, frame),
+    deps.clock,
+  )
+  const links = new Links(
+    { name: `operator ${toHex(deps.random.bytes(4))}`, secret: options.secret },
+    {
+      ...deps,
+      onLost: lost,
+      onFrame: (peer, frame) =>
+        (frame.kind === 'result' || frame.kind === 'rejection') && onResponse(peer, frame),
+    },
+  )
+  try {
+    const peer = await connectToFirst(options.join, links)
+    if (options.set !== undefined) await sendRequest(peer, { kind: 'set', ...options.set })
+    const { responses: answers } = await sendRequest(peer, {
+      kind: 'query',
+      timeoutMs: Math.ceil(options.timeoutMs),
+    })
+    return reportOf(await sendRequest(peer, { kind: 'fullSync' }), new Map(answers))
+  } finally {
+    links.close()
+  }
+}
+
+function connectToFirst([first = '', ...others]: readonly string[], links: Links): Promise<string> {
+  return links.connect(first).catch((error: unknown) => {
+    if (others.length === 0 || !(error instanceof Fault)) throw error
+    return connectToFirst(others, links)
+  })
+}
+
+function reportOf(copy: Result<'fullSync'>, responses: QueryResponses) {
+  const [table, settings] = [new Table(), new Settings()]
+  for (const entry of copy.entries) table.merge(entry, 0)
+  for (const setting of copy.settings) settings.merge(setting)
+  const known = assessHealth(table.rows, Number(settings.get('votes')), 0)
+  const replicas = known.filter(({ record }) => record.role === 'replica')
+  return {
+    members: known.map(({ owner, record, facts, health, lastSeenMs, reporters }) => ({
+      ...record,
+      ...(responses.get(owner) ?? facts.report?.value),
+      gossip: owner,
+      health,
+      votesAgainst: reporters.size,
+      hasResponded: responses.has(owner),
+      silentSeconds: responses.has(owner) ? 0 : Math.round(-lastSeenMs / 1_000),
+    })),
+    replicas: { head: aggregate(replicas, responses, 'head'), load: aggregate(replicas, responses, 'load') },
+    holders: holders(known, responses, ANY_BLOCK).map(({ record }) => record.name),
+    snapshots: snapshotHolders(known, responses, ANY_BLOCK),
+    trending: trending(known),
+    settings: settings.values(),
+  }
+}

@@ -1,0 +1,28 @@
+/** Limits of gossip and membership. */
+import type { LimitTable } from '#base/lib/limit.ts'
+import { MEMBERS_MAX } from '#cluster/gossip/codec/facts.ts'
+
+/** Timeouts are counted in ticks instead of clock time, so that a local pause does not make peers look dead. */
+export const TICK_MS = 200
+/** While the membership is stable, a member ticks only with the heartbeats of its connections. */
+export const IDLE_TICK_MS = 500
+/** Members of earlier versions expect a keep-alive at every regular tick. */
+export const IDLE_TICK_VERSION = 2
+
+export const gossipLimits = {
+  membersMax: {
+    value: MEMBERS_MAX,
+    unit: 'records',
+    what: 'members known to one member',
+    over: 'a new one replaces a departed or failing member, or is rejected (`member/full`)',
+  },
+  memberTimeoutMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time without an update from a member',
+    over: 'it is considered failing',
+  },
+} as const satisfies LimitTable
+
+/** Timeout of a scan or probe of a member. A sync gets five times as long. */
+export const PROBE_TIMEOUT_MS = 2_000

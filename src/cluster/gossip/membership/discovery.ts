@@ -1,0 +1,168 @@
+/**
+ * Service discovery: finds replicas, masters, state and snapshot servers, and the feed in the records of
+ * other members.
+ */
+import type { JsonInteger } from '#base/lib/json-integer.ts'
+import type { Members } from '#cluster/link/directory.ts'
+import { isLocal } from '#base/io/net/transport.ts'
+import type { KnownMember } from './health.ts'
+import type { MembershipView } from './membership-view.ts'
+import { parseNames } from './settings.ts'
+
+/** Gossip members that a replica queries for snapshots. */
+const SNAPSHOT_PEERS_MAX = 8
+/** Number of state servers to query, one at a time and best first. */
+const STATE_SERVERS_MAX = 4
+
+/**
+ * Returns the link addresses of the replicas and masters that a gateway should connect to.
+ *
+ * Failing members stay listed until they are forgotten. A gateway's own link detects a failure sooner and
+ * more reliably, and a wrong vote must not take a working replica out of service (docs/decisions/0021).
+ */
+export function directoryOf(membership: MembershipView): Members {
+  const withRole = (role: string): KnownMember[] =>
+    membership.members().filter(({ record }) => record.role === role && !record.isUnlisted)
+  const present = (role: string): string[] =>
+    linksOf(
+      withRole(role).filter(({ health }) => health !== 'left'),
+      membership,
+    )
+  const master = present('master')
+  // Calls wait for a restarting master only while one is listed, so keep those that left if there is no
+  // other.
+  return {
+    replica: present('replica'),
+    master: master.length > 0 ? master : linksOf(withRole('master'), membership),
+  }
+}
+
+/**
+ * Lists the other replicas that can serve state, best first: alive before others, then those without a
+ * snapshot, then those with the full state, then by lowest load. Members that have left are included, because
+ * they may return.
+ */
+export function stateServers(membership: MembershipView): KnownMember[] {
+  const load = ({ facts }: KnownMember): number => facts.report?.value.load ?? 0
+  const rank = ({ health, record }: KnownMember): number =>
+    (health === 'alive' ? 0 : 4) + (record.snapshots ? 2 : 0) + (record.state === 'full' ? 0 : 1)
+  const { link } = membership.own.record
+  return membership
+    .members()
+    .filter(({ record }) => record.state !== undefined && record.link !== link)
+    .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
+}
+
+/** Returns the link addresses of the other live replicas. */
+export function otherReplicas(membership: MembershipView): string[] {
+  const replicas = membership.others('alive').filter(({ record }) => record.role === 'replica')
+  return linksOf(replicas, membership)
+}
+
+/** Returns the link addresses of the best state servers, and of the best live ones that serve the whole state. */
+export function bestStateServers(membership: MembershipView): { servers: string[]; full: string[] } {
+  const servers = stateServers(membership)
+  const full = servers.filter(
+    ({ health, record }) => health === 'alive' && record.state === 'full' && !record.snapshots,
+  )
+  const best = (members: KnownMember[]): string[] => linksOf(members, membership).slice(0, STATE_SERVERS_MAX)
+  return { servers: best(servers), full: best(full) }
+}
+
+/**
+ * Returns the link addresses of live members that serve a snapshot, best first: members that serve no users,
+ * then those with a newer snapshot.
+ *
+ * Each member breaks ties from a different starting point, which spreads new replicas over the servers. Every
+ * generation is represented.
+ */
+export function snapshotServers(membership: MembershipView): string[] {
+  const { self, own } = membership
+  const blockOf = ({ record }: KnownMember): number => record.snapshots?.[0]?.block ?? 0
+  const servers = membership
+    .others('alive')
+    .filter(({ record }) => record.snapshots !== undefined && record.link !== own.record.link)
+    .sort(
+      (a, b) =>
+        Number(a.record.role === 'replica') - Number(b.record.role === 'replica') ||
+        blockOf(b) - blockOf(a) ||
+        Number(a.owner < self) - Number(b.owner < self) ||
+        (a.owner < b.owner ? -1 : 1),
+    )
+  const generations = new Set(
+    servers.flatMap(({ record }) => record.snapshots?.map((one) => one.generation) ?? []),
+  )
+  const bestOfEach = [...generations].flatMap(
+    (wanted) =>
+      servers.find(({ record }) => record.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
+  )
+  return linksOf([...bestOfEach, ...servers], membership).slice(0, SNAPSHOT_PEERS_MAX)
+}
+
+/**
+ * Returns the feed address, chain id and genesis hash that the masters announce, or undefined if no master is
+ * known. Live masters take precedence.
+ *
+ * @param own the feed that the store has been reading. It is kept while a live master announces it, even if a
+ *   new generation exists.
+ */
+export function discoverChain(
+  membership: MembershipView,
+  own?: string,
+):
+  | { readonly feed: string | undefined; readonly chainId: JsonInteger; readonly genesis: string | undefined }
+  | undefined {
+  const all = (['alive', 'failing', 'left'] as const).flatMap((health) => membership.others(health))
+  const masters = all.flatMap(({ owner, record }) =>
+    record.feed === undefined ? [] : { owner, ...record.feed, genesis: record.genesis },
+  )
+  if (masters[0] === undefined) return undefined
+  const reached = masters.filter(({ address, owner }) => reaches(membership.self, owner, address))
+  const isOwn = membership
+    .others('alive')
+    .some(({ record }) => own !== undefined && record.feed?.address === own)
+  const named = isOwn ? own : reached[0]?.address
+  const [hosted] = linksOf(
+    all.filter(({ record }) => record.role === 'feed host'),
+    membership,
+  )
+  return {
+    feed: named ?? hosted,
+    chainId: masters[0].chainId,
+    genesis: masters.find(({ genesis }) => genesis)?.genesis,
+  }
+}
+
+/**
+ * Returns the members' link addresses that are reachable from this machine. Members in the `avoid` setting
+ * are omitted, unless no serving member would remain.
+ */
+export function linksOf(members: readonly KnownMember[], { self, settings }: MembershipView): string[] {
+  const avoided = parseNames(settings.get('avoid'))
+  const reached = members.filter(
+    ({ owner, record }) => record.link !== undefined && reaches(self, owner, record.link),
+  )
+  const wanted = reached.filter(({ record }) => !avoided.includes(record.name))
+  return [
+    ...new Set(
+      (wanted.some(({ health, record }) => health === 'alive' && !record.isStarting)
+        ? wanted
+        : reached
+      ).flatMap(({ record }) => record.link ?? []),
+    ),
+  ]
+}
+
+/** Returns the host of a `host:port` address, or `127.0.0.1` for a Unix socket. */
+export function hostOf(address: string): string {
+  return address.startsWith('unix:') ? '127.0.0.1' : address.slice(0, address.lastIndexOf(':'))
+}
+
+/**
+ * Returns true if `self` can reach an address that `owner` announced. A local address is valid only on its
+ * owner's machine.
+ */
+function reaches(self: string, owner: string, address: string): boolean {
+  const firstBroker = /^kafka:\/\/([^,/]+)/.exec(address)?.[1]
+  return !isLocal(firstBroker ?? address) || isLocal(owner) || hostOf(owner) === hostOf(self)
+}

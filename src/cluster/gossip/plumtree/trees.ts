@@ -1,0 +1,250 @@
+/**
+ * Plumtree broadcast (Leitão, Pereira and Rodrigues, SRDS 2007, section 3).
+ *
+ * Payloads are pushed over eager links, and only their ids over lazy links. A duplicate makes its link lazy,
+ * so the first broadcast leaves a spanning tree. An id whose payload does not follow makes its link eager
+ * again, which repairs the tree.
+ *
+ * Unlike in the paper, a node keeps many trees over the same links. A prune applies in one direction only,
+ * and is never sent to the parent, because two reordered payloads could otherwise disconnect a node. A
+ * payload is delivered at most once while its id is retained.
+ */
+import type { Prng } from '#base/lib/prng.ts'
+import {
+  type Notice,
+  ROUND_MAX,
+  type TreeEffect,
+  type TreeEvent,
+  type TreeMessage,
+  type TreeOptions,
+} from './messages.ts'
+
+type Effects<P, T> = Pick<TreeEffect<P, T>[], 'push'>
+type Message<P, T, K> = TreeMessage<P, T> & { readonly kind: K }
+
+interface Tree<P> {
+  /** The neighbours that have pruned this node. The others are eager. */
+  lazy: readonly P[]
+  /** The neighbour that delivered the last new payload. */
+  parent: P | undefined
+}
+
+interface Missing<P> {
+  dueMs: number
+  /** Neighbours that have announced the payload and have not been grafted yet. */
+  readonly announcers: Map<P, Notice>
+}
+
+/**
+ * Runs Plumtree for one node, as a state machine without I/O. `P` identifies a peer, and `T` is the payload
+ * type.
+ */
+export class Trees<P, T> {
+  readonly #self: P
+  readonly #options: TreeOptions
+  readonly #random: Pick<Prng, 'unit'>
+  /** The queued notices for each neighbour. */
+  readonly #neighbours = new Map<P, Notice[]>()
+  /** Ordered from least to most recently used. */
+  readonly #trees = new Map<string, Tree<P>>()
+  readonly #ids = new Set<string>()
+  readonly #payloads = new Map<string, { notice: Notice; payload: T; atMs: number }>()
+  readonly #missing = new Map<string, Missing<P>>()
+  #wakeMs = Number.POSITIVE_INFINITY
+  #nowMs = 0
+
+  constructor(self: P, options: TreeOptions, random: Pick<Prng, 'unit'>) {
+    this.#self = self
+    this.#options = options
+    this.#random = random
+  }
+
+  lazyIn(tree: string): readonly P[] {
+    return this.#trees.get(tree)?.lazy ?? []
+  }
+
+  /** Returns the size of each bounded table. */
+  sizes(): Readonly<Record<'trees' | 'ids' | 'payloads' | 'missing', number>> {
+    return {
+      trees: this.#trees.size,
+      ids: this.#ids.size,
+      payloads: this.#payloads.size,
+      missing: this.#missing.size,
+    }
+  }
+
+  /** Handles one event and appends to `effects`. The origin of a broadcast also gets a `deliver` effect. */
+  step(event: TreeEvent<P, T>, nowMs: number, effects: Effects<P, T>): void {
+    this.#nowMs = nowMs
+    switch (event.kind) {
+      case 'broadcast': {
+        const notice = { id: event.id, tree: this.#options.rule(String(this.#self), undefined), round: 1 }
+        return this.#spread({ notice, payload: event.payload, from: this.#self }, effects)
+      }
+      case 'gossip':
+        return this.#onGossip(event, effects)
+      case 'ihave':
+        return event.notices.forEach((notice) => this.#onNotice(event.from, notice, effects))
+      case 'graft':
+        return this.#onGraft(event, effects)
+      case 'prune':
+        return this.#mark(event.tree, event.from, 'lazy')
+      case 'neighbourUp':
+        return this.#onUp(event.peer, effects)
+      case 'neighbourDown':
+        return this.#onDown(event.peer, effects)
+      case 'woken':
+        this.#wakeMs = Number.POSITIVE_INFINITY
+        for (const peer of this.#neighbours.keys()) this.#flush(peer, effects)
+        return this.#graftDue(effects)
+    }
+  }
+
+  #onGossip({ from, notice, payload }: Message<P, T, 'gossip'>, effects: Effects<P, T>): void {
+    const { id, tree, round } = notice
+    if (this.#ids.has(id))
+      return this.#trees.get(tree)?.parent === from ? undefined : this.#prune(tree, from, effects)
+    const announcers = this.#missing.get(id)?.announcers ?? []
+    this.#missing.delete(id)
+    this.#mark(tree, from, 'eager')
+    const next = {
+      id,
+      tree: this.#options.rule(String(this.#self), tree),
+      round: Math.min(round + 1, ROUND_MAX),
+    }
+    this.#use(next.tree).parent = from
+    this.#spread({ notice: next, payload, from }, effects)
+    for (const [to, announced] of announcers) {
+      if (to === from || round - announced.round < this.#options.shorterByRounds) continue
+      this.#use(next.tree).parent = to
+      effects.push({ kind: 'graft', from: this.#self, to, trees: [announced.tree], ids: [] })
+      return this.#prune(tree, from, effects)
+    }
+  }
+
+  #spread({ notice, payload, from }: { notice: Notice; payload: T; from: P }, effects: Effects<P, T>): void {
+    dropOldest(this.#ids.add(notice.id), this.#options.idsMax)
+    dropOldest(
+      this.#payloads.set(notice.id, { notice, payload, atMs: this.#nowMs }),
+      this.#options.payloadsMax,
+    )
+    const { lazy } = this.#use(notice.tree)
+    for (const to of this.#neighbours.keys()) {
+      if (to === from) continue
+      if (lazy.includes(to)) this.#announce(to, notice, effects)
+      else effects.push({ kind: 'gossip', from: this.#self, to, notice, payload })
+    }
+    effects.push({ kind: 'deliver', payload, round: notice.round - 1 })
+  }
+
+  #onNotice(from: P, notice: Notice, effects: Effects<P, T>): void {
+    if (this.#ids.has(notice.id) || !this.#neighbours.has(from)) return
+    const known = this.#missing.get(notice.id)
+    if (known !== undefined) known.announcers.set(from, notice)
+    else if (this.#missing.size >= this.#options.missingMax) effects.push({ kind: 'repair' })
+    else {
+      const dueMs = this.#nowMs + this.#options.graftAfterMs
+      this.#missing.set(notice.id, { dueMs, announcers: new Map([[from, notice]]) })
+      this.#wakeAt(dueMs + Math.floor((this.#random.unit() * this.#options.graftAfterMs) / 2), effects)
+    }
+  }
+
+  /** Sends each neighbour one graft for all ids that are due. */
+  #graftDue(effects: Effects<P, T>): void {
+    const wanted = new Map<P, Notice[]>()
+    for (const [id, missing] of this.#missing) {
+      if (missing.dueMs <= this.#nowMs) {
+        const [first] = missing.announcers
+        if (first === undefined) {
+          this.#missing.delete(id)
+          effects.push({ kind: 'repair' })
+          continue
+        }
+        const [peer, notice] = first
+        const notices = wanted.get(peer) ?? []
+        wanted.set(peer, notices)
+        notices.push(notice)
+        missing.announcers.delete(peer)
+        missing.dueMs = this.#nowMs + this.#options.graftAgainMs
+      }
+      this.#wakeAt(missing.dueMs, effects)
+    }
+    for (const [to, notices] of wanted) {
+      const trees = [...new Set(notices.map(({ tree }) => tree))]
+      effects.push({ kind: 'graft', from: this.#self, to, trees, ids: notices.map(({ id }) => id) })
+    }
+  }
+
+  #onGraft({ from: to, trees, ids }: Message<P, T, 'graft'>, effects: Effects<P, T>): void {
+    for (const tree of trees) this.#mark(tree, to, 'eager')
+    for (const id of ids) {
+      const kept = this.#payloads.get(id)
+      if (kept)
+        effects.push({ kind: 'gossip', from: this.#self, to, notice: kept.notice, payload: kept.payload })
+    }
+  }
+
+  /**
+   * Not in the paper: announces recent payloads, because the peer may have been disconnected while they were
+   * broadcast.
+   */
+  #onUp(peer: P, effects: Effects<P, T>): void {
+    this.#neighbours.set(peer, [])
+    for (const { notice, atMs } of this.#payloads.values())
+      if (this.#nowMs - atMs < this.#options.recentMs) this.#announce(peer, notice, effects)
+  }
+
+  /**
+   * Not in the paper: a node that loses its parent grafts immediately. The next payload then causes
+   * duplicates instead of waiting for a timer.
+   */
+  #onDown(peer: P, effects: Effects<P, T>): void {
+    const trees: string[] = []
+    for (const [name, tree] of this.#trees) {
+      tree.lazy = tree.lazy.filter((other) => other !== peer)
+      if (tree.parent === peer) trees.push(name)
+    }
+    for (const { announcers } of this.#missing.values()) announcers.delete(peer)
+    this.#neighbours.delete(peer)
+    if (trees.length === 0) return
+    for (const to of this.#neighbours.keys())
+      effects.push({ kind: 'graft', from: this.#self, to, trees, ids: [] })
+  }
+
+  #announce(peer: P, notice: Notice, effects: Effects<P, T>): void {
+    if (this.#neighbours.get(peer)?.push(notice) === this.#options.batchMax) this.#flush(peer, effects)
+    else this.#wakeAt(this.#nowMs + this.#options.batchMs, effects)
+  }
+
+  #flush(to: P, effects: Effects<P, T>): void {
+    const notices = this.#neighbours.get(to) ?? []
+    if (notices.length > 0) effects.push({ kind: 'ihave', from: this.#self, to, notices: notices.splice(0) })
+  }
+
+  #prune(tree: string, to: P, effects: Effects<P, T>): void {
+    effects.push({ kind: 'prune', from: this.#self, to, tree })
+  }
+
+  #mark(tree: string, peer: P, as: 'eager' | 'lazy'): void {
+    const lazy = this.lazyIn(tree)
+    if (lazy.includes(peer) === (as === 'lazy') || !this.#neighbours.has(peer)) return
+    this.#use(tree).lazy = as === 'lazy' ? lazy.concat([peer]) : lazy.filter((other) => other !== peer)
+  }
+
+  #use(name: string): Tree<P> {
+    const tree = this.#trees.get(name) ?? { lazy: [], parent: undefined }
+    this.#trees.delete(name)
+    dropOldest(this.#trees.set(name, tree), this.#options.treesMax)
+    return tree
+  }
+
+  #wakeAt(atMs: number, effects: Effects<P, T>): void {
+    if (atMs >= this.#wakeMs) return
+    this.#wakeMs = atMs
+    effects.push({ kind: 'wake', atMs })
+  }
+}
+
+function dropOldest(table: Set<string> | Map<string, unknown>, sizeMax: number): void {
+  if (table.size > sizeMax) table.delete(table.keys().next().value as string)
+}

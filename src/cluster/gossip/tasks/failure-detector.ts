@@ -1,0 +1,120 @@
+/**
+ * The gossip failure detector. A member votes against another only after two of its own probes have failed.
+ *
+ * It probes in three cases:
+ * - A neighbour's connection has broken.
+ * - A member has some votes, but too few. Random members probe it, because its other neighbours may be dead.
+ * - A member has just been marked failing. Every member then probes its successor by address, because a
+ *   member may have died together with all its neighbours.
+ */
+import { faultCode } from '#base/lib/fault.ts'
+import { type KnownMember, VOTE_WINDOW_MS } from '#cluster/gossip/membership/health.ts'
+import type { Contacts } from '#cluster/gossip/net/contacts.ts'
+import { ignoreFault } from '#cluster/gossip/net/requests.ts'
+import { VOTES_MAX } from '#cluster/gossip/codec/facts.ts'
+import type { TaskDeps } from './deps.ts'
+
+const PROBES_MAX = 8
+/** The expected number of members in the cluster that probe a suspect in one tick. */
+const PROBERS_PER_TICK = 2
+
+export class FailureDetector {
+  readonly #deps: TaskDeps
+  readonly #contacts: Contacts
+  readonly #probing = new Set<string>()
+  #hasNewVotes = false
+  #failing = 0
+
+  constructor(contacts: Contacts, deps: TaskDeps) {
+    this.#contacts = contacts
+    this.#deps = deps
+  }
+
+  /** Returns true if no probe or vote is under way. */
+  isIdle(): boolean {
+    return this.#probing.size === 0 && !this.#hasNewVotes
+  }
+
+  tick(): void {
+    const { membership, gossip } = this.#deps
+    const [alive, failing] = [membership.others('alive'), membership.others('failing')]
+    for (const { owner, reporters } of alive)
+      if (reporters.size > 0 && !reporters.has(membership.self) && this.#isSelected(PROBERS_PER_TICK, alive))
+        void this.probe(owner)
+    if (failing.length > this.#failing) {
+      const ring = alive.map(({ owner }) => owner).sort()
+      void this.probe(ring.find((owner) => owner > membership.self) ?? ring[0] ?? '')
+    }
+    this.#failing = failing.length
+    if (alive.length > 0) this.#healPartitions(alive, failing)
+    if (!this.#hasNewVotes) return
+    this.#hasNewVotes = false
+    gossip.broadcast({
+      kind: 'entry',
+      entry: membership.setFact('votes', membership.own.facts.votes?.value ?? []),
+    })
+  }
+
+  async probe(peer: string): Promise<void> {
+    const { rows } = this.#deps.membership.table
+    const row = rows.get(peer)
+    if (
+      row === undefined ||
+      row.record.hasLeft ||
+      this.#probing.has(peer) ||
+      this.#probing.size >= PROBES_MAX
+    )
+      return
+    this.#probing.add(peer)
+    const isReachable = (await this.#isReachable(peer)) || (await this.#isReachable(peer))
+    this.#probing.delete(peer)
+    if (!isReachable && rows.get(peer)?.incarnation === row.incarnation) this.vote(peer)
+  }
+
+  /** Records a failure vote. All votes of one tick are sent in one broadcast. */
+  vote(against: string): void {
+    const { membership, metrics, log } = this.#deps
+    const target = membership.table.rows.get(against)
+    if (target === undefined) return
+    const atMs = membership.upMs()
+    const others = membership.own.facts.votes?.value.filter(
+      (vote) => vote.against !== against && atMs - vote.atMs < VOTE_WINDOW_MS,
+    )
+    membership.setFact(
+      'votes',
+      [...(others ?? []), { against, incarnation: target.incarnation, atMs }].slice(-VOTES_MAX),
+    )
+    this.#hasNewVotes = true
+    metrics.failureVotes.add(1)
+    log.debug('member is unreachable; voting against it', { name: target.record.name, address: against })
+  }
+
+  /**
+   * Dials members that are not known to be alive. One that responds is on the other side of a healed
+   * partition.
+   */
+  #healPartitions(alive: readonly KnownMember[], failing: readonly KnownMember[]): void {
+    const { gossip, admission, membership } = this.#deps
+    const isSeparated = (peer: string): boolean => !alive.some(({ owner }) => owner === peer)
+    const separated = [
+      ...this.#contacts.all().filter((contact) => isSeparated(this.#contacts.memberAt(contact))),
+      ...failing.map(({ owner }) => owner),
+      ...membership.lost(),
+    ]
+    for (const address of admission.toScan('probe', separated))
+      if (this.#isSelected(PROBERS_PER_TICK * separated.length, alive)) void gossip.join(address, isSeparated)
+  }
+
+  /** Selects this member at random, so that about `count` of these members are selected. */
+  #isSelected(count: number, of: readonly KnownMember[]): boolean {
+    return this.#deps.random.unit() * of.length < count
+  }
+
+  /** Probes a peer once. A peer that rejects the probe as busy is alive. */
+  #isReachable(peer: string): Promise<boolean> {
+    return this.#deps.sendRequest(peer, { kind: 'scan', work: 'probe' }).then(
+      () => true,
+      (error: unknown) => ignoreFault(error) ?? faultCode(error) === 'member/rejected',
+    )
+  }
+}

@@ -1,0 +1,64 @@
+/**
+ * Chooses the replica from which this one syncs the full state, and holds one of that server's slots during
+ * the sync.
+ *
+ * The slots keep twenty new replicas from overloading one server. They queue instead, and each replica that
+ * finishes can serve the next.
+ */
+import { linksOf, stateServers } from '#cluster/gossip/membership/discovery.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import { ignoreFault } from '#cluster/gossip/net/requests.ts'
+import type { TaskDeps } from './deps.ts'
+
+const RENEW_EVERY_MS = 1_000
+/** After this long without progress, the slot is released and another server is tried. */
+const STALL_MS = 60_000
+
+export interface StateSyncClient {
+  /** Returns the synced fraction of the state, or undefined while this replica needs none. */
+  progress(): number | undefined
+  /** Sets the link address of the server to sync from. An empty list means that there is none. */
+  setServers(links: readonly string[]): void
+}
+
+/**
+ * Acquires and renews a slot on a state server whenever `client` needs state. It runs until `signal` is
+ * aborted, and then throws the abort reason.
+ */
+export async function holdStateSlot(
+  client: StateSyncClient,
+  { membership, admission, sendRequest, clock }: TaskDeps,
+  signal: AbortSignal,
+): Promise<never> {
+  const hold = async (peer: string, link: string): Promise<string> => {
+    try {
+      let [progress, movedMs] = [client.progress(), clock.nowMs()]
+      while (progress !== undefined && clock.nowMs() - movedMs < STALL_MS) {
+        await sendRequest(peer, { kind: 'stateSlot', action: 'hold' })
+        client.setServers([link])
+        await waitForTick(clock, RENEW_EVERY_MS, signal)
+        if (client.progress() !== progress) [progress, movedMs] = [client.progress(), clock.nowMs()]
+      }
+    } finally {
+      client.setServers([])
+    }
+    await sendRequest(peer, { kind: 'stateSlot', action: 'release' }).catch(ignoreFault)
+    return peer
+  }
+  let last: string | undefined
+  for (; ; await waitForTick(clock, RENEW_EVERY_MS, signal)) {
+    if (client.progress() === undefined) continue
+    // A replica that is based on a snapshot serves that snapshot instead of state sync.
+    const servers = stateServers(membership).filter(
+      ({ health, record }) => health === 'alive' && !record.snapshots,
+    )
+    const links = linksOf(servers, membership)
+    const linkOf = new Map(
+      servers.flatMap(({ owner, record: { link = '' } }) =>
+        links.includes(link) ? [[owner, link] as const] : [],
+      ),
+    )
+    const peers = [...linkOf.keys()].filter((peer) => peer !== last || linkOf.size === 1)
+    last = await admission.syncFromAny('state', peers, (peer) => hold(peer, linkOf.get(peer) as string))
+  }
+}

@@ -1,0 +1,219 @@
+/**
+ * Link client: the requesting end of one connection to a replica or master.
+ *
+ * Requests are multiplexed by id. If the connection is lost or the member stops responding, every pending
+ * request resolves with an outcome that reports which of the two happened.
+ */
+import { dial, type DialDeps, type Target } from '#cluster/net/dial.ts'
+import type { PeerConnection } from '#cluster/net/heartbeat.ts'
+import type { RoundTripView } from '#cluster/net/round-trip.ts'
+import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import type { Connection } from '#base/io/net/transport.ts'
+import { decodeMember, type Member } from '#cluster/link/codec/hello.ts'
+import {
+  decodeToCaller,
+  encodeToServer,
+  type Pace,
+  type ReplicaStatus,
+  STATUS_INTERVAL_MS,
+  type SubscriptionEvent,
+} from '#cluster/link/codec/link.ts'
+import type { MasterStatus, PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
+import { LINK_VERSIONS } from '#cluster/net/versions.ts'
+import { equalBytes, fromUtf8 } from '#base/lib/bytes.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import type { Subscribe, SubscriptionReader } from './shared-subscriptions.ts'
+import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
+
+const EXTENSION_MS_MAX = STATUS_INTERVAL_MS.slow - STATUS_INTERVAL_MS.fast
+
+export type Status = ReplicaStatus | MasterStatus
+
+export interface Link {
+  readonly address: string
+  /** Address of the member's first connection, which identifies the member. */
+  readonly group: string
+  readonly member: Member
+  readonly roundTrip: RoundTripView
+  /** True if the member runs on this host. */
+  readonly isSameHost?: boolean | undefined
+  /** Returns the latest status and the time at which it was received. */
+  lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
+  /**
+   * Sets the pace of the member's heartbeats, unless its release has only the fast one.
+   *
+   * @param waitedMs for how long a request has already waited
+   */
+  setPace?(pace: Pace, waitedMs?: number): void
+  /** Returns the time by which the slow pace has extended the deadline of the next status. */
+  extensionMs?(): number
+  /** Returns how long the member has been silent, or 0 unless several heartbeats are overdue. */
+  silentMs?(): number
+  inFlight(): number
+  readonly request: SendRequest
+  requestFeedEnd(nonce: number): void
+  /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
+  wantPending(form: PendingForm | 'none'): void
+  /** Opens a subscription at a master's node. It ends with the connection. */
+  readonly subscribe: Subscribe
+  /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
+  abortRequests(): void
+  /** Resolves when the connection has closed. */
+  readonly ended: Promise<unknown>
+  /** Returns true if the connection was given up because a new one could not reach the member either. */
+  wasUnreachable(): boolean
+  close(): void
+}
+
+export interface LinkEvents {
+  /**
+   * Called after the handshake, before any other event of this connection. Throw a Fault to reject the
+   * connection.
+   */
+  readonly onOpen: (link: Link) => void
+  readonly onStatus: (link: Link, status: Status) => void
+  readonly onFeedEnd: (nonce: number, next: number, link: Link) => void
+  /** If set, the link subscribes to moves of the cluster's head. */
+  readonly onMove?: (move: HeadMove, link: Link) => void
+  readonly onPending?: (link: Link, batch: PendingBatch) => void
+}
+
+export interface LinkOptions {
+  readonly address: string
+  /** The role that is expected at the address, if it is known. */
+  readonly peerRole?: string
+  /** Name of this end, for the member's log. */
+  readonly name: string
+  /** Default: gateway. */
+  readonly role?: 'gateway' | 'operator'
+  /** Undefined if this end has not determined its cluster yet. */
+  readonly cluster?: string | undefined
+  readonly secret: string | undefined
+}
+
+export type LinkDeps = RequestDeps & LinkEvents
+
+/**
+ * Opens a link to a member's first stream, with slow heartbeats. It is closed when the signal is aborted.
+ *
+ * @throws Fault handshake/*, link/malformed, net/*, and whatever `onOpen` throws
+ */
+export function openLink(
+  options: LinkOptions,
+  deps: LinkDeps & DialDeps,
+  signal?: AbortSignal,
+): Promise<Link> {
+  const endpoint = { address: options.address, group: options.address }
+  const take = (connection: PeerConnection, host: ServerInfo): Link => {
+    const link = createLink(connection, host, endpoint, deps)
+    link.setPace?.('slow')
+    return link
+  }
+  return dial(linkTarget(options), { ...deps, take }, signal)
+}
+
+/** Describes the `link` service of a member for the connection manager. */
+export function linkTarget({ role = 'gateway', ...options }: LinkOptions): Target {
+  return { ...options, role, service: 'link', versions: LINK_VERSIONS }
+}
+
+/**
+ * Creates the link on a connection that has just completed its handshake.
+ *
+ * @throws Fault link/malformed, and whatever `onOpen` throws
+ */
+export function createLink(
+  connection: PeerConnection,
+  host: ServerInfo,
+  endpoint: { readonly address: string; readonly group: string },
+  deps: LinkDeps,
+): Link {
+  const ended = Promise.withResolvers<unknown>()
+  const requests = new PendingRequests(connection, deps)
+  const subscriptions = trackSubscriptions(connection)
+  let lastStatus: ReturnType<Link['lastStatus']>
+  let wasUnreachable = false
+  let pace: Pace = 'fast'
+  let fastSinceMs = -Infinity
+  /** Most statuses of a master repeat the previous one, and are not decoded again. */
+  let decoded: { readonly bytes: Uint8Array; readonly status: MasterStatus } | undefined
+  const link: Link = {
+    ...endpoint,
+    member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
+    roundTrip: connection.roundTrip,
+    isSameHost: connection.isSameHost,
+    lastStatus: () => lastStatus,
+    setPace(next, waitedMs = 0) {
+      if (next === pace) return
+      pace = next
+      fastSinceMs = pace === 'fast' ? deps.clock.nowMs() - waitedMs : Infinity
+      connection.send(encodeToServer({ kind: 'setPace', pace }))
+    },
+    extensionMs: () => Math.min(Math.max(0, fastSinceMs - (lastStatus?.atMs ?? 0)), EXTENSION_MS_MAX),
+    silentMs: () => (connection.isSilent() ? connection.silentMs() : 0),
+    inFlight: () => requests.count(),
+    request: (request, caller) => requests.send(request, caller),
+    requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),
+    wantPending: (form) => connection.send(encodeToServer({ kind: 'wantPending', form })),
+    subscribe: subscriptions.subscribe,
+    abortRequests: () => requests.endAll('silent'),
+    ended: ended.promise,
+    wasUnreachable: () => wasUnreachable,
+    close: () => connection.close(),
+  }
+  connection.onLost((cause) => {
+    wasUnreachable = cause instanceof Fault && faultCode(cause.cause) === 'net/unreachable'
+    requests.end()
+    subscriptions.endAll()
+    ended.resolve(cause)
+  })
+  connection.onMessage((bytes) => {
+    const message = decoded && equalBytes(bytes, decoded.bytes) ? decoded.status : decodeToCaller(bytes)
+    if (message.kind === 'masterStatus' && message !== decoded?.status)
+      decoded = { bytes: new Uint8Array(bytes), status: message }
+    if (message.kind === 'status' || message.kind === 'masterStatus') {
+      lastStatus = { status: message, atMs: deps.clock.nowMs() }
+      deps.onStatus(link, message)
+    } else if (message.kind === 'feedEnd') deps.onFeedEnd(message.nonce, message.next, link)
+    else if (message.kind === 'headMoved') deps.onMove?.(message, link)
+    else if (message.kind === 'pending') deps.onPending?.(link, message)
+    else if (message.kind === 'subscription') subscriptions.receive(message)
+    else requests.onMessage(message)
+  }, 'borrowed')
+  deps.onOpen(link)
+  if (deps.onMove !== undefined) connection.send(encodeToServer({ kind: 'wantMoves' }))
+  return link
+}
+
+function trackSubscriptions(connection: Connection) {
+  const readers = new Map<number, SubscriptionReader>()
+  let lastId = 0
+  const subscribe: Subscribe = (params, reader) => {
+    const id = (lastId = (lastId + 1) >>> 0)
+    readers.set(id, reader)
+    connection.send(encodeToServer({ kind: 'subscribe', id, params }))
+    return () => {
+      if (readers.delete(id)) connection.send(encodeToServer({ kind: 'unsubscribe', id }))
+    }
+  }
+  const end = (id: number, error: RpcError): void => {
+    const reader = readers.get(id)
+    readers.delete(id)
+    reader?.onEnded(error)
+  }
+  return {
+    subscribe,
+    receive({ id, event, json }: SubscriptionEvent): void {
+      if (event === 'started') readers.get(id)?.onStarted()
+      else if (event === 'notified')
+        readers.get(id)?.onNotification(new Uint8Array(json)) // the message is borrowed
+      else end(id, JSON.parse(fromUtf8(json)) as RpcError)
+    },
+    endAll(): void {
+      for (const id of [...readers.keys()]) end(id, retryError('no_master'))
+    },
+  }
+}

@@ -1,0 +1,289 @@
+/**
+ * Binary encoding primitives of the link protocol: a growable little-endian writer and a bounds-checked
+ * reader.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { assert } from '#base/lib/assert.ts'
+import { fromHex, fromUtf8, shortLived, toHex, tryAsciiInto, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+
+const HASH_BYTES = 32
+const FIRST_BYTES = 256
+const TWO_TO_32 = 4_294_967_296
+/** Exclusive limit for the upper half of a u64. With at most 21 bits there, the value is a safe integer. */
+const HIGH_HALF_END = 2_097_152
+
+/**
+ * Caches the last block reference of a connection and its encoding, because consecutive responses usually
+ * refer to the same block.
+ */
+export class BlockMemo {
+  block: BlockRef | undefined
+  bytes: Uint8Array = new Uint8Array()
+
+  set(block: BlockRef, bytes: Uint8Array): void {
+    this.block = block
+    this.bytes = bytes
+  }
+}
+
+/** Short messages share a slab, because allocating a small array costs more than filling it. */
+const SLAB_BYTES = 16 * 1024
+/** A message that is expected to be longer is not put into it. */
+const IN_SLAB_BYTES_MAX = 1_024
+/** Up to this length a loop is faster than a text encoder. */
+const LOOPED_CHARACTERS_MAX = 128
+let slab = new Uint8Array(SLAB_BYTES)
+let slabUsed = 0
+
+/**
+ * Writes the fields of one link message into a growable buffer. Methods chain, and `done` returns the bytes.
+ */
+export class LinkWriter {
+  #bytes: Uint8Array
+  #from = 0
+  #length = 0
+  #end: number
+
+  constructor(expectedBytes = FIRST_BYTES) {
+    if (expectedBytes > IN_SLAB_BYTES_MAX) {
+      this.#bytes = shortLived(expectedBytes)
+      this.#end = expectedBytes
+      return
+    }
+    if (slabUsed + expectedBytes > SLAB_BYTES) {
+      slab = new Uint8Array(SLAB_BYTES)
+      slabUsed = 0
+    }
+    this.#bytes = slab
+    this.#from = this.#length = slabUsed
+    slabUsed += expectedBytes
+    this.#end = slabUsed
+  }
+
+  u8(value: number): this {
+    const at = this.#grow(1)
+    this.#bytes[at] = value
+    return this
+  }
+
+  u32(value: number): this {
+    assert(Number.isInteger(value) && value >= 0 && value < TWO_TO_32, 'value is not a valid u32')
+    const at = this.#grow(4)
+    const bytes = this.#bytes
+    bytes[at] = value
+    bytes[at + 1] = value >>> 8
+    bytes[at + 2] = value >>> 16
+    bytes[at + 3] = value >>> 24
+    return this
+  }
+
+  /** Writes an unsigned integer up to 2^53 − 1 as eight bytes. */
+  u64(value: number): this {
+    assert(Number.isSafeInteger(value) && value >= 0, 'u64 value must be a non-negative safe integer')
+    return this.u32(value % TWO_TO_32).u32(Math.floor(value / TWO_TO_32))
+  }
+
+  /** Writes a list of codes as one space-separated string. Codes must not contain spaces. */
+  codes(codes: readonly string[] = []): this {
+    return this.text(codes.join(' '))
+  }
+
+  /** Writes length-prefixed UTF-8. ASCII is written in place. */
+  text(text: string): this {
+    const { length } = text
+    const before = this.#length - this.#from
+    const at = this.u32(length).#grow(length)
+    const bytes = this.#bytes
+    if (length <= LOOPED_CHARACTERS_MAX) {
+      let all = 0
+      for (let i = 0; i < length; i++) all |= bytes[at + i] = text.charCodeAt(i)
+      if (all < 128) return this
+    } else if (tryAsciiInto(text, bytes.subarray(at, at + length))) return this
+    this.#length = this.#from + before
+    return this.sized(utf8(text))
+  }
+
+  /** Writes a u32 length followed by the bytes. */
+  sized(bytes: Uint8Array): this {
+    return this.u32(bytes.length).raw(bytes)
+  }
+
+  raw(bytes: Uint8Array): this {
+    const at = this.#grow(bytes.length)
+    this.#bytes.set(bytes, at)
+    return this
+  }
+
+  hash(hash: BlockHash): this {
+    const bytes = fromHex(hash)
+    assert(bytes.length === HASH_BYTES, 'block hash must be 32 bytes')
+    return this.raw(bytes)
+  }
+
+  block(block: BlockRef, memo?: BlockMemo): this {
+    if (memo?.block === block) return this.raw(memo.bytes)
+    const before = this.#length - this.#from
+    this.u64(block.number).hash(block.hash)
+    memo?.set(block, this.done().slice(before))
+    return this
+  }
+
+  /** Writes 0 for undefined, or 1 followed by the number. */
+  optionalU64(value: number | undefined): this {
+    return value === undefined ? this.u8(0) : this.u8(1).u64(value)
+  }
+
+  done(): Uint8Array {
+    return this.#bytes.subarray(this.#from, this.#length)
+  }
+
+  /** Reserves `count` bytes and returns their offset. */
+  #grow(count: number): number {
+    if (this.#length + count > this.#end) this.#reallocate(count)
+    const at = this.#length
+    this.#length += count
+    return at
+  }
+
+  #reallocate(count: number): void {
+    const written = this.#bytes.subarray(this.#from, this.#length)
+    const wider = new Uint8Array(Math.max(written.length + count, 2 * (this.#end - this.#from)))
+    wider.set(written)
+    this.#bytes = wider
+    this.#from = 0
+    this.#length = written.length
+    this.#end = wider.length
+  }
+}
+
+/**
+ * Reads the fields of one link message in order.
+ *
+ * @throws Fault link/malformed from any method, if the input is truncated or is not a valid encoding
+ */
+export class LinkReader {
+  readonly #bytes: Uint8Array
+  #at = 0
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes
+  }
+
+  u8(): number {
+    return this.#bytes[this.#take(1)] as number
+  }
+
+  u32(): number {
+    const at = this.#take(4)
+    const bytes = this.#bytes
+    const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16)
+    return (low | ((bytes[at + 3] as number) << 24)) >>> 0
+  }
+
+  u64(): number {
+    const low = this.u32()
+    const high = this.u32()
+    if (high >= HIGH_HALF_END) throw malformed('integer exceeds 2^53')
+    return high * TWO_TO_32 + low
+  }
+
+  /** Reads a list of codes. Returns undefined if it is empty. */
+  codes(): readonly string[] | undefined {
+    const joined = this.text()
+    return joined === '' ? undefined : joined.split(' ')
+  }
+
+  text(): string {
+    const bytes = this.sized()
+    try {
+      return fromUtf8(bytes)
+    } catch (cause) {
+      throw malformed('invalid UTF-8', cause)
+    }
+  }
+
+  /** Returns the length of the next string or byte array without consuming it. */
+  peekLength(): number {
+    const length = this.u32()
+    this.#at -= 4
+    return length
+  }
+
+  /** Reads length-prefixed bytes. The result is a view into the message, not a copy. */
+  sized(): Uint8Array {
+    const length = this.u32()
+    const at = this.#take(length)
+    return this.#bytes.subarray(at, at + length)
+  }
+
+  hash(): BlockHash {
+    const at = this.#take(HASH_BYTES)
+    return toHex(this.#bytes, at, at + HASH_BYTES) as BlockHash
+  }
+
+  block(memo?: BlockMemo): BlockRef {
+    if (memo?.block !== undefined && this.skip(memo.bytes)) return memo.block
+    const from = this.#at
+    const block = { number: this.u64(), hash: this.hash() }
+    memo?.set(block, this.#bytes.slice(from, this.#at))
+    return block
+  }
+
+  flag(): boolean {
+    const value = this.u8()
+    if (value > 1) throw malformed('flag is neither 0 nor 1')
+    return value === 1
+  }
+
+  optionalU64(): number | undefined {
+    return this.flag() ? this.u64() : undefined
+  }
+
+  /** Reads a one-byte index and returns that entry of `list`. */
+  oneOf<T>(list: readonly T[]): T {
+    const value = list[this.u8()]
+    if (value === undefined) throw malformed('unknown enum variant')
+    return value
+  }
+
+  /**
+   * Consumes `bytes` if the input continues with exactly those bytes. Otherwise reads nothing and returns
+   * false.
+   */
+  skip(bytes: Uint8Array): boolean {
+    const at = this.#at
+    if (bytes.length > this.#bytes.length - at) return false
+    for (let i = 0; i < bytes.length; i++) if (this.#bytes[at + i] !== bytes[i]) return false
+    this.#at += bytes.length
+    return true
+  }
+
+  at(): number {
+    return this.#at
+  }
+
+  /** Returns a copy of the bytes read since offset `at`. */
+  since(at: number): Uint8Array {
+    return this.#bytes.slice(at, this.#at)
+  }
+
+  remaining(): number {
+    return this.#bytes.length - this.#at
+  }
+
+  end(): void {
+    if (this.remaining() !== 0) throw malformed('trailing bytes')
+  }
+
+  #take(count: number): number {
+    const at = this.#at
+    if (count > this.#bytes.length - at) throw malformed('unexpected end of input')
+    this.#at = at + count
+    return at
+  }
+}
+
+export function malformed(what: string, cause?: unknown): Fault<'link/malformed'> {
+  return new Fault('link/malformed', `malformed link message, closing connection: ${what}`, {}, { cause })
+}

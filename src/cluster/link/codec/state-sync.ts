@@ -1,0 +1,188 @@
+/**
+ * Protocol of the `state` service (cluster/net/exchange.ts), over which members fetch state, blocks and snapshot
+ * objects from each other.
+ *
+ * A request is the RLP of its name and its fields, and a response is the RLP of its fields. `MESSAGES`
+ * defines the format: fields are encoded in the order of that table.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import {
+  rlpBlockRef,
+  rlpBytes,
+  rlpList,
+  rlpNumber,
+  rlpOf,
+  rlpOfBlockRef,
+  rlpPairs,
+  rlpStrings,
+} from '#ethereum/chain/codec/rlp-fields.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+
+interface Field<T> {
+  write(value: T): RlpItem
+  read(item: RlpItem | undefined, what: string): T
+}
+
+const bytes: Field<Uint8Array> = { write: (value) => value, read: rlpBytes }
+const list: Field<readonly Uint8Array[]> = { write: (value) => value, read: rlpStrings }
+const number: Field<number> = { write: rlpOf, read: rlpNumber }
+const flag: Field<boolean> = {
+  write: (is) => rlpOf(Number(is)),
+  read: (item, what) => rlpNumber(item, what) > 0,
+}
+const block: Field<BlockRef> = { write: rlpOfBlockRef, read: rlpBlockRef }
+const text: Field<string> = { write: utf8, read: (item, what) => fromUtf8(rlpBytes(item, what)) }
+const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]> = {
+  write: (all) => all.map(({ key, value }) => [key, value]),
+  read: rlpPairs,
+}
+
+const CLAIMS = ['none', 'candidate', 'fetching'] as const
+const claim: Field<(typeof CLAIMS)[number]> = {
+  write: (value) => rlpOf(CLAIMS.indexOf(value)),
+  read: (item, what) => CLAIMS[rlpNumber(item, what)] ?? 'none',
+}
+
+const listed: Field<
+  readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
+> = {
+  write: (all) => all.map((one) => write(LISTED, one)),
+  read: (item, what) => rlpList(item, what).map((one) => read(LISTED, one) as Values<typeof LISTED>),
+}
+const LISTED = { file: text, bytes: number, writtenAtMs: number }
+
+const MESSAGES = {
+  /**
+   * Served by a replica: packs of its synced state from a hashed key on, and the range of blocks during which
+   * they were read.
+   */
+  range: { request: { from: bytes }, response: { since: block, readAt: block, packs: bytes, to: bytes } },
+  /**
+   * Served by a replica: the keys that changed after its block `first`, from a tagged plain key on, with
+   * their values at `readAt`. `next` is empty on the last page.
+   */
+  rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
+  /** Served by a replica: the requested contract codes that it has. */
+  codes: { request: { hashes: list }, response: { codes: list } },
+  /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
+  trieNodes: {
+    request: { block, wanted: rows },
+    response: { root: bytes, nodes: list, head: number },
+  },
+  /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
+  slotCount: { request: { account: bytes }, response: { slots: number } },
+  /**
+   * Served by a replica: up to `count` blocks from number `newest` down, with their receipts, as frames with an empty
+   * delta. `frames` is empty if the replica is busy, or if it lacks that block: it has those in `from`..`to`. `rank`
+   * and `claim` elect the replica that backfills from the node (replica/backfill/peer-blocks.ts).
+   */
+  blocks: {
+    request: { newest: number, count: number },
+    response: { frames: list, from: number, to: number, rank: number, claim },
+  },
+  /** Served by a replica: see store/base-state/join-point.ts. */
+  joinPoint: { request: {}, response: { point: bytes } },
+  /**
+   * Served by a replica: the state that a block reads (ethereum/evm/stateless/prestate.ts). `rows` is empty if the
+   * replica cannot help to cross the gap.
+   */
+  prestate: {
+    request: { rlp: bytes, senders: list, chainConfig: text },
+    response: { rows },
+  },
+  /** Served by a replica: see base/io/storage/object-store.ts. A missing object is returned as empty. */
+  listObjects: { request: { folder: text }, response: { listed } },
+  /**
+   * A caller that sets `callerName` needs a slot to download a long chunk. If none is free, it receives only
+   * `isBusy`.
+   */
+  getObject: {
+    request: { name: text, offset: number, callerName: text },
+    response: { piece: bytes, isLast: flag, isBusy: flag },
+  },
+  /** Served by a master: the enode of its node, or an empty text if the node does not tell it. */
+  enode: { request: {}, response: { enode: text } },
+  /** Served by a master: makes its node accept the peer with this public key even at its peer limit. */
+  admit: { request: { id: bytes }, response: {} },
+} as const
+
+type Name = keyof typeof MESSAGES
+type Fields = Readonly<Record<string, Field<unknown>>>
+type Values<F> = { readonly [K in keyof F]: F[K] extends Field<infer T> ? T : never }
+type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
+type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
+export type BlockRange = StateRequest<'blocks'>
+export type BlockResponse = StateResponse<'blocks'>
+type Exchange = (request: Uint8Array) => Promise<Uint8Array>
+
+/**
+ * Sends one request to the `state` service and resolves with its response.
+ *
+ * @throws Fault chain/rlp, chain/malformed, and the faults of the exchange
+ */
+export type StateRequester = <N extends Name>(name: N, request: StateRequest<N>) => Promise<StateResponse<N>>
+/**
+ * Handlers by request name. A synchronous response is copied immediately, so its handler may reuse the
+ * arrays.
+ */
+export type StateHandlers = {
+  readonly [N in Name]?: (request: StateRequest<N>) => StateResponse<N> | Promise<StateResponse<N>>
+}
+
+/** Wraps a byte-level exchange in a typed function that encodes requests and decodes responses. */
+export function createStateRequester(exchange: Exchange): StateRequester {
+  return async (name, values) => {
+    const { request, response } = MESSAGES[name]
+    const result = await exchange(encodeRlp([utf8(name), write(request, values)]))
+    return read(response, decodeRlp(result)) as StateResponse<typeof name>
+  }
+}
+
+/**
+ * Creates a byte-level exchange that decodes each request, calls its handler and encodes the response. A
+ * request without a handler fails with Fault handshake/protocol.
+ */
+export function createStateResponder(handlers: StateHandlers): Exchange {
+  return async (message) => {
+    const [first, values] = rlpList(decodeRlp(message), 'a request')
+    const name = text.read(first, 'the name of a request') as Name
+    const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined
+    if (handler === undefined)
+      throw new Fault(
+        'handshake/protocol',
+        `unsupported state request: this member serves only ${Object.keys(handlers).join(', ')}; check its address`,
+      )
+    const { request, response } = MESSAGES[name]
+    const result: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)
+    return encodeRlp(write(response, result instanceof Promise ? await result : result))
+  }
+}
+
+function write(fields: Fields, values: Readonly<Record<string, unknown>>): RlpItem {
+  return Object.entries(fields).map(([name, field]) => field.write(values[name]))
+}
+
+function read(fields: Fields, item: RlpItem | undefined): unknown {
+  const items = rlpList(item, 'a message')
+  return Object.fromEntries(
+    Object.entries(fields).map(([name, field], i) => [name, field.read(items[i], name)]),
+  )
+}
+
+/** Backfill's source of old blocks other than the node: snapshots and other replicas. */
+export interface BlockSource {
+  /**
+   * Fetches encoded frames, newest first and possibly fewer than requested. They are not verified.
+   *
+   * @returns no frames and `isPending` if they will become available, or undefined if they must come from the node
+   */
+  fetch(
+    range: BlockRange,
+  ): Promise<{ readonly frames: readonly Uint8Array[]; readonly isPending: boolean } | undefined>
+  /** Reports that the frame of this block failed verification. Its origin is avoided for a while. */
+  reject(number: number): void
+  /** Leaves the node to another replica. Call it once all blocks from the node are stored, and no more will be fetched. */
+  release(): void
+}

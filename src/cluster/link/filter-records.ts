@@ -1,0 +1,54 @@
+/**
+ * Messages between gateways and members about polled filters (`eth_newFilter` and its siblings).
+ *
+ * A filter's id never changes, so its read position is kept in a small record. Replicas store these records, or
+ * masters while no replica responds, because a gateway may stop between two polls.
+ * The records are sent as JSON in requests without a head.
+ */
+import type { LimitTable } from '#base/lib/limit.ts'
+import type { ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+
+export interface FilterRecord {
+  readonly kind: 'blocks' | 'logs' | 'transactions'
+  /** The caller's original parameter: the log criteria, or whether to return full transactions. */
+  readonly param: unknown
+  /** Counts the polls that have begun and the responses that were sent. Of two records, the one with more is newer. */
+  readonly reads: number
+  /** The gateway process that has begun a poll, and may be sending its response. */
+  readonly poller?: string
+  /** The head at which the last response ended and the next one starts. */
+  readonly from: ServedPosition
+  /** The same for pending transactions. */
+  readonly offsets: StreamOffsets
+  /** Time since the last response. */
+  readonly ageMs: number
+}
+
+/** A position among pending transactions: the offset of the next one in the stream of each master. */
+export type StreamOffsets = readonly (readonly [stream: number, offset: number])[]
+
+export type FilterRequest =
+  | { readonly request: 'find' | 'end'; readonly id: string }
+  | { readonly request: 'keep'; readonly id: string; readonly record: FilterRecord }
+
+/**
+ * The filter's newest record, or null if there is none. `end` also returns the record; for some minutes after
+ * that, the reply is `ended`.
+ */
+export type FilterStatus = FilterRecord | 'ended' | null
+
+/** Filter limits that gateways and replicas share. */
+export const filterLimits = {
+  filterRecordsBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: "filter records that a replica's RPC thread or a master stores for gateways; one caller may use 80 %",
+    over: 'the gateway tries another member; without one, a new filter is rejected with -32005',
+  },
+  filterTimeoutMs: {
+    value: 10 * 60_000, // geth removes a filter after 5 to 10 minutes
+    unit: 'ms',
+    what: 'time since a filter was last polled',
+    over: 'it is removed: `filter not found`',
+  },
+} as const satisfies LimitTable

@@ -1,0 +1,33 @@
+/** Limits of the link between a gateway and a replica or master. */
+import type { LimitTable } from '#base/lib/limit.ts'
+
+export const linkServerLimits = {
+  linksMax: {
+    value: 256,
+    unit: 'connections',
+    what: 'open links from gateways and tools',
+    over: 'a new link is rejected',
+  },
+} as const satisfies LimitTable
+
+/** Together they stay below the limit of the link's server, which rejects requests. */
+export const linkClientLimits = {
+  linkCallsMax: {
+    value: 744,
+    unit: 'calls',
+    what: 'calls other than transactions in flight to one master; one caller may use 80 %',
+    over: 'a further one waits',
+  },
+  linkTransactionsMax: {
+    value: 256,
+    unit: 'transactions',
+    what: 'transactions in flight to one master; one caller may use 80 %',
+    over: 'a further one waits',
+  },
+} as const satisfies LimitTable
+
+/** Flow-control window: bytes of one response that are sent but not yet acknowledged. */
+export const WINDOW_BYTES = 1024 * 1024
+
+/** Delays before work is offered again to a replica that had no room for it. */
+export const BUSY_BACKOFF = { minMs: 10, maxMs: 250 }

@@ -1,0 +1,13 @@
+/** Tells from a replica's status whether it still depends on a node for state. */
+import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
+
+/** Returns true if the replica started with partial state and has not finished state sync. */
+export function lacksState({
+  hasPartialState,
+  syncProgress = [],
+}: Pick<ReplicaStatus, 'hasPartialState' | 'syncProgress'>): boolean {
+  return (
+    hasPartialState === true &&
+    !syncProgress.some(({ what, permille }) => what === 'state' && permille === 1_000)
+  )
+}

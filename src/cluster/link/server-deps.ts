@@ -1,0 +1,96 @@
+/** Options and dependencies that a replica or master passes to its link server. */
+import type { ListenAt } from '#cluster/net/listen.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Transport } from '#base/io/net/transport.ts'
+import type { Random } from '#base/io/random.ts'
+import type { Tracer } from '#base/telemetry/tracing/tracer.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Member } from '#cluster/link/codec/hello.ts'
+import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
+import type { MasterStatus, PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
+import type { Subscribe } from './shared-subscriptions.ts'
+
+/** If only the feed position has changed, callers at the slow pace get it with the next heartbeat. */
+export type StatusListener = (change?: 'position') => void
+
+export interface LinkServerOptions {
+  /** `host:port` or `unix:PATH`. */
+  readonly address: ListenAt
+  readonly member: Omit<Member, 'recordVersion'>
+  /** Shared secret of the handshake. May be undefined only if the address is local to this machine. */
+  readonly secret: string | undefined
+}
+
+export type LinkHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
+/** Handles one request. `body` is borrowed and must be read before the function returns. */
+export type LinkHandler<Head> = (
+  body: Uint8Array,
+  context: {
+    readonly head: Head
+    readonly client?: CallerKey
+    readonly signal: AbortSignal
+    /** The caller's deadline, on this member's clock. */
+    readonly untilMs?: number
+    holdPermit(release: () => void): void
+    /** Charges the user for a call to a node. */
+    onFetch?(units: number): void
+  },
+) => LinkHandlerResult | Promise<LinkHandlerResult>
+
+export interface PendingSource {
+  /**
+   * Reports the recent transactions, then each new one. An empty batch confirms that the master is listening
+   * to its node for this form.
+   */
+  follow(reader: PendingReader, form: PendingForm): PendingFollower
+}
+
+export interface PendingFollower {
+  /** Changes the form, which is confirmed again. */
+  want(form: PendingForm): void
+  stop(): void
+}
+
+export interface PendingReader {
+  /**
+   * Receives at most PENDING_BATCH_MAX transactions. Returns false if they were not sent because the caller
+   * reads too slowly; they are then offered again.
+   */
+  onTransactions(batch: PendingBatch): boolean
+}
+
+type Unsent<Status> = Omit<Status, 'inFlight'>
+
+export interface LinkServerDeps {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  /** Replicas only: serves a request at exactly `head`, or reports `notHeld` if that head is not readable. */
+  readonly handle?: LinkHandler<HeadContext>
+  /** Serves a request without a head: a master forwards it to its node, and a replica uses its filter records. */
+  readonly forward?: LinkHandler<undefined>
+  /** Serves the `state` service (cluster/link/codec/state-sync.ts). */
+  readonly state?: Exchange | undefined
+  /** Returns the current status, or undefined while there is nothing to serve. */
+  readonly status: () => Unsent<ReplicaStatus> | Unsent<MasterStatus> | undefined
+  /** Calls back after each change of status, until the returned function is called. */
+  readonly onChange: (changed: StatusListener) => () => void
+  /** Replicas only: returns one past the last feed position, as read from the feed after this call. */
+  readonly feedEnd?: (() => Promise<number>) | undefined
+  /** Replicas only: returns the most recent moves of the cluster's head, oldest first. */
+  readonly moves?: (() => readonly HeadMove[]) | undefined
+  /** Masters only: the pending transactions of the node. */
+  readonly pending?: PendingSource | undefined
+  /** Masters only: opens a subscription that only the node has. */
+  readonly subscribe?: Subscribe | undefined
+  /** Undefined if tracing is disabled. */
+  readonly tracer?: Tracer | undefined
+  /** Returns true under memory pressure, when new requests are rejected. */
+  readonly isShort?: () => boolean
+}

@@ -1,0 +1,71 @@
+/**
+ * Subscriptions that only a node has, such as `newFlashblocks`, on their way from that node through a
+ * master to a gateway. Both share one subscription among all readers with equal parameters.
+ *
+ * A node cannot replay notifications, so a subscription is never resumed: it has no gaps, or else it ends.
+ */
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+
+export interface SubscriptionReader {
+  /** Called before the first notification, once the node has accepted the subscription. */
+  onStarted(): void
+  /** @param result JSON, which must not be modified */
+  onNotification(result: Uint8Array): void
+  /** Called if the subscription was refused, or would miss a notification. Nothing follows. */
+  onEnded(error: RpcError): void
+}
+
+/**
+ * Opens a subscription, and returns the function that closes it. It neither notifies nor ends before that.
+ *
+ * @param params the parameters of `eth_subscribe` as JSON
+ */
+export type Subscribe<Reader = SubscriptionReader> = (params: string, reader: Reader) => () => void
+
+type Member = Omit<SubscriptionReader, 'onNotification'>
+
+interface Group<Reader> {
+  readonly readers: Set<Reader>
+  isStarted: boolean
+  readonly close: () => void
+}
+
+/**
+ * Returns a `Subscribe` that calls `open` once for all readers with equal parameters. A reader that joins a running
+ * subscription has its `onStarted` called at once.
+ */
+export function shareSubscriptions<Reader extends Member>(
+  open: Subscribe,
+  deliver: (readers: readonly Reader[], result: Uint8Array) => void,
+): Subscribe<Reader> {
+  const groups = new Map<string, Group<Reader>>()
+  const start = (params: string): Group<Reader> => {
+    const readers = new Set<Reader>()
+    const close = open(params, {
+      onStarted() {
+        group.isStarted = true
+        for (const reader of [...readers]) reader.onStarted()
+      },
+      onNotification: (result) => deliver([...readers], result),
+      onEnded(error) {
+        groups.delete(params)
+        const ended = [...readers]
+        readers.clear()
+        for (const reader of ended) reader.onEnded(error)
+      },
+    })
+    const group = { readers, close, isStarted: false }
+    groups.set(params, group)
+    return group
+  }
+  return (params, reader) => {
+    const { readers, isStarted, close } = groups.get(params) ?? start(params)
+    readers.add(reader)
+    if (isStarted) reader.onStarted()
+    return () => {
+      if (!readers.delete(reader) || readers.size > 0) return
+      groups.delete(params)
+      close()
+    }
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * Receives one streamed response over a link, with backpressure.
+ *
+ * The bytes are held in pooled chunks and acknowledged once consumed, and the sender stays at most one window
+ * ahead. A response that is never read is cancelled, because it would otherwise stay in the sender's outbox
+ * until the link closes.
+ */
+import type { ByteStream } from '#base/lib/byte-stream.ts'
+import type { ByteParts } from '#base/lib/bytes.ts'
+import type { BufferPool } from '#base/lib/buffer-pool.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { ChunkBuffer } from '#cluster/link/codec/response.ts'
+
+/** How long a streamed response may lack data or a reader. A page may wait 20 s for a compute thread. */
+export const STALL_TIMEOUT_MS = 30_000
+
+export interface IncomingStream extends ByteStream {
+  /** Copies the bytes of one piece. */
+  push(bytes: Uint8Array, last: boolean): void
+  /** Fails the stream. The reader first receives the bytes that have already arrived. */
+  abort(reason: string): void
+}
+
+export function createIncomingStream(
+  { chunks, clock }: { readonly chunks: BufferPool; readonly clock: Clock },
+  events: { readonly onConsumed: (bytes: number) => void; readonly onCancel: () => void },
+): IncomingStream {
+  let received = new ChunkBuffer(chunks)
+  let current: ChunkBuffer | undefined
+  let state: 'open' | 'complete' | 'broken' = 'open'
+  let reason = ''
+  let reader: PromiseWithResolvers<ByteParts | undefined> | undefined
+  const timeOut = (cause: string) => (): void => {
+    events.onCancel()
+    abort(cause)
+  }
+  /** Idle timeout. It runs until the first read, and afterwards while a reader is waiting. */
+  let timeout = clock.after(STALL_TIMEOUT_MS, timeOut('streamed response was not read in time'))
+
+  const take = (): ByteParts => {
+    current = received
+    received = new ChunkBuffer(chunks)
+    return current.parts
+  }
+  const wakeReader = (): void => {
+    if (reader === undefined) return
+    const { resolve, reject } = reader
+    if (received.length > 0) resolve(take())
+    else if (state === 'complete') resolve(undefined)
+    else if (state === 'broken') reject(new Fault('net/lost', reason))
+    else return
+    timeout.cancel()
+    reader = undefined
+  }
+  const abort = (cause: string): void => {
+    if (state !== 'open') return
+    timeout.cancel()
+    state = 'broken'
+    reason = cause
+    wakeReader()
+  }
+  const drop = (): void => {
+    timeout.cancel()
+    received.free()
+    current?.free()
+    current = undefined
+  }
+  return {
+    push(bytes, last) {
+      if (state !== 'open') return
+      received.add(bytes)
+      if (last) {
+        timeout.cancel()
+        state = 'complete'
+      }
+      wakeReader()
+    },
+    abort,
+    next() {
+      timeout.cancel()
+      if (current !== undefined) {
+        const { length } = current
+        current.free()
+        current = undefined
+        if (state === 'open') events.onConsumed(length)
+      }
+      // Bytes that arrived before the stream broke are still valid.
+      if (received.length > 0) return take()
+      if (state === 'complete') return undefined
+      if (state === 'broken') throw new Fault('net/lost', reason)
+      reader = Promise.withResolvers()
+      timeout = clock.after(
+        STALL_TIMEOUT_MS,
+        timeOut('timed out waiting for the member to continue a streamed response'),
+      )
+      return reader.promise
+    },
+    cancel() {
+      drop()
+      if (state === 'open') events.onCancel()
+      state = 'complete'
+    },
+  }
+}

@@ -1,0 +1,32 @@
+/** Parses a master's response for a member that needs its value, even if the master streams it. */
+import { joinParts } from '#base/lib/bytes.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { responseText } from '#cluster/link/codec/response.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { parseInPieces, type SizeLimits, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+
+/** Returns the response object, which has an error if a stream exceeds the limits, or undefined if there is none. */
+export async function parseResponse(
+  response: RpcResponse,
+  limits: SizeLimits,
+): Promise<ReturnType<typeof JSON.parse>> {
+  const [item] = response.items
+  if (item?.kind !== 'streamed') return JSON.parse(responseText(response) ?? 'null') ?? undefined
+  let value: unknown
+  const sink = withinLimits(
+    limits,
+    parseInPieces((parsed) => (value = parsed)),
+  )
+  try {
+    for (let parts = await item.stream.next(); parts; parts = await item.stream.next())
+      sink.write(joinParts(parts))
+    sink.end()
+    return value
+  } catch (error) {
+    item.stream.cancel()
+    if (faultCode(error) === undefined) throw error
+    if (faultCode(error) !== 'net/response-too-large') return undefined
+    return { error: { code: CODE.tooLarge, message: messageOf(error) }, errorKind: 'tooLarge' }
+  }
+}

@@ -1,0 +1,61 @@
+/**
+ * Writes the blocks of a snapshot. They are encoded as frames without a delta, because every release can read
+ * all frame versions.
+ */
+import { CHUNK_BYTES_MAX } from '#cluster/snapshot/limits.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Run } from '#store/chunks/manifest.ts'
+import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
+import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
+import type { LayerDeps } from './layers.ts'
+import { type PinnedBlock, storeMoved } from './pinned-block.ts'
+
+/** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
+const SMALL_BYTES = CHUNK_BYTES_MAX / 4
+
+/**
+ * Writes the store's blocks that the chunks of an earlier snapshot of the same chain lack, and returns the
+ * combined run. Chunks below a gap that the store cannot fill are left out.
+ *
+ * @param start the feed's start block. The blocks up to it are history (history.ts).
+ */
+export async function writeBlocks(
+  pinned: PinnedBlock,
+  { before, start }: { readonly before: Run; readonly start: number },
+  { repository, step }: Omit<LayerDeps, 'base'>,
+): Promise<Run> {
+  const oldest = pinned.read(({ chainFrom }) => Math.max(chainFrom, start + 1))
+  const rows = (from: number, to: number): SortedRows => blockRows(pinned, { from, to }, step)
+  const last = before.at(-1)
+  const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
+  const run: Chunk[] = []
+  let to = pinned.point.header.number
+  for (const chunk of kept.toReversed()) {
+    const from = Number(chunk.last) + 1
+    if (from <= to && from < oldest) break
+    run.unshift(chunk, ...(await repository.writeRun(rows(from, to), 'none')))
+    to = Number(chunk.first) - 1
+  }
+  return [...(await repository.writeRun(rows(oldest, to), 'none')), ...run]
+}
+
+/** Streams a range of the store's blocks as the rows of block chunks. */
+export async function* blockRows(
+  { read }: PinnedBlock,
+  { from, to }: { readonly from: number; readonly to: number },
+  step: ProgressCallback,
+): SortedRows {
+  for (let number = from; number <= to; number++) {
+    await step('writing blocks', (number - from) / (to + 1 - from))
+    yield [{ key: u32(number), value: read((view) => frameOf(view, number)) }]
+  }
+}
+
+function frameOf(view: Snapshot, number: number): Uint8Array {
+  const frame = view.blockFrame(number)
+  if (frame === undefined) throw storeMoved(`block ${number} was pruned`)
+  return encodeBlockFrame(frame, view.compress)
+}

@@ -1,0 +1,152 @@
+/**
+ * Writes the history of a snapshot: the blocks up to the start block of its feed. Finalized blocks belong to the
+ * chain and not to a feed, so it takes over those of all earlier snapshots, also across a gap or a new generation,
+ * without reading them. It then adds the store's blocks that are still missing, and verifies only those.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { chunksOf, framesOf, newestOfEachFeed, putSegment } from '#cluster/snapshot/repository/history.ts'
+import type { Repository } from '#cluster/snapshot/repository/repository.ts'
+import { verifyBlocks, type VerifyDeps } from '#cluster/snapshot/repository/verify.ts'
+import type { Blob, Chunk } from '#store/chunks/chunk.ts'
+import type { Manifest, Run, Segment } from '#store/chunks/manifest.ts'
+import { blockRows } from './blocks.ts'
+import type { PinnedBlock } from './pinned-block.ts'
+
+/** New segments end at multiples of this, like era files, so a run after a kill writes the same chunks again. */
+const SEGMENT_BLOCKS = 8_192
+
+interface HistoryPlan {
+  /** The feed's start block. */
+  readonly upTo: number
+  /** The repository's snapshots, newest first. */
+  readonly earlier: readonly Manifest[]
+  /** Leaves out the segments that end below the store's oldest block. */
+  readonly dropsBlocks: boolean
+  /** No further segment is begun after this long. The next snapshot continues. */
+  readonly budgetMs: number
+}
+
+interface HistoryDeps extends VerifyDeps {
+  /** Tests whether the repository had a chunk when the run began. */
+  readonly isStored: (blob: Blob) => boolean
+  readonly clock: Pick<Clock, 'nowMs'>
+  readonly log: Logger
+}
+
+type Range = { readonly from: number; readonly to: number }
+
+/**
+ * Returns the segments of the new snapshot's history, in ascending order.
+ * @throws Fault snapshot/*
+ */
+export async function writeHistory(
+  pinned: PinnedBlock,
+  plan: HistoryPlan,
+  deps: HistoryDeps,
+): Promise<Segment[]> {
+  const { clock, log } = deps
+  const history = await inherit(pinned, plan, deps)
+  const missing = uncovered({ from: pinned.read(({ chainFrom }) => chainFrom), to: plan.upTo }, history)
+  const ranges = missing.flatMap(splitIntoSegments)
+  const untilMs = clock.nowMs() + plan.budgetMs
+  for (const [i, range] of ranges.entries()) {
+    if (i > 0 && clock.nowMs() >= untilMs) {
+      log.info('leaving older blocks to the next snapshot', { below: range.to + 1 })
+      break
+    }
+    const step = () => deps.step('writing block history', i / ranges.length)
+    history.push(await writeSegment(pinned, range, { ...deps, step }))
+  }
+  return history.sort((a, b) => a.first - b.first)
+}
+
+async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps): Promise<Segment[]> {
+  const { repository, isStored, log } = deps
+  const oldest = pinned.read(({ chainFrom }) => chainFrom)
+  const kept: Segment[] = []
+  const isNeeded = (from: number, to: number): boolean =>
+    from <= plan.upTo && !(plan.dropsBlocks && to < oldest) && uncovered({ from, to }, kept).length > 0
+  const keepIfSound = async (load: () => Promise<Segment>): Promise<void> => {
+    try {
+      const segment = await load()
+      const { number, hash } = segment.last
+      // A development chain may have been started again under the same id.
+      if ((hashOf(pinned, number) ?? hash) !== hash) return
+      const canRewrite = segment.first >= oldest
+      if ((await chunksOf(segment, repository)).every(isStored) || !canRewrite) kept.push(segment)
+    } catch (error) {
+      if (faultCode(error) !== 'snapshot/damaged') throw error
+      log.warn('leaving out damaged block history of an earlier snapshot', { reason: messageOf(error) })
+    }
+  }
+  const chainId = String(pinned.point.identity.chainId)
+  for (const { history = [], blocks } of newestOfEachFeed(plan.earlier, chainId)) {
+    for (const segment of history) {
+      await deps.step('checking block history', history.indexOf(segment) / history.length)
+      if (isNeeded(segment.first, segment.last.number)) await keepIfSound(async () => segment)
+    }
+    // These came from a feed that has since been replaced, or has skipped a gap.
+    const run = blocks.filter(({ first, last }) => isNeeded(Number(first), Number(last)))
+    for (const part of consecutive(run)) await keepIfSound(() => toSegment(part, deps))
+  }
+  return kept
+}
+
+async function toSegment(run: Run, { repository, compress }: HistoryDeps): Promise<Segment> {
+  const chunk = run.at(-1) as Chunk
+  const frame = (await framesOf(chunk, repository)).get(Number(chunk.last)) as Uint8Array
+  return putSegment(run, refOf(decodeFrame(frame, compress, 'covered').block.header), repository)
+}
+
+async function writeSegment(pinned: PinnedBlock, range: Range, deps: HistoryDeps): Promise<Segment> {
+  const block = { number: range.to, hash: hashOf(pinned, range.to) as BlockHash }
+  const writeTo = async (target: Repository): Promise<Segment> => {
+    const blocks = await target.writeRun(blockRows(pinned, range, deps.step), 'none')
+    await verifyBlocks({ blocks, block }, deps)
+    return putSegment(blocks, block, target)
+  }
+  // A chunk that a killed run left behind may be damaged.
+  return writeTo(deps.repository.skipping(deps.isStored)).catch((error: unknown) => {
+    if (faultCode(error) !== 'snapshot/damaged') throw error
+    return writeTo(deps.repository)
+  })
+}
+
+function hashOf({ read }: PinnedBlock, number: number): BlockHash | undefined {
+  return read((view) => view.hashAt(number))
+}
+
+/** Returns the parts of a range that no segment covers, newest first. */
+function uncovered(range: Range, segments: readonly Segment[]): Range[] {
+  let parts = range.from <= range.to ? [range] : []
+  for (const { first, last } of segments)
+    if (first <= range.to && last.number >= range.from)
+      parts = parts
+        .flatMap(({ from, to }) => [
+          { from: Math.max(from, last.number + 1), to },
+          { from, to: Math.min(to, first - 1) },
+        ])
+        .filter(({ from, to }) => from <= to)
+  return parts
+}
+
+function splitIntoSegments(range: Range): Range[] {
+  const parts: Range[] = []
+  for (let { to } = range; to >= range.from; to -= 1 + (to % SEGMENT_BLOCKS))
+    parts.push({ from: Math.max(range.from, to - (to % SEGMENT_BLOCKS)), to })
+  return parts
+}
+
+/** Splits ascending block chunks wherever blocks are missing between two of them. */
+function consecutive(chunks: Run): Run[] {
+  const runs: Chunk[][] = []
+  for (const [i, chunk] of chunks.entries())
+    if (Number(chunks[i - 1]?.last) + 1 === Number(chunk.first)) runs.at(-1)?.push(chunk)
+    else runs.push([chunk])
+  return runs
+}

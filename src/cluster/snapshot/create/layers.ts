@@ -1,0 +1,72 @@
+/**
+ * Writes the state of a snapshot as an incremental layer on top of the previous snapshot. A layer that grows
+ * beyond half the size of the one below is merged into it.
+ */
+import type { Repository } from '#cluster/snapshot/repository/repository.ts'
+import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
+import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { difference, mergeLayers, type SortedRows } from '#store/chunks/sorted-rows.ts'
+import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
+
+/** Layers above a snapshot's base; beyond it the two newest are merged. */
+const LAYERS_MAX = 3
+
+export interface LayerDeps {
+  readonly repository: Repository
+  /** The replica's local chunks, which save a download. */
+  readonly base: Repository
+  readonly step: ProgressCallback
+}
+
+/**
+ * Writes `state` and returns the new snapshot's base and layers, bottom first.
+ * @param before the base and layers of the previous snapshot; empty to write a new base
+ */
+export async function writeLayers(
+  state: SortedRows,
+  before: readonly Run[],
+  { repository, base, step, filters = 'filters' }: LayerDeps & { readonly filters?: 'filters' | 'none' },
+): Promise<readonly Run[]> {
+  const [bottom, ...layers] = before
+  if (bottom === undefined)
+    return [await repository.writeRun(withProgress('writing the base layer', state, step), 'none')]
+  const localFirst = base.withFallback(repository)
+  const added = await repository.writeRun(
+    difference(localFirst.state(before), withProgress('writing an incremental layer', state, step)),
+    filters,
+  )
+  if (added.length > 0) layers.push(added)
+  if (bytesOf(layers.flat()) > bytesOf(bottom) / 2)
+    return [
+      await repository.writeRun(
+        withProgress('merging layers into a new base', localFirst.state([bottom, ...layers]), step),
+        'none',
+      ),
+    ]
+  while (shouldMerge(layers)) {
+    const merged = mergeLayers(layers.splice(-2).map((run) => localFirst.rows(run)))
+    layers.push(await repository.writeRun(withProgress('merging layers', merged, step), filters))
+  }
+  return [bottom, ...layers]
+}
+
+/** Derives the trie from `state`, and writes each of its parts in layers on top of the previous snapshot's. */
+export function writeTrie(
+  state: SnapshotState,
+  before: Manifest['trie'],
+  deps: LayerDeps,
+): Promise<Manifest['trie']> {
+  // A trie's keys show no progress, and are too short for Bloom filters.
+  let share = 0
+  const step = (): Promise<void> => deps.step('writing the trie', share)
+  const tracked = withProgress('', state.rows, async (_, done) => void (share = done))
+  return consumeTrie({ ...state, rows: tracked }, (rows, part) =>
+    writeLayers(rows, before?.[part] ?? [], { ...deps, step, filters: 'none' }),
+  )
+}
+
+function shouldMerge(layers: readonly Run[]): boolean {
+  const [older, newer] = [layers.at(-2), layers.at(-1)]
+  if (older === undefined || newer === undefined) return false
+  return layers.length > LAYERS_MAX || bytesOf(newer) > bytesOf(older) / 2
+}

@@ -1,0 +1,88 @@
+/**
+ * Pins one block of a running store while a snapshot of it is taken. Each read is a short transaction that
+ * first checks that the block is still canonical.
+ */
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { decodeState } from '#cluster/feed/fork-choice/machine-state.ts'
+import { isEnd } from '#store/base-state/entries.ts'
+import type { JoinPoint } from '#store/base-state/join-point.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { removedFrame } from '#store/progress/removed-blocks.ts'
+import { commonAncestorNumber, readPlan } from '#store/progress/commit-plan.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
+
+export interface PinnedBlock {
+  readonly point: JoinPoint
+  /**
+   * Runs `read` in a short transaction.
+   * @throws Fault snapshot/aborted if the pinned block is no longer valid
+   */
+  read<T>(read: (view: Snapshot) => T): T
+}
+
+/**
+ * Pins the store's head, the only block for which the store has the fork-choice state.
+ * @throws Fault snapshot/not-ready
+ */
+export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
+  const point = inSnapshot(store, pointOf)
+  const { number, hash } = point.header
+  return {
+    point,
+    read: (read) =>
+      inSnapshot(store, (view) => {
+        // Each transaction of a large reorg leaves complete blocks, so the blocks below its fork point can be
+        // read.
+        const plan = readPlan(view)
+        if (view.catchingUpTo !== undefined && plan === undefined)
+          throw storeMoved('replica is in the middle of a catch-up batch')
+        const willBeUndone = plan !== undefined && commonAncestorNumber(plan) < number
+        // A new store cannot undo its first block, even briefly.
+        if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
+          throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)
+        return read(view)
+      }),
+  }
+}
+
+function pointOf(view: Snapshot): JoinPoint {
+  if (view.holds !== 'all')
+    throw new Fault(
+      'store/part',
+      `a store with --serve ${view.holds} has only part of the data: take the snapshot from another replica`,
+    )
+  if (view.machine() === undefined)
+    throw notReady('store has not read a feed: pass the --datadir of a replica')
+  if (view.catchingUpTo !== undefined || view.isInGap(view.heads.head.number))
+    throw notReady('replica is catching up')
+  if (readForkChoiceState(view).mismatch !== undefined)
+    throw notReady('masters differ about a block, so the state may be wrong: start a new generation')
+  const copied = view.stateSyncMarker()
+  if (view.hasPartialState && !view.baseMarker() && !(copied && isEnd(copied.next)))
+    throw notReady(
+      'replica does not have the full state: let state sync finish (--state sync or --state-from)',
+    )
+  if (!isTrusted(view.repairMarker()))
+    throw notReady("replica's state does not match its state root: wait until it has been repaired")
+  const point = view.joinPoint()
+  if (point === undefined) throw notReady('store has too many non-canonical blocks')
+  return point
+}
+
+/** Decodes the store's fork-choice state. */
+export function readForkChoiceState(view: Snapshot) {
+  return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
+}
+
+/** Creates the Fault snapshot/not-ready, which reports why no snapshot can be taken at the moment. */
+export function notReady(reason: string): Fault {
+  return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${reason}`)
+}
+
+/** Creates the Fault snapshot/aborted, which reports that the store changed under a snapshot in progress. */
+export function storeMoved(reason: string): Fault {
+  return new Fault('snapshot/aborted', `snapshot aborted: ${reason}`)
+}

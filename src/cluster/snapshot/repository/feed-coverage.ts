@@ -1,0 +1,112 @@
+/**
+ * Checks whether a process can join the feed at a snapshot, and converts
+ * between feed positions and time.
+ */
+import { readRange } from '#base/io/record-log/read-range.ts'
+import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import { hasLost } from '#cluster/feed/codec/truncation.ts'
+
+const READ_BYTES_MAX = 4 << 20
+/** Enough to include a few heartbeats from each master. */
+const RECENT_RECORDS = 64
+
+/** Returns the reason why the feed cannot be joined at a snapshot, or undefined if it can. */
+export type JoinCheck = (snapshot: Manifest) => string | undefined
+
+/**
+ * Creates a join check for `snapshots` from the feed's identity and bounds, and the last record of each. It does not
+ * detect a gap.
+ */
+export async function joinCheckFromBounds(
+  feed: RecordLog,
+  snapshots: readonly Manifest[],
+): Promise<JoinCheck> {
+  const [identity, { first, next }] = [await feed.identity(), await feed.bounds()]
+  const lost = new Set<string>()
+  for (const { id, feed: own, position, lastDigest: digest } of snapshots)
+    if (own === identity && digest && (await hasLost(feed, { position: position - 1, digest }))) lost.add(id)
+  return (snapshot) => {
+    if (lost.has(snapshot.id)) return 'the feed has lost the record at which it was taken'
+    if (snapshot.feed !== identity || snapshot.position > next) return 'it belongs to another feed'
+    return snapshot.position < first ? 'the feed has been trimmed past it' : undefined
+  }
+}
+
+/**
+ * Creates a join check for `snapshots` that also detects gaps.
+ * @throws Fault feed/too-old
+ */
+export async function joinCheckFromRecords(
+  feed: RecordLog,
+  snapshots: readonly Manifest[],
+): Promise<(snapshot: Manifest) => string | undefined> {
+  const byBounds = await joinCheckFromBounds(feed, snapshots)
+  const from = Math.min(...snapshots.filter((one) => !byBounds(one)).map(({ position }) => position))
+  const precedesGap = await gapCheckFrom(feed, from)
+  return (snapshot) =>
+    byBounds(snapshot) ?? (precedesGap(snapshot) ? 'the feed skipped to a newer block after it' : undefined)
+}
+
+/**
+ * Returns true if the feed has a `rebase` record after the snapshot.
+ * @throws Fault feed/too-old
+ */
+export async function hasGapAfter(feed: RecordLog, snapshot: Manifest): Promise<boolean> {
+  return (await gapCheckFrom(feed, snapshot.position))(snapshot)
+}
+
+/**
+ * Creates a test for a gap after a snapshot at position `from` or later. Recent heartbeats report gaps in the
+ * records that their masters had read, which saves reading days of records. Among the remaining records
+ * every `rebase` counts, even one that fork choice will ignore or that still lacks votes.
+ */
+async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: Manifest) => boolean> {
+  const { next } = await feed.bounds()
+  let [coveredTo, startNumber, rebasedAt] = [from, -1, -1]
+  for await (const { bytes } of recordsBetween(feed, Math.max(from, next - RECENT_RECORDS), next)) {
+    const { body } = decodeRecord(bytes)
+    if (body.kind !== 'heartbeat' || body.startBlockNumber === undefined) continue
+    startNumber = Math.max(startNumber, body.startBlockNumber)
+    // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
+    coveredTo = Math.max(coveredTo, body.readTo ?? 0)
+  }
+  for await (const { position, bytes } of recordsBetween(feed, coveredTo, next))
+    if (decodeRecord(bytes).body.kind === 'rebase') rebasedAt = position
+  return ({ block, position }) => block.number < startNumber || position <= rebasedAt
+}
+
+/**
+ * Yields the records from position `from` up to but excluding `end`.
+ * @throws Fault feed/too-old, feed/lost
+ */
+export async function* recordsBetween(feed: RecordLog, from: number, end: number): AsyncGenerator<LogRecord> {
+  for await (const records of readRange(feed, from, end, undefined, READ_BYTES_MAX)) yield* records
+}
+
+/**
+ * Returns when a record was written, in Unix milliseconds by its master's clock. A record without a
+ * timestamp, such as an operator's, uses that of one of the next few. Undefined if none of them has one.
+ */
+export async function writtenAtMs(feed: RecordLog, position: number): Promise<number | undefined> {
+  for (const { bytes } of await feed.read(position, { maxBytes: READ_BYTES_MAX / 4 })) {
+    const time = decodeRecord(bytes).writtenAtMs
+    if (time !== undefined) return time
+  }
+  return undefined
+}
+
+/**
+ * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. Records
+ * without a timestamp count as old.
+ */
+export async function positionAt(feed: RecordLog, wallMs: number): Promise<number> {
+  let { first: low, next: high } = await feed.bounds()
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2)
+    if (((await writtenAtMs(feed, middle)) ?? 0) < wallMs) low = middle + 1
+    else high = middle
+  }
+  return low
+}

@@ -1,0 +1,60 @@
+/**
+ * Reads the history of a snapshot: its blocks up to the start block of its feed. The manifest lists them in
+ * segments, each of which points to a list of chunks, so it stays small however long the history is.
+ */
+import { Fault } from '#base/lib/fault.ts'
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { bytesOf, type Manifest, type Run, type Segment } from '#store/chunks/manifest.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Repository } from './repository.ts'
+
+/** Stores the list of a run's chunks, and returns the segment that points to it. The run ends at `last`. */
+export async function putSegment(run: Run, last: BlockRef, repository: Repository): Promise<Segment> {
+  const index = await repository.put(utf8(JSON.stringify(run)), () => false)
+  return { first: Number(run[0]?.first), last, bytes: bytesOf(run), index }
+}
+
+/**
+ * Reads the list of a segment's chunks.
+ * @throws Fault snapshot/damaged, snapshot/storage
+ */
+export async function chunksOf({ index }: Segment, repository: Repository): Promise<Run> {
+  const text = fromUtf8(await repository.get(index))
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw new Fault('snapshot/damaged', `chunk ${index.hash} is not a list of chunks`, {}, { cause })
+  }
+}
+
+/**
+ * Reads the encoded frames of a block chunk, by block number.
+ * @throws Fault snapshot/damaged, snapshot/storage
+ */
+export async function framesOf(chunk: Chunk, repository: Repository): Promise<Map<number, Uint8Array>> {
+  const frames = new Map<number, Uint8Array>()
+  for await (const rows of repository.rows([chunk]))
+    for (const { key, value } of rows) frames.set(getU32(key, 0), value)
+  return frames
+}
+
+/**
+ * Selects the newest snapshot of each feed of a chain, which has all the history of that feed's earlier ones.
+ * @param found ordered from newest to oldest
+ */
+export function newestOfEachFeed(found: readonly Manifest[], chainId: string): Manifest[] {
+  const ofChain = found.filter((one) => one.chainId === chainId)
+  return ofChain.filter((one) => ofChain.find(({ feed }) => feed === one.feed) === one)
+}
+
+/** Counts the distinct blocks of a snapshot's history. */
+export function countBlocks(history: readonly Segment[]): number {
+  let [count, next] = [0, 0]
+  for (const { first, last } of history) {
+    count += Math.max(0, last.number + 1 - Math.max(first, next))
+    next = Math.max(next, last.number + 1)
+  }
+  return count
+}

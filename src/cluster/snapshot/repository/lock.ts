@@ -1,0 +1,144 @@
+/**
+ * The repository lock, which stops a prune from deleting the chunks of a snapshot that has no manifest yet.
+ * Each side writes its lock object first and then lists the others, so at least one of them backs off. Lock
+ * ages are measured by the storage's clock alone.
+ *
+ * A writer without a lock harms nobody until it publishes. So one whose lock has expired keeps working, takes a new
+ * lock at the end, and checks that no prune has deleted its chunks.
+ */
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import { openScope } from '#base/lib/scope.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { snapshotLimits } from '#cluster/snapshot/limits.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { collectFault, type Repository } from './repository.ts'
+import type { Retry } from './retry.ts'
+
+const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
+const RENEW_EVERY_MS = TTL_MS / 12
+const EXCLUDES = { write: /^prune/, prune: /^(prune|write)/, create: /^create/, retain: /^retain/ }
+
+/** The scheduled jobs, each of which runs on one machine at a time. */
+export type Job = 'create' | 'retain'
+
+export interface Lock extends AsyncDisposable {
+  /**
+   * Checks that the lock is still held. Call it before each step that needs the lock.
+   * @throws Fault snapshot/busy if it may have expired at any time
+   */
+  check(): void
+  /** Returns false if the lock may have expired at any time. */
+  isHeld(): boolean
+}
+
+export interface WriteLock extends AsyncDisposable {
+  /**
+   * Makes sure that the lock is held, and that no prune has deleted any of `needed`. Then it runs `commit`, the
+   * idempotent step that relies on them. After an outage it repeats both.
+   * @throws Fault snapshot/aborted if one is missing, snapshot/busy, snapshot/storage
+   */
+  confirm<T>(needed: () => Iterable<Blob> | AsyncIterable<Blob>, commit: () => Promise<T>): Promise<T>
+}
+
+/**
+ * Acquires a `write` lock for a job that may stall for longer than a lock lasts. It waits for a running prune.
+ * @throws Fault snapshot/busy, snapshot/storage
+ */
+export async function lockForWriting(
+  repository: Repository,
+  deps: { readonly clock: Clock; readonly random: Random; readonly retry: Retry; readonly log: Logger },
+): Promise<WriteLock> {
+  let lock = await deps.retry(() => lockRepository(repository.first, 'write', deps), 'snapshot/busy')
+  let hasExpired = false
+  return {
+    [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
+    confirm: (needed, commit) =>
+      deps.retry(async () => {
+        if (!lock.isHeld()) {
+          if (!hasExpired) deps.log.warn('repository lock was not renewed in time: taking a new one')
+          hasExpired = true
+          // The old one cannot be reused, because another process may be about to delete it.
+          const expired = lock
+          lock = await lockRepository(repository.first, 'write', deps)
+          await expired[Symbol.asyncDispose]()
+        }
+        if (!hasExpired) return commit()
+        const isStored = await repository.inventory()
+        for await (const blob of needed())
+          if (!isStored(blob))
+            throw new Fault(
+              'snapshot/aborted',
+              `chunk ${blob.hash} was deleted after the lock on ${repository.first.address} had expired: try again`,
+            )
+        lock.check()
+        return commit()
+      }),
+  }
+}
+
+/**
+ * Acquires the repository lock and renews it until it is disposed. A `prune` lock excludes `prune` and `write`
+ * locks, and a job's lock only others of that job.
+ * @throws Fault snapshot/busy, snapshot/storage
+ */
+export async function lockRepository(
+  objects: ObjectStore,
+  kind: 'write' | 'prune' | Job,
+  { clock, random }: { readonly clock: Clock; readonly random: Random },
+): Promise<Lock> {
+  const own = `${kind}-${toHex(random.bytes(8)).slice(2)}`
+  let renewedMs = clock.nowMs()
+  const isHeld = (): boolean => clock.nowMs() - renewedMs < 0.75 * TTL_MS
+  const renew = async (): Promise<void> => {
+    const startedMs = clock.nowMs()
+    await objects.put(`locks/${own}`, Uint8Array.of(1))
+    if (isHeld()) renewedMs = Math.max(renewedMs, startedMs)
+  }
+  const scope = openScope('lock')
+  const release = async (): Promise<void> => {
+    await scope.close()
+    await collectFault([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
+  }
+  await renew()
+  const conflict = await findConflictingLock(objects, own, kind)
+  if (conflict !== undefined) {
+    await release()
+    throw new Fault(
+      'snapshot/busy',
+      `${objects.address} is locked by ${conflict}: try again later. The lock of a killed command expires after ${TTL_MS / 1_000} s`,
+    )
+  }
+  scope.spawn('renew', async (signal) => {
+    for (;;) {
+      await clock.sleep(RENEW_EVERY_MS, signal)
+      // Not awaited, so that one hanging write cannot make the lock expire.
+      scope.spawn('renew once', () => collectFault([], renew()))
+    }
+  })
+  return {
+    [Symbol.asyncDispose]: release,
+    isHeld,
+    check() {
+      if (!isHeld())
+        throw new Fault('snapshot/busy', `lock on ${objects.address} was not renewed in time: try again`)
+    },
+  }
+}
+
+async function findConflictingLock(
+  objects: ObjectStore,
+  own: string,
+  kind: keyof typeof EXCLUDES,
+): Promise<string | undefined> {
+  const locks = await objects.list('locks')
+  const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
+  for (const { file, writtenAtMs } of locks) {
+    if (nowMs - writtenAtMs > TTL_MS) await objects.remove(`locks/${file}`)
+    else if (file !== own && EXCLUDES[kind].test(file)) return file
+  }
+  return undefined
+}

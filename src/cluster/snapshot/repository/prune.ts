@@ -1,0 +1,122 @@
+/**
+ * Prunes a repository: deletes old snapshots, and then the chunks that no manifest references. A feed that
+ * can be joined at a snapshot can also be joined at every later one, so it is enough to keep the newest
+ * complete snapshots of each feed, without querying the feed.
+ */
+import { Fault } from '#base/lib/fault.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { allBlobsOf, blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { chunksOf } from './history.ts'
+import type { Lock } from './lock.ts'
+import { inParallel, type Repository } from './repository.ts'
+
+export interface PruneOptions {
+  /** How many complete snapshots to keep. At least 1. */
+  readonly keep: number
+  /** Deletes this generation's snapshots in each cluster that has a complete snapshot of a later one. */
+  readonly dropGeneration?: number | undefined
+}
+
+/**
+ * Deletes all but the newest `keep` complete snapshots of each feed, along with
+ * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
+ * if any manifest, or the list of a kept snapshot's history, is unreadable.
+ *
+ * @returns the numbers of snapshots removed and kept, and the bytes of chunks freed
+ * @throws Fault snapshot/*
+ */
+export async function prune(
+  repository: Repository,
+  options: PruneOptions,
+  lock: Pick<Lock, 'check'>,
+): Promise<{ readonly removed: number; readonly kept: number; readonly freedBytes: number }> {
+  // Their chunks would count as unreferenced.
+  if ((await repository.first.list('clients')).length > 0)
+    throw new Fault(
+      'snapshot/schema',
+      `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/restart-node.md#back-up-a-node), and delete the folder clients there`,
+    )
+  const snapshots = await repository.list()
+  const [fault] = snapshots.faults
+  if (fault !== undefined)
+    throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
+  const isStored = await repository.inventory()
+  const kept = snapshotsToKeep(snapshots.found, options, isStored)
+  const history = await blobsOfHistory(kept, repository)
+  const remove = async (name: string): Promise<void> => {
+    lock.check()
+    await repository.first.remove(name)
+  }
+  const old = snapshots.found.filter((one) => !kept.includes(one)).map(({ id }) => `manifests/${id}`)
+  await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
+  const used = [...kept.flatMap(allBlobsOf), ...history]
+  const freedBytes = await removeUnusedChunks(repository, used, remove)
+  return { removed: old.length, kept: kept.length, freedBytes }
+}
+
+async function blobsOfHistory(snapshots: readonly Manifest[], repository: Repository): Promise<Blob[]> {
+  const segments = new Map(
+    snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),
+  )
+  const blobs: Blob[][] = []
+  await inParallel(segments.values(), async (one) =>
+    blobs.push([one.index, ...(await chunksOf(one, repository))]),
+  )
+  return blobs.flat()
+}
+
+/**
+ * Lists leftover temporary files. Directory storage first writes each object as `NAME.UUID`, which a kill
+ * leaves behind.
+ */
+async function unfinishedWrites({ first }: Repository): Promise<string[]> {
+  const names: string[] = []
+  for (const folder of ['manifests', 'trials'])
+    for (const { file } of await first.list(folder))
+      if (/^([0-9a-f]{64}|last)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
+  return names
+}
+
+function snapshotsToKeep(
+  all: readonly Manifest[],
+  { keep, dropGeneration }: PruneOptions,
+  isStored: (blob: Blob) => boolean,
+): Manifest[] {
+  const isComplete = (one: Manifest): boolean => blobsOf(one).every(isStored)
+  const isDropped = ({ cluster, generation }: Manifest): boolean =>
+    generation === dropGeneration &&
+    all.some((one) => one.cluster === cluster && one.generation > generation && isComplete(one))
+  const byFeed = Map.groupBy(
+    all.filter((one) => !isDropped(one)),
+    ({ feed }) => feed,
+  )
+  const kept = [...byFeed.values()].flatMap((some) => [
+    ...newest(some, keep, isComplete),
+    ...newest(
+      some.filter(({ checkpoint }) => checkpoint),
+      keep,
+      isComplete,
+    ),
+  ])
+  return [...new Set(kept)]
+}
+
+/** Returns the entries up to and including the `count`th complete one. */
+function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boolean): readonly T[] {
+  const last = all.filter(isComplete)[count - 1]
+  return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
+}
+
+/** Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed. */
+export async function removeUnusedChunks(
+  { first }: Repository,
+  used: readonly Blob[],
+  remove = first.remove,
+): Promise<number> {
+  const hashes = new Set(used.map(({ hash }) => hash))
+  const others = (await first.list('chunks')).filter(
+    ({ file }) => /^[0-9a-f]{64}/.test(file) && !hashes.has(file),
+  )
+  await inParallel(others, ({ file }) => remove(chunkName(file)))
+  return others.reduce((sum, { bytes }) => sum + bytes, 0)
+}

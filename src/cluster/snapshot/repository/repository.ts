@@ -1,0 +1,241 @@
+/**
+ * The snapshot repository: content-addressed objects named `chunks/HASH` and `manifests/ID`, in one or more
+ * storage locations. Each object is verified against its name when it is read. The manifest is written last,
+ * so a snapshot appears atomically.
+ */
+import { Fault } from '#base/lib/fault.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { CHUNK_BYTES_MAX } from '#cluster/snapshot/limits.ts'
+import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
+import {
+  chunkName,
+  decodeManifest,
+  encodeManifest,
+  type Manifest,
+  manifestName,
+  type Run,
+} from '#store/chunks/manifest.ts'
+import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+
+/** Chunks that a process fetches concurrently. Those that reads have missed go first. */
+const FETCH_CONCURRENCY = 4
+/** Matches the name of a finished object. Other names belong to unfinished writes. */
+const HASH = /^[0-9a-f]{64}$/
+
+export interface Hashing {
+  readonly sha256: (bytes: Uint8Array) => Promise<string>
+  readonly checksum: Checksum
+  readonly chunkBytesMax?: number
+}
+
+/**
+ * A replica's storage locations, which change as gossip members join and leave. A peer may also have no free
+ * slot.
+ */
+export interface DynamicLocations {
+  readonly now: () => readonly ObjectStore[]
+  /**
+   * Waits before busy peers are retried. Returns false if a read that has paused this many times must fail.
+   */
+  readonly pause?: ((pauses: number) => Promise<boolean>) | undefined
+}
+
+/**
+ * Reads and writes the chunks and manifests of snapshots. A read tries each location in order until one
+ * returns an intact object; writes go to the first location.
+ */
+export class Repository {
+  readonly #locations: DynamicLocations
+  readonly #hashing: Hashing
+  readonly #isStored: ((blob: Blob) => boolean) | undefined
+
+  /**
+   * @param locations read in this order; only the first is written
+   * @param isStored identifies chunks that need not be written again
+   */
+  constructor(
+    locations: readonly ObjectStore[] | DynamicLocations,
+    hashing: Hashing,
+    isStored?: (blob: Blob) => boolean,
+  ) {
+    this.#isStored = isStored
+    this.#locations = 'now' in locations ? locations : { now: () => locations }
+    this.#hashing = hashing
+  }
+
+  get locations(): readonly ObjectStore[] {
+    return this.#locations.now()
+  }
+
+  get first(): ObjectStore {
+    return this.locations[0] as ObjectStore
+  }
+
+  /** Returns a repository that reads from this one and falls back to `other`. */
+  withFallback(other: Repository): Repository {
+    const now = () => [...this.locations, ...other.locations]
+    return new Repository({ now, pause: other.#locations.pause }, this.#hashing)
+  }
+
+  /**
+   * Returns the same repository, except that it skips writing the chunks of an inventory. Such a chunk may be
+   * damaged, so read it back.
+   */
+  skipping(isStored: (blob: Blob) => boolean): Repository {
+    return new Repository(this.#locations, this.#hashing, isStored)
+  }
+
+  /**
+   * Lists the manifests, newest first. `faults` has an entry for each location and each manifest that cannot
+   * be read.
+   */
+  async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
+    const [found, faults, ids] = [[] as Manifest[], [] as Fault[], new Set<string>()]
+    for (const location of this.locations)
+      for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? [])
+        if (HASH.test(file)) ids.add(file)
+    for (const id of ids) {
+      const manifest = await collectFault(faults, this.manifest(id))
+      if (manifest !== undefined) found.push(manifest)
+    }
+    // Sort by block number first, because the clocks of two machines may differ.
+    return {
+      found: found.sort((a, b) => b.block.number - a.block.number || b.takenAtMs - a.takenAtMs),
+      faults,
+    }
+  }
+
+  /**
+   * Reads and verifies a manifest.
+   * @throws Fault snapshot/damaged, snapshot/schema, snapshot/storage
+   */
+  manifest(id: string): Promise<Manifest> {
+    return this.#read(manifestName(id), async (bytes) => decodeManifest(id, bytes))
+  }
+
+  async publish(fields: Omit<Manifest, 'id'>): Promise<Manifest> {
+    const { id, bytes } = encodeManifest({ ...fields, id: undefined })
+    await this.first.put(manifestName(id), bytes)
+    return this.manifest(id)
+  }
+
+  /**
+   * Reads a chunk and verifies its hash.
+   * @throws Fault snapshot/damaged, snapshot/storage
+   */
+  get({ hash }: Pick<Blob, 'hash'>): Promise<Uint8Array> {
+    return this.#read(chunkName(hash), async (bytes, { address }) => {
+      if ((await this.#hashing.sha256(bytes)) === hash) return bytes
+      throw new Fault('snapshot/damaged', `chunk ${hash} in ${address} does not match its hash`, { hash })
+    })
+  }
+
+  /** Stores a chunk under its hash, unless `isStored` returns true for it. */
+  async put(bytes: Uint8Array, isStored = this.#isStored): Promise<Blob> {
+    const blob = { hash: await this.#hashing.sha256(bytes), bytes: bytes.length }
+    if (!isStored?.(blob)) await this.first.put(chunkName(blob.hash), bytes)
+    return blob
+  }
+
+  /**
+   * Lists the chunks in all locations, and returns a membership test by name and size. With `faults`, an
+   * unreachable location counts as empty.
+   */
+  async inventory(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
+    const lists = this.locations.map((location) =>
+      faults ? collectFault(faults, location.list('chunks')) : location.list('chunks'),
+    )
+    const all = new Set(
+      (await Promise.all(lists)).flatMap((list = []) => list.map(({ file, bytes }) => `${file} ${bytes}`)),
+    )
+    return ({ hash, bytes }) => all.has(`${hash} ${bytes}`)
+  }
+
+  hashOf(bytes: Uint8Array): Promise<string> {
+    return this.#hashing.sha256(bytes)
+  }
+
+  /** Streams the rows of a run, prefetching one chunk. */
+  async *rows(run: Run): AsyncGenerator<Row[]> {
+    let ahead: Promise<Uint8Array> | undefined
+    for (const [i, chunk] of run.entries()) {
+      const content = await (ahead ?? this.get(chunk))
+      const next = run[i + 1]
+      ahead = next && this.get(next)
+      ahead?.catch(() => {}) // rethrown when it is awaited
+      yield* rowsOfChunk(chunk, content, this.#hashing.checksum)
+    }
+  }
+
+  /** Streams the state that results from merging a base with its layers. */
+  state(layers: readonly Run[]): SortedRows {
+    return withoutRemoved(mergeLayers(layers.map((run) => this.rows(run))))
+  }
+
+  async writeRun(stream: SortedRows, filters: 'filters' | 'none'): Promise<Run> {
+    const { checksum, chunkBytesMax = CHUNK_BYTES_MAX } = this.#hashing
+    const run: Chunk[] = []
+    let writer = new ChunkWriter(checksum, filters)
+    const endChunk = async (): Promise<void> => {
+      const finished = writer.finish()
+      if (finished === undefined) return
+      const { content, ...chunk } = finished
+      run.push({ ...(await this.put(content)), ...chunk })
+      writer = new ChunkWriter(checksum, filters)
+    }
+    for await (const rows of stream)
+      for (const row of rows) if (writer.add(row) >= chunkBytesMax) await endChunk()
+    await endChunk()
+    return run
+  }
+
+  async #read<T>(name: string, check: (bytes: Uint8Array, location: ObjectStore) => Promise<T>): Promise<T> {
+    if (!HASH.test(name.slice(name.indexOf('/') + 1)))
+      throw new Fault('snapshot/damaged', `object name ${name} is not a hash`)
+    for (let pauses = 0; ; pauses++) {
+      const [faults, { locations }] = [[] as Fault[], this]
+      for (const location of locations) {
+        const earlier = faults.length
+        const bytes = await collectFault(faults, location.get(name))
+        const checked = bytes && (await collectFault(faults, check(bytes, location)))
+        if (checked !== undefined) return checked
+        if (faults.length > earlier) location.reportDamage?.(name)
+      }
+      const busy = faults.find(({ code }) => code === 'snapshot/no-slot')
+      if (busy && (await this.#locations.pause?.(pauses))) continue
+      const where =
+        locations.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
+      throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name })
+    }
+  }
+}
+
+/**
+ * Awaits `work`. If it throws a Fault, appends that to `faults` and returns undefined. Other errors
+ * propagate.
+ */
+export async function collectFault<T>(faults: Fault[], work: Promise<T>): Promise<T | undefined> {
+  try {
+    return await work
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    faults.push(error)
+    return undefined
+  }
+}
+
+/**
+ * Runs `work` on each item with bounded concurrency. After the first failure it starts no more items, waits
+ * for the running ones, and throws that failure.
+ */
+export async function inParallel<T>(items: Iterable<T>, work: (item: T) => Promise<unknown>): Promise<void> {
+  const left = items[Symbol.iterator]()
+  const failures: unknown[] = []
+  const worker = async (): Promise<void> => {
+    for (let next = left.next(); !next.done && failures.length === 0; next = left.next())
+      await work(next.value).catch((error: unknown) => failures.push(error))
+  }
+  await Promise.all(Array.from({ length: FETCH_CONCURRENCY }, worker))
+  if (failures.length > 0) throw failures[0]
+}

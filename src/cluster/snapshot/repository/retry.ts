@@ -1,0 +1,92 @@
+/** Retries for jobs that take hours, and would have to start over if the repository or the feed were unavailable for a moment. */
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+
+/** Together about 15 minutes. A deadline would pass while the process is stalled. */
+const [RETRIES_MAX, PAUSE_MS] = [60, 15_000]
+const TRANSIENT = /^(snapshot\/(storage|busy)|feed\/(lost|closed|overloaded|topic-missing)|net\/unreachable)$/
+
+/** With `only`, a Fault with any other code is thrown at once. */
+export type Retry = <T>(request: () => Promise<T>, only?: 'snapshot/busy') => Promise<T>
+
+/**
+ * Creates a function that repeats a request while the repository is unreachable or locked, or the feed is unreachable.
+ * It throws the last Fault once the retries are used up or the signal aborts.
+ */
+export function createRetry(
+  { clock, log }: { readonly clock: Pick<Clock, 'sleep'>; readonly log: Logger },
+  signal: AbortSignal,
+): Retry {
+  return async (request, only) => {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await request()
+      } catch (error) {
+        const code = faultCode(error) ?? ''
+        const isTransient = only === undefined ? TRANSIENT.test(code) : code === only
+        if (!isTransient || retries === RETRIES_MAX || signal.aborted) throw error
+        const reason = messageOf(error)
+        if (retries === 0 && code === 'snapshot/busy')
+          log.warn('snapshot repository is locked: waiting', { reason })
+        else if (retries === 0) log.warn('snapshot repository or feed is unavailable: retrying', { reason })
+        await clock.sleep(PAUSE_MS, signal).catch(() => Promise.reject(error))
+      }
+    }
+  }
+}
+
+/**
+ * Retries the requests that read or write chunks. Every job begins with a lock or a manifest, so a wrong address still
+ * fails at once. A deletion or the write of a manifest must not be retried here, because its lock may have expired by then.
+ */
+export function withChunkRetries(objects: ObjectStore, retry: Retry): ObjectStore {
+  const send = <T>(name: string, request: () => Promise<T>): Promise<T> =>
+    name.startsWith('chunks') ? retry(request) : request()
+  return {
+    ...objects,
+    list: (folder) => send(folder, () => objects.list(folder)),
+    get: (name) => send(name, () => objects.get(name)),
+    put: (name, bytes) => send(name, () => objects.put(name, bytes)),
+  }
+}
+
+/**
+ * Opens a feed whose reads are retried on a new connection. The first connection is not, so a wrong address fails at
+ * once, and neither is a trim, which relies on a lock. A request throws Fault feed/replaced if the feed was recreated.
+ */
+export async function openWithReadRetries(
+  connect: () => Promise<TrimmableLog>,
+  retry: Retry,
+): Promise<TrimmableLog> {
+  let log = await connect()
+  let hasFailed = false
+  const identity = await log.identity()
+  const send = async <T>(request: () => Promise<T>): Promise<T> => {
+    try {
+      if (hasFailed) {
+        await log.close()
+        log = await connect()
+        if ((await log.identity()) !== identity)
+          throw new Fault('feed/replaced', 'the feed was recreated during this run: try again')
+        hasFailed = false
+      }
+      return await request()
+    } catch (error) {
+      hasFailed = true
+      throw error
+    }
+  }
+  return {
+    identity: async () => identity,
+    bounds: () => retry(() => send(() => log.bounds())),
+    read: (from, options) => retry(() => send(() => log.read(from, options))),
+    segments: () => retry(() => send(() => log.segments())),
+    trim: (before) => send(() => log.trim(before)),
+    append: (records) => send(() => log.append(records)),
+    tail: (from, signal) => log.tail(from, signal),
+    close: () => log.close(),
+  }
+}

@@ -1,0 +1,155 @@
+/**
+ * Verifies a snapshot by reading all of it back: the hash of every chunk, the roots and parent hashes of its
+ * blocks, the state root, and that any trie is the trie of that state.
+ */
+import { type BlockHash, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
+import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import { difference, type SortedRows } from '#store/chunks/sorted-rows.ts'
+import { type Counts, proveRows } from '#store/chunks/state-root.ts'
+import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { findRootMismatch } from '#cluster/feed/codec/frame-check.ts'
+import { chunksOf, framesOf } from './history.ts'
+import type { Repository } from './repository.ts'
+
+/**
+ * Progress callback, awaited between the steps of a long task. It may report progress, pause, or throw to
+ * cancel the task.
+ * @param share the fraction that is done, 0 to 1
+ */
+export type ProgressCallback = (what: string, share: number) => Promise<void>
+
+export interface VerifyDeps {
+  readonly repository: Repository
+  readonly compress: Compressor
+  readonly step: ProgressCallback
+}
+
+/**
+ * Verifies a snapshot's join point, blocks and state root, and returns the counts of its state rows. Its
+ * history is left to `verifyHistory`.
+ *
+ * @param proven chunks whose blocks were verified earlier. Only their hashes and their first and last blocks
+ *   are checked again.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verifySnapshot(
+  manifest: Omit<Manifest, 'id'>,
+  deps: VerifyDeps,
+  proven: Run = [],
+): Promise<Counts> {
+  const { repository, step } = deps
+  const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
+  const isSamePosition = joined.position === manifest.position && identity.feed === manifest.feed
+  if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePosition)
+    throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
+  if (manifest.checkpoint) await repository.get(manifest.checkpoint)
+  await verifyBlocks({ ...manifest, proven: new Set(proven) }, deps)
+  const state = (what: string): SortedRows => withProgress(what, repository.state(manifest.layers), step)
+  const counts = await proveRows(state('verifying the state'), manifest)
+  if (manifest.trie)
+    await verifyTrie(
+      manifest.trie,
+      { rows: state('verifying the trie'), hasPlainKeys: manifest.hasPlainKeys },
+      repository,
+    )
+  return counts
+}
+
+/**
+ * Verifies every block of a snapshot's history, and that each segment leads to the blocks that follow it.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verifyHistory(
+  { history = [], blocks: [next] }: Pick<Manifest, 'history' | 'blocks'>,
+  deps: VerifyDeps,
+): Promise<void> {
+  const hashes = new Map(history.map(({ last }) => [last.number, last.hash]))
+  for (const [i, segment] of history.entries()) {
+    const blocks = await chunksOf(segment, deps.repository)
+    const step = () => deps.step('verifying block history', i / history.length)
+    await verifyBlocks(
+      { blocks, block: segment.last, parent: hashes.get(segment.first - 1) },
+      { ...deps, step },
+    )
+  }
+  const number = Number(next?.first)
+  if (next === undefined || !hashes.has(number - 1)) return
+  const frame = (await framesOf(next, deps.repository)).get(number) as Uint8Array
+  provenHash(decodeFrame(frame, deps.compress, 'covered'), number, hashes.get(number - 1))
+}
+
+async function verifyTrie(
+  trie: NonNullable<Manifest['trie']>,
+  state: SnapshotState,
+  repository: Repository,
+): Promise<void> {
+  await consumeTrie(state, async (rows, part) => {
+    for await (const [wrong] of difference(repository.state(trie[part]), rows))
+      if (wrong)
+        throw new Fault(
+          'snapshot/unproven',
+          `snapshot's trie differs from its state at row ${toHex(wrong.key)}`,
+        )
+  })
+}
+
+/**
+ * Verifies the roots of a run of blocks, and that their hashes lead from `parent`, if it is known, to `block`.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verifyBlocks(
+  {
+    blocks,
+    block,
+    parent,
+    proven,
+  }: Pick<Manifest, 'blocks' | 'block'> & {
+    readonly parent?: BlockHash | undefined
+    readonly proven?: ReadonlySet<Chunk>
+  },
+  { repository, compress, step }: VerifyDeps,
+): Promise<void> {
+  const first = Number(blocks[0]?.first)
+  for (const chunk of blocks)
+    for await (const rows of repository.rows([chunk]))
+      for (const { key, value } of rows) {
+        const number = getU32(key, 0)
+        await step('verifying blocks', (number - first) / (block.number + 1 - first))
+        const isInner = number > Number(chunk.first) && number < Number(chunk.last)
+        parent =
+          isInner && proven?.has(chunk)
+            ? undefined
+            : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
+      }
+  if (blocks.length > 0 && parent !== block.hash)
+    throw new Fault('snapshot/unproven', `snapshot's blocks do not end at block ${block.number}`)
+}
+
+function provenHash(frame: Frame, number: number, parent: BlockHash | undefined): BlockHash {
+  const { header } = frame.block
+  const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
+  // A store generates the body of block 0 itself.
+  const reason = isLinked ? number > 0 && findRootMismatch(frame) : 'it does not follow the block before it'
+  if (reason) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${reason}`)
+  return header.hash
+}
+
+/**
+ * Passes a stream of rows through, and calls `step` before each batch. The keys must be hashes, because
+ * progress is derived from them.
+ */
+export async function* withProgress(what: string, stream: SortedRows, step: ProgressCallback): SortedRows {
+  for await (const rows of stream) {
+    if (rows[0] !== undefined) await step(what, fractionBelow(rows[0].key))
+    yield rows
+  }
+}

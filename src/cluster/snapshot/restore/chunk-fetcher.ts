@@ -1,0 +1,180 @@
+/**
+ * The chunk fetcher: maintains a replica's local directory of snapshot chunks. It completes and repairs the
+ * store's base snapshot, downloads a newer one to rebase onto, and deletes the rest. The newer snapshot's
+ * manifest is written last, which signals to the applier that it is complete (rebase.ts).
+ */
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { removeUnusedChunks } from '#cluster/snapshot/repository/prune.ts'
+import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
+import { isEnd } from '#store/base-state/entries.ts'
+import { localBlobsOf, chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { fetchChunks } from './fetch.ts'
+import { canRebaseOnto } from './rebase.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+
+const POLL_INTERVAL_MS = 500
+const RETRY_MS = 5_000
+/** The pause between checks for a newer snapshot. It doubles after each check, and starts over after a rebase. */
+const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
+/** This long after a rebase, no reader uses the old snapshot any more. */
+const READER_GRACE_MS = 5_000
+
+export interface ChunkFetcherDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly repository: Repository
+  readonly base: Repository
+  /**
+   * Names of objects that readers found missing or damaged. The fetcher removes each name once it is handled.
+   */
+  readonly wanted: Set<string>
+  readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
+  /** Called with the reason when chunks cannot be fetched, and with undefined when they can. */
+  readonly onStalled: (reason: string | undefined) => void
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+interface RebaseState {
+  /** If set, a store that has completed state sync fetches no snapshot. */
+  readonly keepsCopy: boolean
+  /**
+   * A partly downloaded snapshot. Its chunks are kept while no location offers it, because its server may
+   * return.
+   */
+  partial?: Manifest | undefined
+}
+
+/**
+ * Keeps the store's base snapshot complete and intact, and checks for a newer one at growing intervals.
+ * Reports Faults to `onStalled` and retries.
+ * @throws the signal's reason when it is aborted
+ */
+export async function runChunkFetcher(
+  { keepsCopy }: { readonly keepsCopy: boolean },
+  deps: ChunkFetcherDeps,
+  signal: AbortSignal,
+): Promise<never> {
+  const { store, clock, wanted } = deps
+  const rebaseState: RebaseState = { keepsCopy }
+  const backoff = new Backoff(REBASE_INTERVAL)
+  let [lastId, completeId]: (string | undefined)[] = []
+  for (let nextCheckMs = clock.nowMs(); ; ) {
+    const id = inSnapshot(store, (view) => view.baseMarker()?.id)
+    if (id !== lastId) {
+      nextCheckMs = clock.nowMs() + READER_GRACE_MS
+      backoff.reset()
+    }
+    lastId = id
+    const faults: Fault[] = []
+    if (id === undefined) deps.sharedStatus.setBaseProgress(undefined)
+    else if (id !== completeId || wanted.size > 0) {
+      await collectFault(faults, complete(id, deps, signal))
+      if (faults.length === 0 && id !== completeId)
+        deps.log.info('downloaded all chunks of the snapshot', { snapshot: id })
+      completeId = faults.length === 0 ? id : undefined
+    }
+    if (clock.nowMs() >= nextCheckMs) {
+      await collectFault(faults, prepareRebase({ id, rebaseState }, deps, signal))
+      if (faults.length === 0) nextCheckMs = clock.nowMs() + backoff.nextMs()
+    }
+    signal.throwIfAborted()
+    deps.onStalled(faults.find(({ code }) => code !== 'snapshot/aborted')?.message)
+    await (faults.length === 0 ? waitForTick(clock, POLL_INTERVAL_MS, signal) : clock.sleep(RETRY_MS, signal))
+  }
+}
+
+async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal): Promise<void> {
+  const { base, repository, sharedStatus, clock } = deps
+  const manifest =
+    (await collectFault([], base.manifest(id))) ?? (await base.publish(await repository.manifest(id)))
+  const [unrepaired] = await repairDamaged(manifest, deps)
+  let start: { readonly share: number; readonly atMs: number } | undefined
+  const step = async (_: string, share: number): Promise<void> => {
+    signal.throwIfAborted()
+    if (inSnapshot(deps.store, (view) => view.baseMarker()?.id) !== id)
+      throw new Fault('snapshot/aborted', 'store is no longer based on this snapshot')
+    start ??= { share, atMs: clock.nowMs() }
+    const leftMs =
+      share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
+    sharedStatus.setBaseProgress({
+      permille: Math.floor(1_000 * share),
+      secondsLeft: Math.ceil(leftMs / 1_000),
+    })
+  }
+  await fetchChunks(manifest, { ...deps, step })
+  sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })
+  if (unrepaired !== undefined) throw unrepaired
+}
+
+/**
+ * Fetches damaged chunks again. Afterwards `wanted` has only the snapshot's chunks that are missing or could
+ * not be repaired.
+ */
+async function repairDamaged(
+  manifest: Manifest,
+  { base, repository, wanted, log }: ChunkFetcherDeps,
+): Promise<Fault[]> {
+  const faults: Fault[] = []
+  const present = new Set((await base.first.list('chunks')).map(({ file }) => file))
+  const blobs = new Map(localBlobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
+  for (const name of Array.from(wanted)) {
+    const blob = blobs.get(name)
+    if (blob !== undefined && !present.has(blob.hash)) continue
+    // Do not delete it first: until an intact copy arrives, its other pages can still be read.
+    if (blob !== undefined && (await collectFault([], base.get(blob))) === undefined) {
+      const good = await collectFault(faults, repository.get(blob))
+      if (good === undefined) continue
+      await base.first.put(name, good)
+      log.warn('replaced a damaged chunk: check this disk', { chunk: blob.hash })
+    }
+    wanted.delete(name)
+  }
+  return faults
+}
+
+async function prepareRebase(
+  { id, rebaseState }: { readonly id: string | undefined; readonly rebaseState: RebaseState },
+  deps: ChunkFetcherDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  const { store, base, repository } = deps
+  const stays = rebaseState.keepsCopy && hasFullState(store)
+  const own = await base.list()
+  const offered = stays ? { found: [], faults: [] } : await repository.list()
+  const now = inSnapshot(store, (view) => ({
+    isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
+    isSweeping: Boolean(view.baseMarker()?.next.length),
+    next: [...own.found, ...offered.found].find((one) => canRebaseOnto(one, view)),
+    isPartialUsable: !stays && rebaseState.partial !== undefined && canRebaseOnto(rebaseState.partial, view),
+  }))
+  const { next } = now
+  const current = own.found.filter((one) => one.id === id)
+  const storageFault = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
+  if (next === undefined && storageFault !== undefined) throw storageFault
+  // Before the sweep, a power cut could still take the store back to its previous snapshot.
+  if (!now.isUnchanged || now.isSweeping) return
+  const kept = (rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined))
+  // Without its manifest, the chunks of the base snapshot cannot be distinguished from the others.
+  if (id === undefined || current.length > 0) await keepOnly([...current, ...(kept ? [kept] : [])], base)
+  if (next === undefined || own.found.includes(next)) return
+  deps.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+  await fetchChunks(next, { ...deps, step: async () => signal.throwIfAborted() })
+  if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish(next)
+}
+
+function hasFullState(store: ChunkFetcherDeps['store']): boolean {
+  const copied = inSnapshot(store, (view) => view.stateSyncMarker())
+  return copied !== undefined && isEnd(copied.next)
+}
+
+async function keepOnly(kept: readonly Manifest[], base: Repository): Promise<void> {
+  for (const { file } of await base.first.list('manifests'))
+    if (!kept.some(({ id }) => id === file)) await base.first.remove(manifestName(file))
+  await removeUnusedChunks(base, kept.flatMap(localBlobsOf))
+}

@@ -1,0 +1,217 @@
+/**
+ * Rebases the store onto a newer snapshot: makes the snapshot its base layer, drops the rows of the local
+ * layer that the snapshot covers, and stores the snapshot's blocks. It runs on the applier's thread, in short
+ * transactions between new blocks.
+ */
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { type Logger, createProblemLog } from '#base/io/logger.ts'
+import { framesOf } from '#cluster/snapshot/repository/history.ts'
+import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
+import type { ReadKey } from '#store/chunks/lookup.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { findRootMismatch } from '#cluster/feed/codec/frame-check.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import { isPeer } from '#cluster/snapshot/repository/peer.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+
+/** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
+const RESTORE_STEP_MS = 20
+const POLL_INTERVAL_MS = 500
+/** Time budget of one transaction that removes rows which the new snapshot covers. */
+const SWEEP_MS = 2
+/** The pause between attempts to store a snapshot's blocks. */
+const BLOCKS_RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 60_000 }
+
+export interface BlockDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  /** Commits a change. Returns false if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  /** Returns false while older blocks must not be stored. */
+  readonly hasFreeSpace?: () => boolean
+  /** The source of the blocks. A replica keeps no copy of their chunks. */
+  readonly repository: Repository
+  /** Returns the oldest block to store. Default: all of them. */
+  readonly oldest?: () => number
+  readonly compress: Compressor
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+}
+
+export interface RebaseDeps extends BlockDeps {
+  readonly store: Pick<Store, 'snapshot' | 'sync'>
+  readonly chunks: (id: string) => ReadKey
+  readonly base: Repository
+  /**
+   * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
+   * base.
+   */
+  readonly held: () => 'localLayer' | 'base' | undefined
+  readonly log: Logger
+}
+
+/**
+ * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
+ * feed will do if its block is on this chain. A snapshot from before a repair may have the same fault.
+ */
+export function canRebaseOnto(
+  { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
+  view: Snapshot,
+): boolean {
+  if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
+  const mark = view.baseMarker()
+  if (mark !== undefined && mark.next.length > 0) return false
+  const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
+  return (
+    block.number >= Math.max(oldest, view.repairedAt) &&
+    block.number <= view.heads.finalized.number &&
+    // The hash may have been pruned, but a feed finalizes only one block at each height.
+    (view.hashAt(block.number) ?? (feed === view.identity().feed && block.hash)) === block.hash
+  )
+}
+
+/**
+ * Polls the local manifests, rebases the store whenever a suitable snapshot is complete, and stores its
+ * blocks. Retries after a Fault. The store must have caught up.
+ * @throws the signal's reason when it is aborted
+ */
+export async function runRebaseLoop(
+  deps: RebaseDeps & { readonly clock: Clock },
+  signal: AbortSignal,
+): Promise<never> {
+  const problem = createProblemLog(deps.log, {
+    job: 'rebase',
+    message: 'cannot rebase onto snapshot or store its blocks: retrying',
+    resolved: 'snapshot rebase resumed',
+  })
+  let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
+  const backoff = new Backoff(BLOCKS_RETRY)
+  let last = { id: '', retryMs: 0, faults: [] as Fault[] }
+  const poll = async (): Promise<void> => {
+    const files = JSON.stringify(await deps.base.first.list('manifests'))
+    if (own?.files !== files) own = { files, found: (await deps.base.list()).found }
+    signal.throwIfAborted()
+    await rebase(own.found, deps, signal)
+    const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)
+    const current = own.found.find((one) => one.id === id)
+    if (current === undefined) return
+    if (current.id !== last.id) backoff.reset()
+    if (current.id !== last.id || deps.clock.nowMs() >= last.retryMs) {
+      const faults: Fault[] = []
+      const before = oldestStored(deps)
+      await collectFault(faults, storeBlocks(current, deps, signal))
+      const oldest = oldestStored(deps)
+      if (oldest < before && faults.length === 0)
+        deps.log.info('restored the blocks of the snapshot', { oldest })
+      last = { id: current.id, retryMs: deps.clock.nowMs() + backoff.nextMs(), faults }
+    }
+    if (last.faults[0] !== undefined) throw last.faults[0]
+  }
+  for (;;) {
+    const faults: Fault[] = []
+    await collectFault(faults, poll())
+    signal.throwIfAborted()
+    if (faults[0] === undefined) problem.resolved()
+    else problem.report({ code: faults[0].code, reason: faults[0].message })
+    await waitForTick(deps.clock, POLL_INTERVAL_MS, signal)
+  }
+}
+
+async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
+  const { store, commit, clock, log, held } = deps
+  const next = inSnapshot(store, (view) => own.find((one) => canRebaseOnto(one, view)))
+  if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next))) {
+    // The chunks of the previous snapshot are deleted once the sweep has ended.
+    store.sync()
+    log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+  }
+  const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
+  while (held() !== 'localLayer' && needsSweep()) {
+    const untilMs = clock.nowMs() + SWEEP_MS
+    if (!commit((writer) => writer.sweep(deps.chunks, () => clock.nowMs() < untilMs))) return
+    if (!needsSweep()) log.info('rebased store onto snapshot')
+    await clock.sleep(2 * SWEEP_MS, signal)
+  }
+}
+
+/**
+ * Stores the snapshot's blocks that are older than the store's oldest block, newest first. If they come from
+ * replicas, it ends where their blocks do.
+ *
+ * @throws Fault snapshot/*, store/*
+ */
+export async function storeBlocks(
+  { blocks }: Pick<Manifest, 'blocks'>,
+  deps: BlockDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  for (;;) {
+    const number = oldestStored(deps) - 1
+    const chunk = blocks.find(({ last }) => Number(last) >= number)
+    if (chunk === undefined || number < Math.max(Number(chunk.first), deps.oldest?.() ?? 0)) return
+    if (deps.hasFreeSpace?.() === false) return
+    const frames = await readFrames(chunk, number, deps, signal)
+    do await deps.clock.sleep(0, signal)
+    while (prependSome(frames, deps))
+    if (oldestStored(deps) > number) return
+  }
+}
+
+function oldestStored({ store }: BlockDeps): number {
+  return inSnapshot(store, ({ chainFrom }) => chainFrom)
+}
+
+/** Reads the frames of a chunk. Replicas have them only in their stores, and serve some from `newest` down. */
+async function readFrames(
+  chunk: Chunk,
+  newest: number,
+  { repository, compress, clock }: BlockDeps,
+  signal: AbortSignal,
+): Promise<ReadonlyMap<number, Uint8Array>> {
+  const faults: Fault[] = []
+  const whole = await collectFault(faults, framesOf(chunk, repository))
+  if (whole !== undefined) return whole
+  const range = { newest, count: newest + 1 - Number(chunk.first) }
+  let isPruned = false
+  for (const location of repository.locations) {
+    const response = isPeer(location) ? await collectFault(faults, location.blocks(range)) : undefined
+    isPruned ||= response !== undefined && newest < response.from
+    const frames = new Map<number, Uint8Array>()
+    for (const frame of response?.frames ?? []) {
+      if (findRootMismatch(decodeFrame(frame, compress, 'covered')) !== undefined) break
+      frames.set(newest - frames.size, frame)
+      await clock.sleep(0, signal)
+    }
+    if (frames.size > 0) return frames
+  }
+  if (isPruned) return new Map()
+  throw faults[0]
+}
+
+/** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */
+function prependSome(
+  frames: ReadonlyMap<number, Uint8Array>,
+  { store, commit, compress, clock, oldest }: BlockDeps,
+): boolean {
+  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt }) => ({
+    number: chainFrom - 1,
+    hash: hashAt(chainFrom - 1),
+  }))
+  const from = oldest?.() ?? 0
+  if (!frames.has(number) || number < from) return false
+  return commit((writer) => {
+    const untilMs = clock.nowMs() + RESTORE_STEP_MS
+    do {
+      const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
+      if (frame.block.header.hash !== hash)
+        throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
+      writer.prepend(frame)
+      hash = frame.block.header.parentHash
+    } while (frames.has(--number) && number >= from && clock.nowMs() < untilMs)
+  })
+}

@@ -1,0 +1,182 @@
+/**
+ * Restores a store from a snapshot. In an attached cluster this is one transaction, which puts an empty local
+ * layer on top of the chunks. A cluster that started at genesis imports all rows into its tables, because its
+ * frames and tries need them there.
+ */
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
+import { type KeyValue, TABLES } from '#base/io/storage/key-value.ts'
+import { hasGapAfter, joinCheckFromBounds } from '#cluster/snapshot/repository/feed-coverage.ts'
+import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
+import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
+import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
+import { blobsOf, bytesOf, localBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { rowsOfTrie } from './import-trie.ts'
+
+/** Blocks per transaction: about 20,000 rows on mainnet. */
+const BLOCKS_AT_ONCE = 16
+
+export interface RestoreDeps {
+  readonly kv: KeyValue
+  readonly repository: Repository
+  /** The store's local directory of chunks. */
+  readonly base: Repository
+  /** The space on the store's volume, if `base` may be on another. */
+  readonly space?: SpaceClaim
+  readonly compress: Compressor
+  readonly step: ProgressCallback
+}
+
+/**
+ * Replaces the entire contents of the store with a snapshot. A snapshot with plain keys is imported in full;
+ * any other becomes the store's base layer, and its chunks are fetched later.
+ *
+ * @param trie whether a full import includes the state trie. On a base layer, the running replica adds it.
+ * @throws Fault snapshot/*, store/*
+ */
+export async function restoreStore(
+  manifest: Manifest,
+  { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: Snapshot['holds'] },
+  deps: RestoreDeps,
+): Promise<void> {
+  const { kv, repository, compress, step } = deps
+  const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
+  const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
+  if (manifest.hasPlainKeys) {
+    const { space = deps.base.first.space } = deps
+    const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
+    // A low estimate, because rows take more space in a store than in chunks.
+    const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
+    const claim = (): void =>
+      space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
+    const write: KeyValue['write'] = (...args) => {
+      claim()
+      return kv.write(...args)
+    }
+    space?.check(0)
+    claim()
+    const state = withProgress('restoring the state', repository.state(manifest.layers), step)
+    const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
+    return fillFromSnapshot(
+      { ...kv, write },
+      { point, state, trieRows, blocks: framesIn(manifest.blocks, deps) },
+      { compress, trie },
+    ).finally(() => space?.hold(0))
+  }
+  // A cloned volume already has the manifest, and may have no room for a second copy.
+  if (!(await collectFault([], deps.base.manifest(manifest.id)))) await deps.base.publish(manifest)
+  initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
+}
+
+async function* framesIn(blocks: Run, { repository, compress, step }: RestoreDeps): AsyncGenerator<Frame[]> {
+  const count = Number(blocks.at(-1)?.last) + 1 - Number(blocks[0]?.first)
+  let done = 0
+  for await (const rows of repository.rows(blocks))
+    while (rows.length > 0) {
+      await step('restoring blocks', done / count)
+      const frames = rows
+        .splice(0, BLOCKS_AT_ONCE)
+        .map(({ value }) => decodeFrame(value, compress, 'covered'))
+      done += frames.length
+      yield frames
+    }
+}
+
+export interface RestoreTarget {
+  /** The feed that the process has read, and its position there. Undefined if its data directory is empty. */
+  readonly cursor: Pick<Manifest, 'feed' | 'position'> | undefined
+  /** Set if no option requests a snapshot. The process then starts normally even if none can be read. */
+  readonly isOptional?: boolean
+  /**
+   * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
+   */
+  readonly needs: 'state' | 'checkpoint'
+  /** A volume that may already hold a snapshot. Those that share its oldest layer are preferred to newer ones. */
+  readonly local?: Repository | undefined
+  readonly restore: (snapshot: Manifest) => Promise<void>
+}
+
+/**
+ * Restores the newest usable snapshot at startup if the process has no data, or if the feed has been trimmed
+ * past its position. If no snapshot fits, the process starts normally.
+ * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read, options/invalid if `local` has
+ *   a snapshot of another feed
+ */
+export async function restoreIfNeeded(
+  { cursor, needs, restore, isOptional, local }: RestoreTarget,
+  {
+    feed,
+    repository,
+    log,
+  }: { readonly feed: RecordLog; readonly repository: Repository; readonly log: Logger },
+): Promise<void> {
+  const identity = await feed.identity()
+  if (cursor && cursor.feed !== identity) return
+  // The chunk fetcher would delete it.
+  const foreign = (await local?.list())?.found.find((one) => one.feed !== identity)
+  if (foreign !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `--base-datadir has the snapshot ${foreign.id}, which belongs to another feed: use another volume, or empty this one`,
+    )
+  if (cursor && cursor.position >= (await feed.bounds()).first) return
+  const { found, faults } = await repository.list()
+  const checkJoin = await joinCheckFromBounds(feed, found)
+  const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
+  for (const snapshot of await byPreference(usable, repository, local)) {
+    const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
+    // A feed that started at genesis has no gaps, so it need not be read.
+    if (needs === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
+      log.warn(
+        'skipping a snapshot from before a feed gap: create a new one from a replica with the full state',
+        facts,
+      )
+      continue
+    }
+    log.info(
+      cursor
+        ? 'feed has been trimmed past the stored position: restoring a snapshot'
+        : 'restoring a snapshot',
+      facts,
+    )
+    try {
+      return await restore(snapshot)
+    } catch (error) {
+      if (faultCode(error) !== 'snapshot/damaged') throw error
+      log.error('snapshot is damaged: trying the previous one', { ...facts, reason: messageOf(error) })
+      faults.push(error as Fault)
+    }
+  }
+  if (faults[0] !== undefined && !isOptional) throw faults[0]
+  if (isOptional && found.length + faults.length === 0) return
+  log.warn('no snapshot found at which to join this feed', {
+    reason: faults[0]?.message,
+    locations: repository.locations.map(({ address }) => address),
+  })
+}
+
+/** Orders snapshots, given newest first. A store never goes back to an older one, so one that lacks a chunk comes last. */
+async function byPreference(
+  snapshots: readonly Manifest[],
+  repository: Repository,
+  local: Repository | undefined,
+): Promise<Iterable<Manifest>> {
+  if (snapshots.length <= 1) return snapshots
+  const [isStored, isLocal] = await Promise.all([repository.inventory([]), local?.inventory([])])
+  return new Set([
+    ...snapshots.filter(
+      (one) => isLocal && one.layers[0]?.every(isLocal) && localBlobsOf(one).every(isStored),
+    ),
+    ...snapshots.filter((one) => blobsOf(one).every(isStored)),
+    ...snapshots,
+  ])
+}

@@ -1,0 +1,126 @@
+/**
+ * The fields of a gateway's `/status` response that the dashboard and `drover status` read. A member's report
+ * carries the full response, so the two types must stay compatible.
+ */
+import type { JsonInteger } from '#base/lib/json-integer.ts'
+import type { SyncProgress } from '#cluster/link/codec/link.ts'
+import type {
+  ClientSummary,
+  PortableSummary,
+  StopReport,
+  UntrustedRules,
+} from '#cluster/link/codec/master-status.ts'
+import type { Service } from './contract.ts'
+import type { ClientPhase, ReplicaPhase } from './states.ts'
+import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
+import { lacksState } from '#cluster/link/partial-state.ts'
+import { DEV_CHAIN_IDS } from '#ethereum/chain/fork/public-chains.ts'
+
+const OVERDUE = { blockTimes: 5, minMs: 30_000 }
+
+export interface GatewayReport {
+  readonly id: string
+  readonly service: Service
+  readonly notReadyReason?: string | undefined
+  readonly isDraining?: boolean | undefined
+  readonly recent: { readonly requests: number; readonly failed: number }
+  readonly failingMethods?: readonly string[]
+  readonly group?: { readonly isCoordinator: boolean; readonly noLeaseReason?: string | null } | undefined
+  readonly upSeconds: number
+  readonly cluster: string | null
+  readonly chainId: JsonInteger | null
+  readonly head: { readonly number: number; readonly hash: string; readonly ageSeconds: number } | null
+  readonly syncing?: { readonly currentBlock: number; readonly highestBlock: number } | undefined
+  /** Newest first. */
+  readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]
+  readonly applied?: readonly { readonly hash: string; readonly agesMs: Readonly<Record<string, number>> }[]
+  readonly safe: number | null
+  readonly finalized: number | null
+  readonly verified: number | null
+  readonly replicas: readonly ReplicaReport[]
+  readonly masters: readonly MasterReport[]
+  readonly conditions: readonly string[]
+  readonly requestsPerSecond: number
+  readonly failedInLastMinute: number
+  readonly readsInLastMinute?: {
+    readonly bySource: Readonly<Record<string, number>>
+    readonly compared?: number
+    readonly calls?: number
+    readonly forwardedCalls?: number
+    readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
+  }
+  readonly selfCheck?: SelfCheckReport
+  readonly leader: string | null
+  readonly mismatch?: string | undefined
+  readonly stopped?: StopReport | undefined
+  readonly rules?: RulesReport | undefined
+  readonly portable?: PortableSummary | undefined
+}
+
+export interface RulesReport extends UntrustedRules {
+  readonly source?: string | undefined
+}
+
+export interface ReplicaReport {
+  readonly address: string
+  readonly id: string
+  readonly phase: ReplicaPhase
+  readonly phaseSeconds: number | null
+  readonly head?: number | null
+  readonly lag: number | null
+  readonly routable: boolean
+  readonly conditions: readonly string[]
+  readonly feedFirst?: number | null
+  readonly feedCoverSeconds?: number | null
+  readonly feedSilentSeconds?: number | null
+  readonly hasPartialState?: boolean
+  readonly holds?: string
+  readonly chainFrom?: number
+  readonly syncProgress?: readonly SyncProgress[] | undefined
+}
+
+export interface MasterReport {
+  readonly address: string
+  readonly id: string
+  readonly client: ClientPhase
+  readonly clientSeconds: number | null
+  readonly head?: number | null
+  readonly behind: number | null
+  readonly conditions?: readonly string[]
+  readonly profile?: ClientSummary
+}
+
+/** Checks that parsed JSON has the outline of a gateway's status. */
+export function isGatewayReport(value: unknown): value is GatewayReport {
+  const { id, service, heads, replicas, masters, conditions } = (value ?? {}) as Partial<GatewayReport>
+  return (
+    [id, service].every((field) => typeof field === 'string') &&
+    [heads, replicas, masters, conditions].every((list) => Array.isArray(list))
+  )
+}
+
+/** Returns true if some replica still depends on the node for part of the state. */
+export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
+  return replicas.some(lacksState)
+}
+
+/** Returns true if no node has a block after the served one, although the next is overdue. */
+export function isStalled(report: GatewayReport): boolean {
+  const { number = 0, ageSeconds = 0 } = report.head ?? {}
+  if (report.masters.some(({ head }) => (head ?? 0) > number)) return false
+  if (!report.conditions.includes('gateway/following-node'))
+    return report.replicas.some(
+      ({ conditions, head = number }) => conditions.includes('chain/stalled') && (head ?? -1) >= number,
+    )
+  // No replica has this head, and so none judges its age.
+  const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
+  return !DEV_CHAIN_IDS.includes(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
+}
+
+/** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */
+export function meanBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number | null {
+  const [newest, oldest] = [heads[0], heads.at(-1)]
+  if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
+  // A gateway that has just started may have advanced through many heads at once.
+  return Math.round((oldest.ageMs - newest.ageMs) / (newest.number - oldest.number)) || null
+}

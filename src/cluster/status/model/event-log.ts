@@ -1,0 +1,160 @@
+/**
+ * The event log: tracks when each member entered its state, its recent outages, and the events that the
+ * dashboard lists. A state that lasts less than a second is shown but logs no event.
+ */
+import type { Outage, ClusterEvent, Level, MemberRole, MemberState } from '#cluster/status/contract.ts'
+import { LRUCache } from 'lru-cache'
+import { MEMBERS_MAX } from '#cluster/status/reports/member-report.ts'
+
+const EVENTS_MAX = 40
+const OUTAGES_MAX = 8
+const EVENT_THRESHOLD_MS = 1_000
+
+interface StateEntry {
+  readonly state: MemberState
+  readonly since: number
+}
+
+interface MemberHistory {
+  /** The member's role and name. */
+  readonly of: string
+  now: StateEntry
+  /** The last state that was considered for an event. */
+  logged: StateEntry
+  /** When the member was last at the head. An outage may pass through several states. */
+  leftHeadAt: number
+  outages: readonly Outage[]
+}
+
+export interface MemberObservation {
+  readonly id: string
+  /** Distinguishes members that have the same id. */
+  readonly address?: string | null
+  readonly role: MemberRole
+  readonly state: MemberState
+  /**
+   * Set if the state started before it was detected. An unresponsive member counts as down since its last
+   * message.
+   */
+  readonly began?: number | undefined
+  /**
+   * When other processes first saw this state. Used only for a member that the event log has not seen yet.
+   */
+  readonly knownSince?: number | null
+}
+
+export interface EventLog {
+  /** Records a member's state at time `at`. Returns the start of that state and the member's outages. */
+  observe(
+    member: MemberObservation,
+    at: number,
+  ): { readonly since: number; readonly outages: readonly Outage[] }
+  addEvent(level: Level, text: string, at: number): void
+  /** Newest first. */
+  events(): readonly ClusterEvent[]
+}
+
+export function createEventLog(): EventLog {
+  // A member may get a new address or id at each start.
+  const histories = new LRUCache<string, MemberHistory>({ max: MEMBERS_MAX })
+  let events: readonly ClusterEvent[] = []
+
+  const addEvent: EventLog['addEvent'] = (level, text, at) => {
+    events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
+  }
+  /** Finds the history of a down member with the same role and id, so that it continues at a new address. */
+  const previousHistory = (member: MemberObservation): MemberHistory | undefined => {
+    const left = [...histories.values()].find(({ of, now }) => of === nameOf(member) && now.state === 'down')
+    return left && { ...left }
+  }
+  return {
+    observe(member, at) {
+      const key = historyKey(member)
+      const history = histories.get(key) ?? previousHistory(member) ?? begin(member, at)
+      histories.set(key, history)
+      if (history.now.state !== member.state) enter(history, member, at)
+      const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
+      if (isLasting && history.logged.state !== member.state) {
+        const event = describeTransition(member, { ...history.logged, since: history.leftHeadAt }, at)
+        if (event !== undefined) addEvent(event.level, event.text, at)
+        history.logged = history.now
+      }
+      return { since: history.now.since, outages: history.outages }
+    },
+    addEvent,
+    events: () => events,
+  }
+}
+
+/** Returns the key of a member's history: its address, or the name of a gateway, whose address may be unknown at first. */
+export function historyKey(member: Pick<MemberObservation, 'role' | 'id' | 'address'>): string {
+  return member.role === 'gateway' ? nameOf(member) : (member.address ?? member.id)
+}
+
+function nameOf({ role, id }: Pick<MemberObservation, 'role' | 'id'>): string {
+  return `${role} ${id}`
+}
+
+function begin(member: MemberObservation, at: number): MemberHistory {
+  const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
+  return { of: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now) }
+}
+
+function enter(history: MemberHistory, { state, began }: MemberObservation, at: number): void {
+  const before = history.outages.map((outage) => (outage.to === null ? { ...outage, to: at } : outage))
+  if (!isOutage(history.now.state)) history.leftHeadAt = began ?? at
+  history.now = { state, since: began ?? at }
+  history.outages = [...before, ...outageOf(history.now)].slice(-OUTAGES_MAX)
+}
+
+function outageOf({ state, since }: StateEntry): readonly Outage[] {
+  return isOutage(state) ? [{ state, from: since, to: null }] : []
+}
+
+function isOutage(state: MemberState): boolean {
+  return state !== 'at head' && state !== 'starting'
+}
+
+function describeTransition(
+  { id, role, state }: MemberObservation,
+  before: StateEntry,
+  at: number,
+): { readonly level: Level; readonly text: string } | undefined {
+  const who =
+    role === 'client'
+      ? 'Node'
+      : `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
+  const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
+  const after = seconds(at - before.since)
+  switch (state) {
+    case 'at head':
+      if (before.state === 'starting') return undefined
+      if (before.state === 'missing') return { level: 'ok', text: `${who} has joined.` }
+      if (before.state !== 'stalled') return { level: 'ok', text: `${who} recovered after ${after}.` }
+      return { level: 'ok', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
+    case 'down':
+      return { level: severity, text: `${who} is down.` }
+    case 'catching up':
+      return { level: 'warning', text: `${who} is catching up.` }
+    case 'draining':
+      return { level: 'warning', text: `${who} is draining.` }
+    case 'maintaining':
+      return { level: 'warning', text: `${who}: node is under maintenance.` }
+    case 'stalled':
+      return {
+        level: 'critical',
+        text: role === 'client' ? 'Chain stalled.' : `${who} stalled.`,
+      }
+    case 'refusing':
+      return { level: 'critical', text: `${who} refuses reads at the head.` }
+    case 'unknown':
+      return { level: 'warning', text: `${who} does not respond.` }
+    case 'missing':
+    case 'starting':
+      return undefined
+  }
+}
+
+function seconds(ms: number): string {
+  return `${(ms / 1_000).toFixed(ms < 10_000 ? 1 : 0)} s`
+}

@@ -1,0 +1,54 @@
+/** Computes the dashboard's headline: the share of reads that were served without the node. */
+import type { Reads } from '#cluster/status/contract.ts'
+import type { GatewayReport } from '#cluster/status/gateway-report.ts'
+
+/** An upstream is queried only after the node, so its reads count as having needed the node. */
+const LOCAL_SOURCES = ['gateway', 'cache', 'replica']
+
+/** Summarizes the reads of the last minute. Returns null if the gateway does not report them. */
+export function readsOf({ readsInLastMinute }: Pick<GatewayReport, 'readsInLastMinute'>): Reads | null {
+  if (readsInLastMinute === undefined) return null
+  const counts = Object.entries(readsInLastMinute.bySource)
+  const total = counts.reduce((sum, [, count]) => sum + count, 0)
+  if (total === 0) return { total, withoutNode: null, compared: 0, sources: [], forwarded: [] }
+  const local = counts.reduce((sum, [source, count]) => sum + (LOCAL_SOURCES.includes(source) ? count : 0), 0)
+  return {
+    total,
+    withoutNode: local / total,
+    compared: (readsInLastMinute.compared ?? 0) / total,
+    sources: counts.flatMap(([source, count]) => (count === 0 ? [] : { source, share: count / total })),
+    forwarded: readsInLastMinute.forwarded.map(({ method, text, count }) => ({
+      method,
+      reason: text,
+      share: count / total,
+    })),
+  }
+}
+
+/** Describes portable calls in a few sentences. Returns null while the rules are trusted. */
+export function describePortable({
+  portable,
+  readsInLastMinute,
+}: Pick<GatewayReport, 'portable' | 'readsInLastMinute'>): string | null {
+  if (portable === undefined) return null
+  const { state, samples, problem, difference } = portable
+  const { calls = 0, forwardedCalls = 0 } = readsInLastMinute ?? {}
+  const share = Math.floor((1_000 * (calls - forwardedCalls)) / calls) / 10
+  const summary = {
+    on:
+      calls === 0
+        ? 'No calls in the last minute.'
+        : `${share} % of ${calls.toLocaleString('en')} calls stayed off the node in the last minute.`,
+    off: 'Turned off by the setting portableCalls of a master.',
+    suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
+  }[state]
+  const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference ? '' : ', all equal'}.`
+  return [
+    summary,
+    state === 'on' && problem && `The probe fails: ${problem}.`,
+    samples > 0 && checked,
+    difference && `Last difference: ${difference}.`,
+  ]
+    .filter(Boolean)
+    .join(' ')
+}

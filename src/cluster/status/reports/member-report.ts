@@ -1,0 +1,224 @@
+/**
+ * What a member reports of itself for the cluster's status, and the reports of a whole cluster. Durations are
+ * measured by the reporter, so clocks need not agree.
+ */
+import * as v from 'valibot'
+import { Fault } from '#base/lib/fault.ts'
+import { boundedArray, integer, parse, type Schema } from '#base/lib/schema.ts'
+import type { PeerStatus } from '#cluster/net/peers.ts'
+import { type GatewayReport, isGatewayReport } from '#cluster/status/gateway-report.ts'
+
+/** Members from which reports are collected; further ones are left out. */
+export const MEMBERS_MAX = 2_048
+const TEXT_CHARACTERS_MAX = 400
+
+export const REPORTING_ROLES = ['master', 'replica', 'gateway', 'feed', 'control'] as const
+export type ReportingRole = (typeof REPORTING_ROLES)[number]
+
+/** Services of software that has no report. */
+export const EXTERNAL_SERVICES: readonly string[] = ['kafka', 'etcd']
+/** Connections of these services come and go, so a failed one is not a path that the cluster needs. */
+export const OCCASIONAL_SERVICES: readonly string[] = ['gossip', 'state']
+
+export interface MemberAddress {
+  readonly name: string
+  readonly role: ReportingRole
+  readonly address: string
+}
+
+/** A member that the cluster file lists. */
+export interface ExpectedMember extends MemberAddress {
+  /** True if it belongs on the observer's own machine. */
+  readonly isLocal?: boolean
+}
+
+export interface MemberReport extends Omit<MemberAddress, 'role'> {
+  /** A dashboard reports only whom it knows, so that a collection can start there. */
+  readonly role: ReportingRole | 'dashboard'
+  /** Other addresses at which the collector has reached it. */
+  readonly aliases?: readonly string[] | undefined
+  /** Its version and commit, such as `0.2.0+2c01dcf47`. */
+  readonly release?: string | undefined
+  /** Codes of its active conditions (base/telemetry/condition-table.ts). */
+  readonly conditions: readonly string[]
+  /** Its background jobs that keep failing. A replica also reports the scheduled jobs of its machine. */
+  readonly failingJobs?: readonly string[] | undefined
+  /** Present while the `/ready` of a master or replica fails. */
+  readonly notReadyReason?: string | undefined
+  /** True if a master knows that its feed has never had a block to serve. */
+  readonly isFeedNew?: boolean | undefined
+  /** Present while its data directory has less than `--min-free-disk` free. It is full below half of that. */
+  readonly lowDisk?:
+    | { readonly path: string; readonly freeBytes: number; readonly isFull: boolean }
+    | undefined
+  /** Present while its feed or control store is damaged: the directory, the file and the remedy. */
+  readonly damage?: string | undefined
+  readonly head?: number | undefined
+  /** A master's view of the feed's head, and its latest blocks, oldest first. */
+  readonly feedHead?: number | undefined
+  readonly blocks?: readonly BlockReport[] | undefined
+  readonly counters?: Counters | undefined
+  /** Those of a master's node, if it runs on the same machine and is no dev node. */
+  readonly clientCounters?: Counters | undefined
+  /** When it made the report, by its own wall clock. */
+  readonly wallMs?: number | undefined
+  /** How long before the end of the collection the report arrived. */
+  readonly ageMs?: number | undefined
+  /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
+  readonly peers: readonly PeerReport[]
+  /** The members that it knows through gossip. */
+  readonly members: readonly (MemberAddress & { readonly hasLeft: boolean })[]
+  readonly gateway?: GatewayReport | undefined
+  /** Present if it runs a member of the built-in control store. Members are named by address. */
+  readonly control?: { readonly leader: string | null; readonly members: readonly string[] } | undefined
+}
+
+/** Returns what one component of a process knows. The lists of all components are joined. */
+export type ReportPart = () => Partial<
+  Pick<
+    MemberReport,
+    | 'conditions'
+    | 'notReadyReason'
+    | 'isFeedNew'
+    | 'damage'
+    | 'head'
+    | 'feedHead'
+    | 'blocks'
+    | 'clientCounters'
+    | 'members'
+    | 'gateway'
+    | 'control'
+  >
+> & {
+  readonly peers?: readonly PeerStatus[]
+}
+
+export interface PeerReport {
+  readonly service: string
+  readonly role: ReportingRole
+  /** Undefined until the first handshake. */
+  readonly name?: string | undefined
+  /** Undefined for a peer that has dialled the reporter. */
+  readonly address?: string | undefined
+  readonly isConnected: boolean
+  /** How long it has been connected, or not. */
+  readonly forMs: number
+  readonly roundTripMs?: number | undefined
+  readonly error?: string | undefined
+}
+
+export interface ClusterReports {
+  readonly reports: readonly MemberReport[]
+  /** The addresses from which no report arrived. */
+  readonly unheard: readonly {
+    readonly address: string
+    /** True if its host responded that nothing serves there. Otherwise the member may be working. */
+    readonly isRefused?: boolean | undefined
+    /** The attempts. `from` is the address of a member, or null for a collector that is not one. */
+    readonly failures: readonly { readonly from: string | null; readonly error: string }[]
+  }[]
+}
+
+/** Control characters are replaced, because a terminal would interpret them. */
+const text = v.pipe(
+  v.string(),
+  v.transform((all) => all.slice(0, TEXT_CHARACTERS_MAX).replaceAll(/\p{Cc}/gu, ' ')),
+)
+const role = v.picklist(REPORTING_ROLES)
+const addressFields = { name: text, role, address: text }
+const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
+
+const amount = v.optional(v.number())
+
+/** Times are by the master's wall clock. Of a block that was never its node's head, it knows only the frame. */
+const blockReport = v.object({
+  number: integer(),
+  hash: text,
+  parent: text,
+  transactions: v.nullable(v.number()),
+  timestampMs: v.nullable(v.number()),
+  seenAt: v.number(),
+  published: v.optional(v.object({ at: v.number(), bytes: v.number() })),
+})
+type BlockReport = v.InferOutput<typeof blockReport>
+
+/** Totals since the process started. `latency` has a gateway's histograms by method, and that of whole requests at ''. */
+const counters = v.object({
+  cpuSeconds: v.number(),
+  memoryBytes: v.number(),
+  diskBytes: amount,
+  rollbacks: amount,
+  latency: v.optional(v.record(text, list(v.number()))),
+})
+export type Counters = v.InferOutput<typeof counters>
+
+const memberReport: Schema<MemberReport> = v.object({
+  ...addressFields,
+  role: v.picklist([...REPORTING_ROLES, 'dashboard']),
+  aliases: v.optional(list(text)),
+  release: v.optional(text),
+  conditions: list(text),
+  failingJobs: v.optional(list(text)),
+  notReadyReason: v.optional(text),
+  isFeedNew: v.optional(v.boolean()),
+  damage: v.optional(text),
+  lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
+  head: v.optional(integer()),
+  feedHead: amount,
+  blocks: v.optional(list(blockReport)),
+  counters: v.optional(counters),
+  clientCounters: v.optional(counters),
+  wallMs: amount,
+  ageMs: amount,
+  peers: list(
+    v.object({
+      service: text,
+      role,
+      name: v.optional(text),
+      address: v.optional(text),
+      isConnected: v.boolean(),
+      forMs: integer(),
+      roundTripMs: v.optional(v.number()),
+      error: v.optional(text),
+    }),
+  ),
+  members: list(v.object({ ...addressFields, hasLeft: v.boolean() })),
+  gateway: v.optional(v.custom<GatewayReport>(isGatewayReport, "must be a gateway's status")),
+  control: v.optional(v.object({ leader: v.nullable(text), members: list(text) })),
+})
+
+const clusterReports: Schema<ClusterReports> = v.object({
+  reports: list(memberReport),
+  unheard: list(
+    v.object({
+      address: text,
+      isRefused: v.optional(v.boolean()),
+      failures: list(v.object({ from: v.nullable(text), error: text })),
+    }),
+  ),
+})
+
+/** Parses the JSON of one member's report. @throws Fault status/malformed */
+export function parseMemberReport(json: string): MemberReport {
+  return parseJson(memberReport, json)
+}
+
+/** Parses the JSON of a gateway's `/status/cluster`. @throws Fault status/malformed */
+export function parseClusterReports(json: string): ClusterReports {
+  return parseJson(clusterReports, json)
+}
+
+function parseJson<T>(schema: Schema<T>, json: string): T {
+  const malformed = (problem: string): Fault =>
+    new Fault(
+      'status/malformed',
+      `the report${problem}: check the address, and that both ends run the same release`,
+    )
+  let value: unknown
+  try {
+    value = JSON.parse(json)
+  } catch {
+    throw malformed(' is not JSON')
+  }
+  return parse(schema, value, malformed)
+}

@@ -1,0 +1,108 @@
+/**
+ * What a node's JSON has that a replica cannot derive from a block without rules, such as L1 fees or
+ * the fields of an unknown transaction type. It is kept as the difference from Drover's own encoding
+ * (ethereum/rpc/encode/opaque-json.ts), and nothing proves it.
+ */
+import { type JsonObject, jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { type Hex, utf8 } from '#base/lib/bytes.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+
+/** How one JSON object of the node differs from Drover's. */
+export interface FieldChanges {
+  /** Fields that the node adds, or for which it has another value. */
+  readonly set?: JsonObject
+  /** Fields that the node lacks. */
+  readonly omit?: readonly string[]
+}
+
+/** How the node's logs differ from Drover's. */
+export interface LogChanges {
+  /** For every log of the block, unless there is `eachLog`. */
+  readonly logs: FieldChanges
+  /** By log index. Present only if the logs differ in different ways. */
+  readonly eachLog?: readonly FieldChanges[]
+}
+
+/** The differences that concern a block as a whole. */
+export interface BlockJsonChanges extends LogChanges {
+  /** For `eth_getBlockBy*`. */
+  readonly block: FieldChanges
+  /** For `eth_getHeaderBy*` and `newHeads`. */
+  readonly header: FieldChanges
+  /** The hashes of transactions that the node lists although no root commits to them. Only a node serves these. */
+  readonly uncommitted?: readonly Hex[]
+  /**
+   * `withdrawalsRoot` has an unknown meaning or name, so no withdrawals are proven and only a node serves the block.
+   */
+  readonly lacksWithdrawals?: true
+}
+
+export interface ClientJson extends BlockJsonChanges {
+  /** One entry for each transaction, in both lists. */
+  readonly transactions: readonly FieldChanges[]
+  readonly receipts: readonly FieldChanges[]
+}
+
+/** Half of V8's longest string. A gigagas of transfers on the OP Stack needs 15 MiB. */
+const BYTES_MAX = 256 * 2 ** 20
+/** The block's own part is stored with its header, and parsed for many requests. */
+const BLOCK_BYTES_MAX = 4 * 2 ** 20
+
+/**
+ * Checks that replicas can receive, store and serve what a node has added.
+ *
+ * @throws Fault chain/malformed
+ */
+export function checkClientJsonSize(json: ClientJson): void {
+  const tooLarge = (limit: string) =>
+    new Fault('chain/malformed', `the fields that the node adds to the block exceed ${limit}`)
+  const { transactions, receipts, ...block } = json
+  if (utf8(JSON.stringify(block)).length > BLOCK_BYTES_MAX)
+    throw tooLarge(`${BLOCK_BYTES_MAX} bytes for its header and logs`)
+  if (utf8(JSON.stringify([transactions, receipts])).length > BYTES_MAX) throw tooLarge(`${BYTES_MAX} bytes`)
+}
+
+/**
+ * Parses and validates the JSON text of a `ClientJson` for a block with `count` transactions.
+ *
+ * @throws Fault chain/malformed
+ */
+export function parseClientJson(text: string, count: number): ClientJson {
+  const json = jsonObject(parse(text), "the node's JSON")
+  const each = (name: string): FieldChanges[] => {
+    const list = jsonList(json[name], name)
+    if (list.length === count) return list.map((changes) => checked(changes, name))
+    throw new Fault('chain/malformed', `the node's JSON has ${list.length} ${name}, not ${count}`)
+  }
+  const { eachLog, uncommitted, lacksWithdrawals } = json
+  return {
+    block: checked(json['block'], 'block'),
+    header: checked(json['header'], 'header'),
+    logs: checked(json['logs'], 'logs'),
+    ...(eachLog !== undefined && {
+      eachLog: jsonList(eachLog, 'eachLog').map((one) => checked(one, 'a log')),
+    }),
+    ...(uncommitted !== undefined && {
+      uncommitted: jsonList(uncommitted, 'uncommitted').map((hash) => jsonHash(hash, 'a transaction hash')),
+    }),
+    ...(lacksWithdrawals === true && { lacksWithdrawals }),
+    transactions: each('transactions'),
+    receipts: each('receipts'),
+  }
+}
+
+function parse(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw new Fault('chain/malformed', `the node's JSON is invalid: ${messageOf(cause)}`, {}, { cause })
+  }
+}
+
+function checked(value: unknown, what: string): FieldChanges {
+  const { set, omit } = jsonObject(value, what)
+  return {
+    ...(set !== undefined && { set: jsonObject(set, what) }),
+    ...(omit !== undefined && { omit: jsonList(omit, what).map(String) }),
+  }
+}

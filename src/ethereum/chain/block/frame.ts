@@ -1,0 +1,106 @@
+/**
+ * The frame, Drover's unit of replication: a block with its receipts and state delta. Masters verify and
+ * publish frames, and replicas apply them without any other input.
+ */
+import type { Address, BlockRef } from './block-ref.ts'
+import type { ClientJson } from './client-json.ts'
+import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import type { SystemCall } from '#ethereum/revm/evm-values.ts'
+
+/** EIP-4895. */
+export interface Withdrawal {
+  readonly index: bigint
+  readonly validatorIndex: bigint
+  readonly address: Address
+  /** Gwei. */
+  readonly amount: bigint
+}
+
+/** A block as the node returns it, before the master has executed it. */
+export interface Block {
+  readonly header: Header
+  readonly transactions: readonly Transaction[]
+  /** One for each transaction. */
+  readonly senders: readonly Address[]
+  /** Before the Merge; else empty. */
+  readonly ommers: readonly Header[]
+  /** From Shanghai on. */
+  readonly withdrawals?: readonly Withdrawal[]
+  /** The RLP of each further element of the body, whose layout is unknown. Never empty. */
+  readonly extraElements?: readonly Uint8Array[]
+  /**
+   * System calls that the consensus engine made but that the block does not record. Never part of a frame.
+   */
+  readonly systemCalls?: readonly SystemCall[]
+}
+
+/**
+ * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/verification.md`). The last
+ * two mark the frames of a gap. The state after a `healing` frame is not its block's, and after a `healed` one it is.
+ * Feeds and stores encode a level by its index, and one index is reserved.
+ */
+export const LEVELS = ['none', 'receipts', undefined, 'root', 'hash', 'healing', 'healed'] as const
+export type Level = NonNullable<(typeof LEVELS)[number]>
+
+/** Returns whether a frame's delta is a part of a gap's difference, and not what its block has changed. */
+export function isHealFrame(level: Level): boolean {
+  return level === 'healing' || level === 'healed'
+}
+
+/** Returns whether a canonical block counts as verified, which takes the level `receipts` or a stronger one. */
+export function isProven(level: Level): boolean {
+  return level !== 'none'
+}
+
+/** The source from which a master computed the delta. */
+export const SOURCES = [
+  'bal',
+  'witness',
+  'execute',
+  'trace',
+  'file',
+  'proofs',
+  'outcome',
+  'hints',
+  'walk',
+] as const
+export type Source = (typeof SOURCES)[number]
+
+export interface Frame {
+  readonly block: Block
+  readonly receipts: readonly Receipt[]
+  /** The consensus form of `receipts`, if computing their root has produced it. It saves encoding them again. */
+  readonly encodedReceipts?: readonly Uint8Array[] | undefined
+  readonly delta: Delta
+  /** keccak-256 of the delta's canonical bytes; see `deltaHash`. */
+  readonly deltaHash: Uint8Array
+  /**
+   * The previous values of the changed keys. Present on attached feeds, which start at a running node's
+   * block.
+   */
+  readonly before?: ValuesBefore
+  /**
+   * `claimed`: the senders may have come from the node, and executing the block verified them. Without
+   * rules, it means that some have no signature that Drover can read, and those are unproven.
+   */
+  readonly senders: 'recovered' | 'claimed'
+  readonly source: Source
+  readonly level: Level
+  /**
+   * The master had no trusted rules for this block. A replica runs no code at it and applies no fee or header rule.
+   */
+  readonly withoutRules?: true
+  /** Only with `withoutRules`. */
+  readonly clientJson?: ClientJson
+}
+
+/** A frame without its state changes, as backfill and snapshots store older blocks. */
+export type BlockFrame = Pick<Frame, 'block' | 'receipts' | 'withoutRules' | 'clientJson'>
+
+/** Returns the number and hash of a header as a block reference. */
+export function refOf(header: Header): BlockRef {
+  return { number: header.number, hash: header.hash }
+}

@@ -1,0 +1,62 @@
+/** Ethereum's rule set. Other chains reuse it and override what differs. */
+import { type Difference, compareField } from '#ethereum/chain/block/difference.ts'
+import { nextBaseFee } from '#ethereum/chain/block/fees.ts'
+import type { RuleSet } from '#ethereum/chain/fork/rule-set.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+
+const EXTRA_BYTES_MAX = 32
+const GAS_LIMIT_MIN = 5_000n
+const GAS_LIMIT_DIVISOR = 1_024n
+/** EIP-1559: the gas limit doubles at the fork's first block. */
+const ELASTICITY = 2n
+
+export const ETHEREUM: RuleSet = {
+  absentFields: [],
+  headerDifference: (header, parent) => extraDifference(header) ?? gasLimitDifference(header, parent),
+  nextBaseFee,
+  sealing: 'work',
+  feeRecipient: ({ beneficiary }) => beneficiary,
+  randomness: ({ mixHash }) => mixHash,
+  transactionTypes: [0, 1, 2, 3, 4],
+  requests: 'collected',
+  tips: { by: 'percentile', min: 0n },
+  forwarded: [],
+}
+
+/** The blocks of a Clique chain before its Merge. Drover has no rules for them, so their execution fails. */
+export const CLIQUE: RuleSet = {
+  ...ETHEREUM,
+  after: () => ({
+    reason: 'this release does not support blocks before the Merge of a chain with config.clique',
+  }),
+}
+
+/** The blocks before Shanghai of a chain whose config does not name the Merge block. They must be mined. */
+export const BEFORE_UNKNOWN_MERGE: RuleSet = {
+  ...ETHEREUM,
+  after: ({ header }) =>
+    header.difficulty === 0n
+      ? { reason: 'the Merge has happened: set config.mergeNetsplitBlock to the first block after it' }
+      : [],
+}
+
+function extraDifference({ extraData: { length } }: Header): Difference | undefined {
+  if (length <= EXTRA_BYTES_MAX) return undefined
+  return compareField('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)
+}
+
+export function gasLimitDifference(
+  { gasLimit, baseFeePerGas }: Header,
+  parent: Header,
+): Difference | undefined {
+  const isFirst = baseFeePerGas !== undefined && parent.baseFeePerGas === undefined
+  const before = isFirst ? parent.gasLimit * ELASTICITY : parent.gasLimit
+  const step = before / GAS_LIMIT_DIVISOR
+  const apart = gasLimit > before ? gasLimit - before : before - gasLimit
+  if (gasLimit >= GAS_LIMIT_MIN && apart < step) return undefined
+  return compareField(
+    'gasLimit',
+    `at least ${GAS_LIMIT_MIN} and less than ${step} away from ${before}`,
+    gasLimit,
+  )
+}

@@ -1,0 +1,215 @@
+/**
+ * Checks a config of an Ethereum chain against the node's `eth_config` (EIP-7910), and completes it.
+ *
+ * The config may lack the current fork, which is then added. After that its fork id must equal the reported
+ * one, which shows that no earlier fork is missing or at another time. Upcoming forks are the node's to
+ * decide: those that it does not report are removed, and those that only it reports are added.
+ *
+ * Invariant: from the current fork on, the result has the node's rules, or an unknown fork, or
+ * `uncertainFrom` says that they cannot be determined.
+ */
+import { BLOB_FORKS } from '#ethereum/chain/ethereum/blob-schedule.ts'
+import { ethereumFamily } from '#ethereum/chain/ethereum/schedule.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import { forkId, forkIdAfter } from './fork-id.ts'
+import { forksIn } from './fork-keys.ts'
+import { parseChainConfig } from './fork-schedule.ts'
+import { forksAfter, isSameBlob, isUnnamed, NEVER, UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
+import { forksUpTo, isReportedAs, type Report, type ReportEntry, reportedSince } from './reported-rules.ts'
+import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork } from './rules.ts'
+
+export type Agreement =
+  | {
+      readonly config: ChainConfig
+      /** From this timestamp on, the node schedules forks that `eth_config` does not describe yet. */
+      readonly uncertainFrom?: number | undefined
+    }
+  /** Why the config cannot be the node's, as a clause about the config. */
+  | { readonly difference: string }
+
+interface ReportContext {
+  readonly genesis: Pick<Header, 'hash' | 'timestamp'>
+  /** `trusted` skips the fork id of the current fork, for a config that is known to lack earlier forks. */
+  readonly history: 'checked' | 'trusted'
+}
+
+/**
+ * Returns `candidate` as completed from `report`, or the reason why the two disagree.
+ *
+ * @throws Fault chain/malformed, chain/unsupported-rules
+ */
+export function agreeWithReport(candidate: ChainConfig, report: Report, chain: ReportContext): Agreement {
+  const { current } = report
+  if (candidate.chainId !== current.chainId)
+    return { difference: `its chain ID is ${candidate.chainId}, but eth_config has ${current.chainId}` }
+  const start = chain.genesis.timestamp
+  const now = Math.max(current.at, start)
+  const unknown = candidate.unknownForks.filter((fork) => isTimeFork(fork) && fork.at <= now)
+  const newest = unknown.filter(({ at }) => Math.max(at, start) === now)
+  // An unnamed fork is identified again, because an older release may have added it.
+  const cancelled = newest.map(({ key }) => ({ key, at: NEVER }))
+  const agreement = newest.every(isUnnamed)
+    ? complete(withForks(candidate, cancelled), report, chain)
+    : undefined
+  if (agreement !== undefined && ('config' in agreement || unknown.length === 0)) return agreement
+  // An unknown fork may explain any difference. The operator can trust it, so later forks must still be seen.
+  const entries = [current, ...report.upcoming].filter(({ at }) => at > start)
+  return { config: withUnnamedForks(candidate, entries) }
+}
+
+/** Adds an unknown fork for each entry at whose time the config has none. */
+export function withUnnamedForks(config: ChainConfig, entries: readonly ReportEntry[]): ChainConfig {
+  return withForks(
+    config,
+    entries.map(({ at }) => ({ key: UNNAMED_FORK_KEYS.unknown, at })),
+  )
+}
+
+function complete(
+  candidate: ChainConfig,
+  { current, upcoming }: Report,
+  { genesis, history }: ReportContext,
+): Agreement {
+  const now = Math.max(current.at, genesis.timestamp)
+  // An unknown fork that has a name stays, because `eth_config` does not show every kind of fork.
+  const later = forksAfter(candidate.json, { number: NEVER, timestamp: now }).filter(
+    (fork) => isUnnamed(fork) || !candidate.unknownForks.some(({ key }) => key === fork.key),
+  )
+  const past = parseChainConfig({
+    ...candidate.json,
+    ...Object.fromEntries(later.map(({ key }) => [key, undefined])),
+  })
+  const isFirst = now <= Math.max(genesis.timestamp, reportedSince(candidate) ?? 0)
+  const active = withEntry(past, { ...current, at: now }, isFirst ? 'first' : 'later')
+  if (typeof active === 'string') return { difference: active }
+  const own = forkIdsOf(active, genesis, now)
+  if (history === 'checked' && current.forkId !== undefined && !own.includes(current.forkId))
+    return { difference: `its fork ID is ${own[0]}, but eth_config has ${current.forkId}` }
+
+  const known = later.filter((fork) => !isUnnamed(fork))
+  let config = active
+  let previous = { ...current, at: now }
+  for (const entry of upcoming) {
+    if (isUnknownAt(config, previous.at)) return { config: withUnnamedForks(config, [entry]) }
+    const isNext = entry === upcoming[0]
+    const between = known.filter(
+      ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
+    )
+    const choices = [...(isNext ? [] : [between]), between.filter(({ at }) => at === entry.at), []]
+    const extended = choices
+      .map((forks) => withUpcoming(withForks(config, forks), previous, entry))
+      .find((one) => one !== undefined)
+    if (extended === undefined) return { config, uncertainFrom: isNext ? entry.at : previous.at + 1 }
+    // A fork id confirms the times of the forks between the next and the last, but not what they change.
+    const unconfirmed = timesOf(extended).find(
+      (at) => at > previous.at && at < entry.at && !isUnknownAt(extended, at),
+    )
+    if (unconfirmed !== undefined) return { config: extended, uncertainFrom: unconfirmed }
+    config = extended
+    previous = entry
+  }
+  return { config }
+}
+
+/** Adds an upcoming fork. Returns undefined if the fork ids show other forks since `previous` than the config's. */
+function withUpcoming(
+  config: ChainConfig,
+  previous: ReportEntry,
+  entry: ReportEntry,
+): ChainConfig | undefined {
+  const extended = isUnknownAt(config, entry.at) ? config : withEntry(config, entry, 'later')
+  if (typeof extended === 'string') return undefined
+  if (previous.forkId === undefined || entry.forkId === undefined) return extended
+  const times = timesOf(extended).filter((at) => at > previous.at && at <= entry.at)
+  return forkIdAfter(previous.forkId, times) === entry.forkId ? extended : undefined
+}
+
+/**
+ * Makes the config have the entry's rules at its activation time, or returns why it cannot. A fork that the
+ * config lacks is unknown if its addresses are those of no supported fork, or if it shows no change at all.
+ *
+ * @param position `first` if the entry has been active for as long as the config describes the chain
+ */
+function withEntry(
+  config: ChainConfig,
+  entry: ReportEntry,
+  position: 'first' | 'later',
+): ChainConfig | string {
+  const { at, fork, blob } = entry
+  const before = rulesAt(config, at)
+  const isScheduled = position === 'first' || timesOf(config).includes(at)
+  const unknown = () => withForks(config, [{ key: UNNAMED_FORK_KEYS.unknown, at }])
+  if (fork === undefined)
+    return isScheduled
+      ? 'eth_config has precompiles or system contracts that match no fork of this release'
+      : unknown()
+  const missing = forksUpTo(fork).filter((name) => !isActive(before, name))
+  if (!isActive(before, 'merge') || (missing.length === 0 && !isReportedAs(before, fork)))
+    return `it is at ${before.fork}, but eth_config is at ${fork}`
+
+  const named = withForks(
+    config,
+    missing.map((name) => ({ key: `${name}Time`, at: position === 'first' ? 0 : at })),
+  )
+  if (named.unknownForks.length > config.unknownForks.length) return `it does not schedule the Merge`
+  const isNew = !isScheduled && missing.length === 0
+  if (blob === undefined || isSameBlob(blob, rulesAt(named, at).blob))
+    return isNew ? unknown() : withDepositContract(named, entry)
+  const earlier = position === 'later' ? rulesAt(named, at - 1) : undefined
+  if (earlier && isReportedAs(earlier, fork) && isSameBlob(blob, earlier.blob))
+    return `its fork at ${at} changes blob parameters, but the one in eth_config does not`
+  const carrier = isNew ? { key: UNNAMED_FORK_KEYS.blobs, at } : lastBlobFork(named, at)
+  return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)
+}
+
+/** Execution clients differ in the default for a config that names no deposit contract, so the node's is adopted. */
+function withDepositContract(
+  config: ChainConfig,
+  { at, depositContract }: ReportEntry,
+): ChainConfig | string {
+  const bytes = rulesAt(config, at).depositContract
+  const own = toHex(bytes ?? new Uint8Array(20))
+  if (depositContract === undefined || depositContract === own) return config
+  if (bytes === undefined)
+    return parseChainConfig({ ...config.json, depositContractAddress: depositContract })
+  return `its deposit contract is ${own}, but eth_config has ${depositContract}`
+}
+
+function lastBlobFork({ json }: ChainConfig, timestamp: number): ScheduledFork {
+  return forksIn(json)
+    .filter(({ key, at }) => BLOB_FORKS.includes(key) && at <= timestamp)
+    .sort((a, b) => a.at - b.at || BLOB_FORKS.indexOf(a.key) - BLOB_FORKS.indexOf(b.key))
+    .at(-1) as ScheduledFork
+}
+
+/** Returns the rules that `eth_config` describes for a timestamp: those after all block-number forks. */
+function rulesAt({ json }: ChainConfig, timestamp: number): Rules {
+  return ethereumFamily.read(json).simulatedRules({ number: NEVER, timestamp, merged: true })
+}
+
+/** Returns whether an unknown fork activates at exactly this time. */
+function isUnknownAt({ unknownForks }: ChainConfig, timestamp: number): boolean {
+  return unknownForks.some((fork) => isTimeFork(fork) && fork.at === timestamp)
+}
+
+/** Lists the distinct activation times in ascending order, including those of unknown forks. */
+function timesOf({ json }: ChainConfig): number[] {
+  return [...new Set(forksIn(json).flatMap((fork) => (isTimeFork(fork) ? fork.at : [])))]
+}
+
+/** Lists the fork ids that a config may have. An unknown key need not be a fork, and a block may lie ahead. */
+function forkIdsOf(
+  config: ChainConfig,
+  genesis: Pick<Header, 'hash' | 'timestamp'>,
+  timestamp: number,
+): string[] {
+  const unknown = config.unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
+  const start = { ...genesis, hash: fromHex(genesis.hash) }
+  return [config.schedule.times, timesOf(config).map((at) => ({ at }))].flatMap((times) =>
+    Array.from({ length: unknown.length + 1 }, (_, count) => {
+      const blocks = [...new Set([...config.schedule.blocks, ...unknown.slice(0, count)])]
+      return forkId(start, { blocks: blocks.sort((a, b) => a - b), times }, timestamp)
+    }),
+  )
+}

@@ -1,0 +1,220 @@
+/**
+ * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork on, and
+ * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/concepts/forks.md).
+ */
+import { borFamily } from '#ethereum/chain/bor/schedule.ts'
+import { jsonBigint, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import {
+  ethereumFamily,
+  normalizeConfig,
+  schedulesMerge,
+  separateEip170,
+} from '#ethereum/chain/ethereum/schedule.ts'
+import { opStackFamily } from '#ethereum/chain/op-stack/schedule.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { toJsonInteger } from '#base/lib/json-integer.ts'
+import { forksIn, withForkSuffixes } from './fork-keys.ts'
+import {
+  type ChainConfig,
+  type ChainFamily,
+  describeFork,
+  FORK_KEY,
+  hasReached,
+  MISMATCH_KEY,
+  type ScheduledFork,
+} from './rules.ts'
+
+/**
+ * Chain families by the config key that holds their parameters. A config with none of these keys is
+ * Ethereum's.
+ */
+const FAMILIES: Record<string, ChainFamily> = { optimism: opStackFamily, bor: borFamily }
+
+/** Config keys that identify chains without a rule set. */
+const OTHER_RULES: Record<string, string> = {
+  arbitrum: 'Arbitrum', parlia: 'BNB Smart Chain', congress: 'proof of authority (congress)',
+  clique: 'proof of authority (clique)', aura: 'proof of authority (aura)', istanbul: 'Istanbul BFT', ibft2: 'IBFT 2', qbft: 'QBFT',
+  isQuorum: 'Quorum', taiko: 'Taiko', scroll: 'Scroll', enableVerkleAtGenesis: 'Verkle tries', enableUBTAtGenesis: 'binary tries',
+} // biome-ignore format: one table
+
+/**
+ * Parses a genesis `config` object. Besides geth's keys it reads two of Drover's own: `trustedForks` (see
+ * `withTrustedForks`), and `noRules` (see `configWithoutRules`).
+ *
+ * @throws Fault chain/unsupported-rules for a chain ID beyond 64 bits, chain/malformed
+ */
+export function parseChainConfig(value: unknown): ChainConfig {
+  const json = withForkSuffixes(normalizeConfig(value))
+  const chainId = jsonBigint(json['chainId'], 'config.chainId')
+  checkChainId(chainId)
+  const noRules = typeof json['noRules'] === 'string' ? json['noRules'] : otherChain(json)
+  if (noRules !== undefined) return withoutRuleSet(json, chainId, noRules)
+  const family = familyOf(json)
+  const trusted = trustedForksOf({ json })
+  const forks = new Map([...forksIn(json), ...separateEip170(json)].map((fork) => [fork.key, fork]))
+  const open = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
+  const untestedForks = open.filter(({ key }) => family.untestedKeys?.includes(key))
+  return knownUntil(
+    open.filter((fork) => !isKnown(fork, json)),
+    { ...family.read(json), ...(untestedForks.length > 0 && { untestedForks }) },
+  )
+}
+
+/** Builds the config of a chain whose own config cannot be read. `reason` is a clause for the operator. */
+export function configWithoutRules(chainId: bigint, reason: string): ChainConfig {
+  return parseChainConfig({ chainId: toJsonInteger(chainId), noRules: reason })
+}
+
+/** Returns the config in which these unknown forks change nothing, and these untested ones are enabled. */
+export function withTrustedForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
+  if (forks.length === 0) return config
+  const trustedForks = [...new Set([...trustedForksOf(config), ...forks.map(describeFork)])]
+  return parseChainConfig({ ...config.json, trustedForks })
+}
+
+/** Lists the forks that `withTrustedForks` has marked, as `describeFork` formats them. */
+export function trustedForksOf({ json }: Pick<ChainConfig, 'json'>): readonly unknown[] {
+  return Array.isArray(json['trustedForks']) ? json['trustedForks'] : []
+}
+
+/** Returns the config that ignores all unknown forks, and so gives each block the nearest rules of this release. */
+export function nearestConfig(config: ChainConfig): ChainConfig {
+  return withTrustedForks(config, config.unknownForks)
+}
+
+/** Returns the config in which untested forks count as unknown, as they do for calls. */
+export function withoutUntestedRules(config: ChainConfig): ChainConfig {
+  const { unknownForks, untestedForks = [] } = config
+  return untestedForks.length === 0 ? config : knownUntil([...unknownForks, ...untestedForks], config)
+}
+
+/**
+ * Rejects a chain ID that does not fit the EVM's 64 bits. geth allows larger ones, but reth does not.
+ *
+ * @throws Fault chain/unsupported-rules
+ */
+export function checkChainId(chainId: bigint): void {
+  if (chainId < 2n ** 64n) return
+  throw new Fault(
+    'chain/unsupported-rules',
+    `config.chainId is ${chainId}, but this release supports only chain IDs below 2^64`,
+    { key: 'chainId' },
+  )
+}
+
+/** Lists the forks of a config that this release knows. */
+export function knownForksIn(json: JsonObject): ScheduledFork[] {
+  return forksIn(json).filter((fork) => isKnown(fork, json))
+}
+
+function isKnown(fork: ScheduledFork, json: JsonObject): boolean {
+  return familyOf(json).forkKeys.includes(fork.key) && !lacksRules(fork, json)
+}
+
+/** Returns whether a fork is known to bring rules that this release lacks. */
+export function lacksRules({ key }: ScheduledFork, json: JsonObject): boolean {
+  return familyOf(json).lacksRules?.(key, json) === true
+}
+
+/**
+ * Lists the chain-specific addresses that change at a block number, such as the entries of `bor.coinbase`.
+ */
+export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
+  return ownEntries(json).flatMap(([path, values]) =>
+    Object.entries(typeof values === 'object' ? (values ?? {}) : {}).flatMap(([at, value]) =>
+      /^\d{1,15}$/.test(at) && typeof value === 'string'
+        ? { key: `${path}Block`, at: Number(at), value }
+        : [],
+    ),
+  )
+}
+
+/** Returns the config without the entries of the family's own section that replicas do not need. */
+export function configForReplicas(json: JsonObject): JsonObject {
+  const section = familyKey(json)
+  if (section === undefined) return json
+  const isNeeded = ([key]: [string, unknown]) =>
+    FORK_KEY.test(key) || familyOf(json).parameterKeys?.includes(key)
+  const entries = Object.entries(jsonObject(json[section], `config.${section}`))
+  return { ...json, [section]: Object.fromEntries(entries.filter(isNeeded)) }
+}
+
+/** Returns the forks and parameters by which a chain's rules differ from Ethereum's. `Rules.fork` does not show them. */
+export function ownRulesIn(json: JsonObject): JsonObject {
+  const { forkKeys, parameterKeys = [] } = familyOf(json)
+  const known = new Map(knownForksIn(json).map(({ key, at }) => [key, at]))
+  const section = json[familyKey(json) ?? ''] as JsonObject | undefined
+  return Object.fromEntries([
+    ...forkKeys.filter((key) => !ethereumFamily.forkKeys.includes(key)).map((key) => [key, known.get(key)]),
+    ...parameterKeys.map((key) => [key, section?.[key] ?? undefined]),
+  ])
+}
+
+/** Returns the entries of the family's own config section, keyed by their paths. */
+function ownEntries(json: JsonObject): (readonly [path: string, value: unknown])[] {
+  const family = familyKey(json)
+  if (family === undefined) return []
+  return Object.entries(jsonObject(json[family], `config.${family}`)).map(([key, value]) => [
+    `${family}.${key}`,
+    value,
+  ])
+}
+
+/** Returns whether a config has Ethereum's rules, and not those of another chain family. */
+export function isEthereumConfig(json: JsonObject): boolean {
+  return familyKey(json) === undefined
+}
+
+function familyKey(json: JsonObject): string | undefined {
+  return Object.keys(FAMILIES).find((key) => json[key] !== undefined && json[key] !== null)
+}
+
+function familyOf(json: JsonObject): ChainFamily {
+  return FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
+}
+
+/** Returns why no config can give this chain rules, or undefined if it is not known to need another rule set. */
+export function otherChain(json: JsonObject): string | undefined {
+  for (const [key, name] of Object.entries(OTHER_RULES)) {
+    if (json[key] === undefined || json[key] === null || json[key] === false) continue
+    if (key === 'clique' && schedulesMerge(json)) continue // it only describes the chain's past
+    return `this release has no rule set for ${name} (config.${key})`
+  }
+  return undefined
+}
+
+function withoutRuleSet(json: JsonObject, chainId: bigint, noRules: string): ChainConfig {
+  const fail = (): never => {
+    throw new Fault('chain/unknown-fork', noRules)
+  }
+  const schedule = { blocks: [], times: [] }
+  return { json, chainId, noRules, unknownForks: [], schedule, rulesAt: fail, simulatedRules: fail }
+}
+
+function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainConfig {
+  if (forks.length === 0) return known
+  const unknownForks = forks.toSorted((a, b) => a.at - b.at)
+  const check = (block: { readonly number: number; readonly timestamp: number }): void => {
+    const fork = unknownForks.find((one) => hasReached(block, one))
+    if (fork === undefined) return
+    throw new Fault(
+      'chain/unknown-fork',
+      fork.key === MISMATCH_KEY
+        ? 'the node may have other rules for this block: use a gateway that is linked to a master'
+        : `there are no trusted rules for the fork ${describeFork(fork)}: use a gateway that is linked to a master`,
+      { ...fork },
+    )
+  }
+  return {
+    ...known,
+    unknownForks,
+    rulesAt(number, timestamp) {
+      check({ number, timestamp })
+      return known.rulesAt(number, timestamp)
+    },
+    simulatedRules(block) {
+      check(block)
+      return known.simulatedRules(block)
+    },
+  }
+}

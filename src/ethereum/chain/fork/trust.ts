@@ -1,0 +1,254 @@
+/**
+ * Decides whether the rules of a block are trusted, so that replicas may run calls under them. Blocks are proven
+ * against their headers with or without rules, but nothing verifies the result of a call.
+ *
+ * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real node, or
+ * an earlier block failed execution although it was valid. An unknown fork is harmless by evidence if blocks after it
+ * had been executed under trusted rules before it was first seen, or if a known fork has followed it. Matches after a
+ * fork that was already known to be unknown are only counted: blocks need not use what the fork has changed. The
+ * operator then decides (`--trust-rules-at`). That decision takes effect when the chain reaches its block, so a huge
+ * value covers no fork that nobody has looked at, and the next failure withdraws it.
+ *
+ * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the feed,
+ * so it outlives restarts and lost data directories.
+ */
+import { faultCode } from '#base/lib/fault.ts'
+import { isEthereumConfig, knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
+import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
+
+/** Bounds the unknown forks in a record. The oldest are dropped. */
+export const DOUBTED_FORKS_MAX = 64
+
+export interface ChainPoint {
+  readonly number: number
+  readonly timestamp: number
+}
+
+export interface ExecutedBlock extends ChainPoint {
+  /** Identifies the rules under which it was executed. The outcome says nothing about other rules. */
+  readonly rules: string
+}
+
+/** A block that failed execution or broke a header rule, although it was proven, or the node had long built on it. */
+export interface FailedBlock extends ExecutedBlock {
+  /** The value of `--trust-rules-at` that the failure has withdrawn. */
+  readonly trustedAt?: number
+}
+
+/** What a master has learned about its rules by executing blocks. */
+export interface RulesRecord {
+  /** The newest block that was executed and proven under trusted rules. */
+  readonly proven?: ExecutedBlock
+  readonly failed?: FailedBlock
+  /** The unknown forks that the chain has reached, and that `proven` is no evidence for. */
+  readonly doubted: readonly ScheduledFork[]
+  /** The number of blocks that untrusted rules have matched since the last fork or failure. */
+  readonly matched: number
+  /** Set if the master has no trusted rules for its node's head. It then lets other masters publish first. */
+  readonly isUntrusted?: true
+}
+
+/** The records on the feed. `own` is from this master's previous run. */
+export interface FeedRecords {
+  readonly own: RulesRecord | undefined
+  readonly others: readonly RulesRecord[]
+}
+
+/** The trust of one master in its rules. Each method takes the config that the master currently has. */
+export class RulesTrust {
+  readonly #trustedAt: number | undefined
+  #hasReachedTrusted = false
+  /** By block number. They relate blocks to forks that activate by time. */
+  readonly #timestamps = new Map<number, number>()
+  #proven: ExecutedBlock | undefined
+  #failures: FailedBlock[] = []
+  /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
+  readonly #doubted = new Map<string, ScheduledFork & { isReached: boolean }>()
+  #nearest: { readonly of: ChainConfig; readonly config: ChainConfig } | undefined
+  #matched: { readonly count: number; readonly forks?: number } | undefined
+
+  /** @param trustedAt the value of `--trust-rules-at` */
+  constructor(trustedAt: number | undefined) {
+    this.#trustedAt = trustedAt
+  }
+
+  /** Merges the records on the feed. Call it before the first `observe`. */
+  merge(config: ChainConfig, { own, others }: FeedRecords): void {
+    this.#matched ??= { count: own?.matched ?? 0 }
+    for (const { proven, failed, doubted } of own ? [own, ...others] : others) {
+      // Another release may have proven that block because it knows a fork that this one does not.
+      const isNewer = proven !== undefined && proven.number > (this.#proven?.number ?? -1)
+      if (isNewer && proven.rules === this.#nameOfRules(config, proven)) this.#proven = proven
+      if (failed !== undefined) this.#addFailure(failed)
+      for (const fork of doubted) this.#doubt(fork, { isReached: true })
+    }
+  }
+
+  /** Lists the blocks up to `head` whose timestamps are needed. Pass each to `locate`. */
+  blocksToLocate({ unknownForks }: ChainConfig, head: number): number[] {
+    const numbers = unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
+    return [...new Set([this.#trustedAt ?? 0, ...numbers])].filter(
+      (number) => number <= head && !this.#timestamps.has(number),
+    )
+  }
+
+  locate(block: ChainPoint): void {
+    this.#timestamps.set(block.number, block.timestamp)
+  }
+
+  /** Notes a block of the node's chain, and the unknown forks that are known by now. */
+  observe(config: ChainConfig, block: ChainPoint): void {
+    this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
+    if (block.number === this.#trustedAt) this.locate(block)
+    for (const fork of config.unknownForks)
+      if (lacksRules(fork, config.json) || !this.#isProvenHarmless(fork))
+        this.#doubt(fork, { isReached: hasReached(block, fork) })
+  }
+
+  /** Returns why the nearest rules are not trusted for a block, or undefined if they are. */
+  objection(config: ChainConfig, block: ChainPoint): string | undefined {
+    const isOpen = (fork: ScheduledFork) => hasReached(block, fork) && !this.trusts(config, fork, block)
+    const [unknown, untested] = [config.unknownForks.filter(isOpen), config.untestedForks?.findLast(isOpen)]
+    const failure = this.#openFailure(config)
+    // `--trust-rules-at` would cover them all, so the newest are named too.
+    const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
+    if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
+    if (failure !== undefined && !this.#isBeforeCause(config, block, failure))
+      return `block ${failure.number} failed execution, although the node has accepted it`
+    if (untested === undefined) return undefined
+    return `the rules of the fork ${describeFork(untested)} have never run against a real node`
+  }
+
+  /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
+  trusts(config: ChainConfig, fork: ScheduledFork, block: ChainPoint | undefined = this.#proven): boolean {
+    const declared = this.#declared()
+    if (declared && hasReached(declared, fork) && this.#openFailure(config) === undefined) return true
+    if (lacksRules(fork, config.json) || !config.unknownForks.includes(fork)) return false
+    return this.#isProvenHarmless(fork) || (block !== undefined && this.#isSuperseded(config, fork, block))
+  }
+
+  /** Records that execution has reproduced a block's header. */
+  matched(config: ChainConfig, block: ChainPoint, { wasTrusted }: { readonly wasTrusted: boolean }): void {
+    if (wasTrusted && block.number > (this.#proven?.number ?? -1))
+      this.#proven = {
+        number: block.number,
+        timestamp: block.timestamp,
+        rules: this.#nameOfRules(config, block),
+      }
+    const forks = [...config.unknownForks, ...(config.untestedForks ?? [])].filter((fork) =>
+      hasReached(block, fork),
+    ).length
+    const { count = 0, forks: before = forks } = this.#matched ?? {}
+    this.#matched = { forks, count: wasTrusted ? 0 : before === forks ? count + 1 : 1 }
+  }
+
+  /** Records that a valid block has failed execution. */
+  failed(config: ChainConfig, { number, timestamp }: ChainPoint): void {
+    const rules = this.#nameOfRules(config, { number, timestamp })
+    const trustedAt = this.#trustedAt
+    this.#addFailure({ number, timestamp, rules, ...(trustedAt !== undefined && { trustedAt }) })
+    this.#matched = { count: 0 }
+  }
+
+  /** Returns the unknown forks that the chain has reached. They count even if the node no longer names them. */
+  reachedForks(): ScheduledFork[] {
+    return [...this.#doubted.values()].flatMap(({ key, at, isReached }) => (isReached ? { key, at } : []))
+  }
+
+  record(config: ChainConfig): RulesRecord {
+    const failed = this.#openFailure(config) ?? this.#failuresUnder(config)[0]
+    return {
+      ...(this.#proven && { proven: this.#proven }),
+      ...(failed && { failed }),
+      doubted: this.reachedForks(),
+      matched: this.#matched?.count ?? 0,
+    }
+  }
+
+  /** Returns the block that `--trust-rules-at` names, once the chain has reached it. */
+  #declared(): ChainPoint | undefined {
+    const number = this.#trustedAt ?? -1
+    // If the node has pruned that block, the setting covers no fork that activates by time.
+    return this.#hasReachedTrusted ? { number, timestamp: this.#timestamps.get(number) ?? -1 } : undefined
+  }
+
+  /** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
+  #isSuperseded(config: ChainConfig, fork: ScheduledFork, block: ChainPoint): boolean {
+    const activation = isTimeFork(fork)
+      ? { number: Infinity, timestamp: Math.max(fork.at, this.#timestamps.get(0) ?? 0) }
+      : { number: fork.at, timestamp: this.#timestamps.get(fork.at) ?? Infinity }
+    return knownForksIn(config.json).some(
+      (known) =>
+        hasReached(block, known) &&
+        !hasReached(activation, known) &&
+        !/^(bpo\d|eip170|mergeNetsplit)/.test(known.key),
+    )
+  }
+
+  /**
+   * Returns whether a reorg has undone the unknown fork that explains a failure, and `block` continues the blocks
+   * that were proven under trusted rules.
+   */
+  #isBeforeCause({ unknownForks }: ChainConfig, block: ChainPoint, failure: FailedBlock): boolean {
+    return (
+      block.number <= (this.#proven?.number ?? -1) + 1 &&
+      unknownForks.some((fork) => hasReached(failure, fork) && !hasReached(block, fork))
+    )
+  }
+
+  #isProvenHarmless(fork: ScheduledFork): boolean {
+    if (this.#proven === undefined || this.#doubted.has(describeFork(fork))) return false
+    return hasReached(this.#proven, fork)
+  }
+
+  #doubt({ key, at }: ScheduledFork, { isReached }: { readonly isReached: boolean }): void {
+    const name = describeFork({ key, at })
+    if (this.#doubted.get(name)?.isReached) return
+    this.#doubted.set(name, { key, at, isReached })
+    if (this.#doubted.size > DOUBTED_FORKS_MAX)
+      this.#doubted.delete(this.#doubted.keys().next().value as string)
+  }
+
+  /** Keeps the newest failure for each combination of rules and setting, of which a cluster has only a few. */
+  #addFailure(failure: FailedBlock): void {
+    const isAlike = ({ rules, trustedAt }: FailedBlock) =>
+      rules === failure.rules && trustedAt === failure.trustedAt
+    if (this.#failures.some((one) => isAlike(one) && one.number >= failure.number)) return
+    this.#failures = [failure, ...this.#failures.filter((one) => !isAlike(one))]
+      .sort((a, b) => b.number - a.number)
+      .slice(0, DOUBTED_FORKS_MAX)
+  }
+
+  #nameOfRules(config: ChainConfig, block: ChainPoint): string {
+    if (this.#nearest?.of !== config) this.#nearest = { of: config, config: nearestConfig(config) }
+    return nameOfRules(this.#nearest.config, block)
+  }
+
+  #failuresUnder(config: ChainConfig): FailedBlock[] {
+    return this.#failures.filter((failure) => failure.rules === this.#nameOfRules(config, failure))
+  }
+
+  /** Returns the newest failure that the operator has not accepted. A value cannot accept one in advance. */
+  #openFailure(config: ChainConfig): FailedBlock | undefined {
+    return this.#failuresUnder(config).find(
+      ({ number, trustedAt }) => number > (this.#declared()?.number ?? -1) || trustedAt === this.#trustedAt,
+    )
+  }
+}
+
+/**
+ * Returns a text that changes when a release or a config gives the block other nearest rules. Ethereum's forks have
+ * names, so it does not matter there whether a config has their whole history. Other chains share an EVM among forks.
+ */
+function nameOfRules(config: ChainConfig, { number, timestamp }: ChainPoint): string {
+  const lastBlock = config.schedule.blocks.findLast((at) => at <= number) ?? 0
+  const lastTime = config.schedule.times.findLast(({ at }) => at <= timestamp)?.at ?? 0
+  try {
+    const { fork, blob } = config.rulesAt(number, timestamp)
+    if (!isEthereumConfig(config.json)) return `${fork} ${lastBlock} ${lastTime}`
+    return blob === undefined ? fork : `${fork} ${blob.target} ${blob.max} ${blob.baseFeeUpdateFraction}`
+  } catch (error) {
+    if (faultCode(error) !== 'chain/unknown-fork') throw error
+    return 'none'
+  }
+}

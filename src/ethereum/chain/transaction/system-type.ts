@@ -1,0 +1,44 @@
+/**
+ * The interface for chain-specific system transaction types, such as OP stack deposits, and their receipts.
+ * Type numbers are unique across rule sets, so frames and stores can be decoded without the chain's rules.
+ * Only execution rejects another chain's type.
+ */
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { SystemTransaction } from './transaction.ts'
+
+/** Fields of a JSON-RPC object. A bigint is encoded as a quantity. */
+export type RpcFields = Readonly<Record<string, bigint | string | boolean>>
+
+export interface SystemType {
+  readonly type: SystemTransaction['type']
+  /**
+   * Decodes the transaction's canonical bytes.
+   *
+   * @throws Fault chain/malformed, chain/rlp
+   */
+  decode(raw: Uint8Array): Pick<SystemTransaction, 'from' | 'to' | 'gasLimit' | 'value' | 'data'>
+  /**
+   * Rebuilds the canonical bytes from JSON. Absent if the JSON-RPC form is incomplete.
+   *
+   * @throws Fault chain/malformed
+   */
+  fromJson?(json: JsonObject): Uint8Array
+  /** The JSON-RPC fields that Ethereum's transactions lack. */
+  rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
+  /** The transaction cannot be traced, because it represents several calls. */
+  readonly isUntraced?: true
+  /** Lists the calls that an untraced transaction makes, as JSON. Tracing them hints at the keys that it writes. */
+  innerCalls?(raw: Uint8Array): Readonly<Record<'from' | 'to' | 'data', string>>[]
+  /** JSON-RPC names of the integers that its receipt may have after the logs, in their order. */
+  readonly receiptExtra: readonly string[]
+  /** Returns whether the receipts root covers those integers. */
+  isInRoot?(extra: readonly bigint[]): boolean
+  /** Returns the nonce that the transaction ran with, if its receipt records it. */
+  nonceIn?(extra: readonly bigint[]): bigint | undefined
+  /**
+   * Returns the correct values of header fields whose meaning changes in a block that starts with this type.
+   */
+  commitments?(block: Block): Pick<Header, 'withdrawalsRoot' | 'blobGasUsed'>
+}

@@ -1,0 +1,201 @@
+/**
+ * The storage format of a trie branch node. With sizes in bytes, a row is `RLP length 2 ‖ bitmap of leaf
+ * children 2 ‖ RLP ‖ for each present child: length 1, rest of its reference`.
+ *
+ * The row contains the RLP exactly as it is hashed. In the common case, a changed child keeps its length, so
+ * the update overwrites 32 bytes and leaves the other children untouched.
+ */
+import { assertStored } from '#base/lib/assert.ts'
+import { shortLived } from '#base/lib/bytes.ts'
+import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceIn } from './reference.ts'
+
+const HEAD_BYTES = 4
+const HASH_BYTES = 32
+/** Enough for sixteen embeddings with their prefixes, sixteen of the largest accounts, and the headers. */
+const ROW_BYTES_MAX = 2_840
+/**
+ * RLP prefixes: an empty string, a string of 32 bytes, a list shorter than 56 bytes, and lists with one and
+ * two length bytes.
+ */
+const EMPTY = 0x80
+const HASH = 0xa0
+const LIST = 0xc0
+const LONG_LIST = 0xf8
+const LONGER_LIST = 0xf9
+
+/**
+ * Indexes of the sections after the row header: the RLP prefix, sixteen items, the empty value and sixteen
+ * reference rests.
+ */
+const PREFIX = 0
+const ITEMS = 1
+const VALUE = 17
+const RESTS = 18
+const END = 34
+
+const NO_STARTS: readonly number[] = Array.from({ length: END + 1 }, () => HEAD_BYTES)
+
+/** A branch row that is changed in place. */
+export class BranchRow {
+  readonly #bytes: Uint8Array
+  /** The position of each part, and of the row's end. */
+  readonly #starts: number[] = NO_STARTS.slice()
+
+  constructor(capacity = ROW_BYTES_MAX) {
+    this.#bytes = shortLived(capacity)
+  }
+
+  /** Copies a stored row into this buffer. */
+  load(row: Uint8Array): this {
+    const bytes = this.#bytes
+    const starts = this.#starts
+    bytes.set(row)
+    const first = bytes[HEAD_BYTES] as number
+    let at = HEAD_BYTES + (first === LONGER_LIST ? 3 : first === LONG_LIST ? 2 : 1)
+    for (let i = 0; i < 16; i++) {
+      starts[ITEMS + i] = at
+      at += itemBytes(bytes[at] as number)
+    }
+    starts[VALUE] = at
+    const rlpEnd = HEAD_BYTES + (((bytes[0] as number) << 8) | (bytes[1] as number))
+    assertStored(at + 1 === rlpEnd && bytes[at] === EMPTY, 'branch row must start with its RLP')
+    at = rlpEnd
+    for (let i = 0; i < 16; i++) {
+      starts[RESTS + i] = at
+      if (this.has(i)) at += 1 + (bytes[at] as number)
+    }
+    starts[END] = at
+    assertStored(at === row.length, 'branch row length must match its references')
+    return this
+  }
+
+  has(nibble: number): boolean {
+    return this.#bytes[this.#start(ITEMS + nibble)] !== EMPTY
+  }
+
+  /** Returns a copy of the reference to a child. */
+  child(nibble: number): Reference | undefined {
+    const bytes = this.#bytes
+    const item = this.#start(ITEMS + nibble)
+    if (bytes[item] === EMPTY) return undefined
+    return referenceIn(bytes, this.#isLeaf(nibble), {
+      from: bytes[item] === HASH ? item + 1 : item,
+      to: this.#start(ITEMS + nibble + 1),
+      restFrom: this.#start(RESTS + nibble) + 1,
+      restTo: this.#start(RESTS + nibble + 1),
+    })
+  }
+
+  set(nibble: number, reference: Reference | undefined): void {
+    const bytes = this.#bytes
+    const embedding = reference === undefined ? 0 : (reference[0] as number) & 0x7f
+    const hasPrefix = embedding === 0 || embedding === HASH_BYTES
+    this.#resize(RESTS + nibble, reference === undefined ? 0 : 1 + (reference[1] as number))
+    if (this.#resize(ITEMS + nibble, embedding + (hasPrefix ? 1 : 0))) this.#writeLengths()
+    const bitmapOffset = nibble < 8 ? 3 : 2
+    const bit = 1 << (nibble & 7)
+    bytes[bitmapOffset] =
+      ((bytes[bitmapOffset] as number) & ~bit) | (reference !== undefined && isLeaf(reference) ? bit : 0)
+    let at = this.#start(ITEMS + nibble)
+    if (hasPrefix) bytes[at++] = EMPTY + embedding
+    if (reference === undefined) return
+    let from = 2
+    // Loops, because creating a view costs more than copying these few bytes.
+    while (from < 2 + embedding) bytes[at++] = reference[from++] as number
+    at = this.#start(RESTS + nibble)
+    bytes[at++] = reference[1] as number
+    while (from < reference.length) bytes[at++] = reference[from++] as number
+  }
+
+  hasSeveralChildren(): boolean {
+    let children = 0
+    for (let i = 0; i < 16 && children < 2; i++) if (this.has(i)) children++
+    return children === 2
+  }
+
+  toBranch(): Branch {
+    const branch = emptyBranch()
+    for (let i = 0; i < 16; i++) branch[i] = this.child(i)
+    return branch
+  }
+
+  /** Returns the branch's RLP. Like all results of this class that are not marked as copies, it is a view. */
+  rlp(): Uint8Array {
+    return this.#bytes.subarray(HEAD_BYTES, this.#start(RESTS))
+  }
+
+  bytes(): Uint8Array {
+    return this.#bytes.subarray(0, this.#start(END))
+  }
+
+  #start(part: number): number {
+    return this.#starts[part] as number
+  }
+
+  #isLeaf(nibble: number): boolean {
+    return ((((this.#bytes[2] as number) << 8) | (this.#bytes[3] as number)) & (1 << nibble)) !== 0
+  }
+
+  /** Resizes a section and shifts the later ones. Returns false if it already has this length. */
+  #resize(part: number, length: number): boolean {
+    const end = this.#start(part + 1)
+    const more = this.#start(part) + length - end
+    if (more === 0) return false
+    this.#bytes.copyWithin(end + more, end, this.#start(END))
+    for (let i = part + 1; i <= END; i++) this.#starts[i] = this.#start(i) + more
+    return true
+  }
+
+  #writeLengths(): void {
+    const bytes = this.#bytes
+    const payload = this.#start(RESTS) - this.#start(ITEMS)
+    const prefix = payload < 56 ? 1 : payload < 0x100 ? 2 : 3
+    this.#resize(PREFIX, prefix)
+    bytes[0] = (prefix + payload) >> 8
+    bytes[1] = prefix + payload
+    bytes[HEAD_BYTES] = prefix === 1 ? LIST + payload : prefix === 2 ? LONG_LIST : LONGER_LIST
+    if (prefix === 3) bytes[HEAD_BYTES + 1] = payload >> 8
+    if (prefix > 1) bytes[HEAD_BYTES + prefix - 1] = payload
+  }
+}
+
+function itemBytes(prefix: number): number {
+  return prefix === EMPTY ? 1 : prefix === HASH ? 1 + HASH_BYTES : prefix - LIST + 1
+}
+
+/** Encodes a branch as a stored row, into a short-lived array. */
+export function encodeBranch(branch: Branch): Uint8Array {
+  const rlp = branchRlp(branch)
+  let length = HEAD_BYTES + rlp.length
+  let leaves = 0
+  for (let i = 0; i < 16; i++) {
+    const child = branch[i]
+    if (child === undefined) continue
+    length += 1 + (child[1] as number)
+    if (isLeaf(child)) leaves |= 1 << i
+  }
+  const out = shortLived(length)
+  out[0] = rlp.length >> 8
+  out[1] = rlp.length
+  out[2] = leaves >> 8
+  out[3] = leaves
+  out.set(rlp, HEAD_BYTES)
+  let at = HEAD_BYTES + rlp.length
+  for (const child of branch) {
+    if (child === undefined) continue
+    const rest = child[1] as number
+    out[at++] = rest
+    for (let i = child.length - rest; i < child.length; i++) out[at++] = child[i] as number
+  }
+  return out
+}
+
+/** Returns a view of the branch's RLP within its row. */
+export function rlpInRow(row: Uint8Array): Uint8Array {
+  return row.subarray(HEAD_BYTES, HEAD_BYTES + (((row[0] as number) << 8) | (row[1] as number)))
+}
+
+/** Decodes a stored row into the references to its children, which are copies. */
+export function decodeBranch(row: Uint8Array): Branch {
+  return new BranchRow(row.length).load(row).toBranch()
+}

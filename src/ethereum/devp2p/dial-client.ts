@@ -1,0 +1,33 @@
+/** Dials the P2P port of a master's node, which may have no free slot or advertise an unreachable host. */
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { PeerAddress } from '#base/io/net/peer.ts'
+import { dialCandidates, parseEnode } from './enode.ts'
+
+interface Steps<T> {
+  dial(address: PeerAddress): Promise<T>
+  /** Makes the node trust the dialer's key. It is called if the node is at its peer limit. */
+  admit(): Promise<unknown>
+}
+
+/**
+ * Dials a node at `nearHost`, and then at the host in its enode URL.
+ *
+ * @throws Fault peer/address, and the errors of `dial` and `admit`
+ */
+export async function dialClient<T>(enode: string, nearHost: string, { dial, admit }: Steps<T>): Promise<T> {
+  const admitted = (address: PeerAddress): Promise<T> =>
+    dial(address).catch(async (error: unknown) => {
+      if (faultCode(error) !== 'peer/full') throw error
+      await admit()
+      return dial(address)
+    })
+  const [near, advertised] = dialCandidates(parseEnode(enode), nearHost)
+  return admitted(near).catch((error: unknown) => {
+    const isWrongHost = faultCode(error) === 'peer/lost' || faultCode(error) === 'peer/protocol'
+    if (advertised === undefined || !isWrongHost) throw error
+    return admitted(advertised).catch((second: unknown) => {
+      if (faultCode(second) !== 'peer/lost') throw second
+      throw new Fault('peer/lost', `${messageOf(error)}; ${messageOf(second)}`)
+    })
+  })
+}

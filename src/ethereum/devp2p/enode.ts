@@ -1,0 +1,36 @@
+/** Parses enode URLs, and chooses the addresses at which to dial a node. */
+import { fromHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { PeerAddress } from '#base/io/net/peer.ts'
+
+const ENODE = /^enode:\/\/([0-9a-f]{128})@\[?([^\s?[\]]+?)\]?:(\d{1,5})(\?\S*)?$/i
+const PORT_MAX = 65_535
+
+/**
+ * Parses `enode://KEY@HOST:PORT` into the 64-byte node ID, host and TCP port.
+ * @throws Fault peer/address if the URL is malformed or its port is 0
+ */
+export function parseEnode(enode: string): PeerAddress {
+  const [, key, host, port] = ENODE.exec(enode) ?? []
+  if (host !== undefined && Number(port) > 0 && Number(port) <= PORT_MAX)
+    return { id: fromHex(`0x${key}`), host, port: Number(port) }
+  throw new Fault(
+    'peer/address',
+    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the node's log. A node without one, such as geth --dev, serves no state to peers`,
+  )
+}
+
+/**
+ * Lists the addresses to dial, in order. A node advertises its public address, which is often unreachable
+ * from its own network. So `nearHost`, which is its master's or that of its RPC endpoint, is tried first. A wrong
+ * host cannot complete the handshake, because it lacks the key.
+ */
+export function dialCandidates(peer: PeerAddress, nearHost: string): [PeerAddress, ...PeerAddress[]] {
+  const host = nearHost.replace(/^\[|\]$/g, '')
+  return host === peer.host ? [peer] : [{ ...peer, host }, peer]
+}
+
+/** Returns the host of a link address, which is `HOST:PORT` or `unix:PATH`. */
+export function hostOfLink(address: string): string {
+  return address.startsWith('unix:') ? '127.0.0.1' : address.replace(/:\d+$/, '')
+}

@@ -1,0 +1,269 @@
+/**
+ * A minimal devp2p peer that requests state from a node and serves nothing but one header. Nodes accept
+ * snap/1 only together with eth, so it also performs the eth handshake (devp2p: rlpx.md, caps/eth.md,
+ * caps/snap.md). Nothing that the other side sends is trusted.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { rlpBytes, rlpFixed, rlpList, rlpNumber, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { equalBytes, fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#base/io/net/peer.ts'
+
+const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
+/** The message codes of eth start here, and those of snap follow. A response's code is its request's plus one. */
+const STATUS = 16
+const [GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS] = [3, 5, 15, 18]
+/** BNB Smart Chain's second handshake message, whose code eth leaves unused. */
+const UPGRADE_STATUS = 11
+/** The supported versions of eth, newest first, with the number of message codes that each occupies. */
+const ETH_VERSIONS = [
+  { version: 72, codes: 22 },
+  { version: 71, codes: 20 },
+  { version: 70, codes: 18 },
+  { version: 69, codes: 18 },
+  { version: 68, codes: 17 },
+] as const
+type EthVersion = (typeof ETH_VERSIONS)[number]
+export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4, nodes: 6 } as const
+
+const P2P_VERSION = 5
+/** Timeout of the handshake and of each request; the connection is then reopened. */
+const TIMEOUT_MS = 30_000
+/** A Hello ends up in log lines, so only this much of it is kept. */
+const [NAME_BYTES_MAX, CAPABILITIES_MAX] = [80, 32]
+const [REQUESTED, TOO_MANY_PEERS] = [0, 4]
+const REASONS: Readonly<Record<number, string>> = {
+  [REQUESTED]: 'disconnect requested',
+  2: 'breach of protocol',
+  3: 'useless peer (it may still be syncing)',
+  [TOO_MANY_PEERS]: 'too many peers',
+  5: 'a peer with the same key is already connected',
+  8: 'it is shutting down',
+  16: 'subprotocol error',
+}
+
+/** What a node says about itself in its Hello message. */
+export interface PeerHello {
+  /** For example `Geth/v1.17.8-stable/linux-amd64/go1.25`. */
+  readonly clientId: string
+  /** For example `eth/69` and `snap/1`. */
+  readonly capabilities: readonly string[]
+  /** Whether it offers snap/1 and a supported version of eth, so that state can be synced from it. */
+  readonly servesState: boolean
+}
+
+/**
+ * Sends a snap request and returns the fields of the response, both without the request ID.
+ * @throws Fault peer/*, chain/rlp, chain/malformed
+ */
+export type SnapRequester = (
+  what: keyof typeof SNAP_REQUESTS,
+  fields: readonly RlpItem[],
+) => Promise<readonly RlpItem[]>
+
+/** The chain that a peer must be on. */
+export interface OwnChain {
+  /** If undefined, any chain is accepted. */
+  readonly genesisHash?: BlockHash
+  /** The block to announce as the latest. Besu and Nethermind disconnect a peer that cannot return its header. */
+  readonly header: Pick<Header, 'hash' | 'number' | 'rlp'>
+}
+
+interface DialDeps {
+  readonly dialer: PeerDialer
+  readonly clock: Clock
+}
+
+/**
+ * Connects to a node and performs the handshakes. The connection lasts until the signal is aborted.
+ * @throws Fault peer/full, peer/no-snap, peer/other-chain, and the Faults of SnapRequester
+ */
+export async function dialSnap(
+  address: PeerAddress,
+  { chain, ...deps }: DialDeps & { readonly chain: OwnChain },
+  signal: AbortSignal,
+): Promise<SnapRequester> {
+  const { connection, hello, withTimeout, failed } = await connect(address, deps, signal)
+  const eth = sharedEth(hello.capabilities)
+  if (eth === undefined || !hello.servesState) {
+    send(connection, DISCONNECT, [rlpOf(REQUESTED)])
+    throw new Fault(
+      'peer/no-snap',
+      `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but Drover needs snap/1 and one of eth/68 to eth/72`,
+    )
+  }
+  send(connection, STATUS, ownStatus(await withTimeout(expect(connection, STATUS)), chain))
+
+  const snapFrom = STATUS + eth.codes
+  let lastId = 0
+  let previous: Promise<unknown> = Promise.resolve()
+  const pending = new Map<number, PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }>()
+  const listen = async (): Promise<never> => {
+    for (;;) {
+      const message = await receive(connection)
+      if (message.code < snapFrom) respondToEth(connection, message, { eth, header: chain.header })
+      else if (pending.size > 0) {
+        const [id, ...fields] = rlpList(decodeRlp(message.data), 'a response')
+        const request = pending.get(rlpNumber(id, 'the id of a response'))
+        if (request?.code === message.code) request.resolve(fields)
+      }
+    }
+  }
+  listen().catch((error: unknown) => {
+    failed.abort(error)
+    for (const request of pending.values()) request.reject(error)
+  })
+  return async (what, fields) => {
+    failed.signal.throwIfAborted()
+    const [id, code] = [++lastId, snapFrom + SNAP_REQUESTS[what]]
+    const request = { ...Promise.withResolvers<readonly RlpItem[]>(), code: code + 1 }
+    pending.set(id, request)
+    send(connection, code, [rlpOf(id), ...fields])
+    // A node serves a peer's requests in order, so the timeout starts when the previous one has ended.
+    const response = previous.then(() => withTimeout(request.promise))
+    previous = Promise.allSettled([request.promise, response]).then(() => pending.delete(id))
+    return response
+  }
+}
+
+/**
+ * Connects to a node's P2P port, reads its Hello, and disconnects.
+ * @throws Fault peer/full if the node rejects the connection before its Hello; peer/lost, peer/protocol,
+ *   chain/rlp, chain/malformed
+ */
+export async function readPeerHello(
+  address: PeerAddress,
+  deps: DialDeps,
+  signal: AbortSignal,
+): Promise<PeerHello> {
+  const { connection, hello, failed } = await connect(address, deps, signal)
+  send(connection, DISCONNECT, [rlpOf(REQUESTED)])
+  failed.abort()
+  return hello
+}
+
+/** Opens a connection and exchanges Hello messages. Aborting `failed` closes the connection. */
+async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal: AbortSignal) {
+  const failed = new AbortController()
+  const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
+    const timer = clock.after(TIMEOUT_MS, () =>
+      failed.abort(new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)),
+    )
+    try {
+      return await work
+    } catch (error) {
+      failed.abort(error)
+      throw failed.signal.reason
+    } finally {
+      timer.cancel()
+    }
+  }
+  const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)))
+  const offered = [
+    ...ETH_VERSIONS.toReversed().map(({ version }) => [utf8('eth'), rlpOf(version)]),
+    [utf8('snap'), rlpOf(1)],
+  ]
+  send(connection, HELLO, [rlpOf(P2P_VERSION), utf8('drover'), offered, rlpOf(0), dialer.id])
+  const hello = await withTimeout(expect(connection, HELLO).then(decodeHello))
+  return { connection, hello, withTimeout, failed }
+}
+
+function decodeHello([, name, offered]: readonly RlpItem[]): PeerHello {
+  const text = (item: RlpItem | undefined): string =>
+    decodeUtf8Lossy(rlpBytes(item, 'a name').subarray(0, NAME_BYTES_MAX)).replace(/[^ -~]/g, '?')
+  const capabilities = rlpList(offered, 'capabilities')
+    .slice(0, CAPABILITIES_MAX)
+    .map((item) => {
+      const [protocol, version] = rlpList(item, 'a capability')
+      return `${text(protocol)}/${rlpNumber(version, 'its version')}`
+    })
+  const servesState = capabilities.includes('snap/1') && sharedEth(capabilities) !== undefined
+  return { clientId: text(name) || 'the peer', capabilities, servesState }
+}
+
+/** Both sides use the highest version that they share. */
+function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
+  return ETH_VERSIONS.find(({ version }) => capabilities.includes(`eth/${version}`))
+}
+
+/**
+ * Builds our Status in the layout of the peer's, whose network ID and fork ID it repeats. The fork ID is the
+ * only list in each layout, so the other fields are located from there:
+ *
+ *   eth/68        version, network, total difficulty, head hash, genesis, fork ID
+ *   from eth/69   version, network, genesis, fork ID, earliest block, latest block, latest hash
+ *   bor's eth/69  the same, with the total difficulty before the genesis
+ *
+ * Any further fields are repeated too.
+ */
+function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain): RlpItem[] {
+  const forkIdAt = theirs.findIndex((field) => Array.isArray(field))
+  if (forkIdAt < 3) throw new Fault('peer/protocol', 'peer sent a Status message without a fork ID')
+  const genesis = toHex(rlpFixed(theirs[forkIdAt - 1], 32, 'the genesis hash'))
+  if (genesisHash !== undefined && genesis !== genesisHash)
+    throw new Fault(
+      'peer/other-chain',
+      `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
+    )
+  const [number, hash] = [rlpOf(header.number), fromHex(header.hash)]
+  // A minimal total difficulty keeps the peer from trying to sync from us.
+  const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))
+  const [chainFields, blockRange] = [[difficulty, hash].slice(0, forkIdAt - 3), [number, number, hash]]
+  return theirs.map(
+    (field, at) => (at > forkIdAt ? blockRange[at - forkIdAt - 1] : chainFields[at - 2]) ?? field,
+  )
+}
+
+/** Responds to a request for the announced header with that header, and to other requests with nothing. */
+function respondToEth(
+  connection: PeerConnection,
+  { code, data }: PeerMessage,
+  { eth, header }: { readonly eth: EthVersion; readonly header: OwnChain['header'] },
+): void {
+  const what = code - STATUS
+  // The peer waits for ours before it completes the handshake. The flag asks it not to broadcast transactions.
+  if (what === UPGRADE_STATUS) return send(connection, code, [[rlpOf(1)]])
+  if (![GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS].includes(what)) return
+  const [id, query] = rlpList(decodeRlp(data), 'a request')
+  const origin = what === GET_HEADERS ? rlpBytes(rlpList(query, 'a query')[0], 'its origin') : undefined
+  const isAnnounced =
+    origin && [fromHex(header.hash), rlpOf(header.number)].some((own) => equalBytes(own, origin))
+  // From eth/70 on, a flag for an incomplete last block precedes the receipts (EIP-7975).
+  const flags = what === GET_RECEIPTS && eth.version >= 70 ? [rlpOf(0)] : []
+  send(connection, code + 1, [rlpBytes(id, 'its id'), ...flags, isAnnounced ? [decodeRlp(header.rlp)] : []])
+}
+
+async function expect(connection: PeerConnection, wanted: number): Promise<readonly RlpItem[]> {
+  const { code, data } = await receive(connection)
+  if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')
+  throw new Fault('peer/protocol', `expected handshake message ${wanted} from peer, got ${code}`)
+}
+
+/** Returns the next message that is not a ping. */
+async function receive(connection: PeerConnection): Promise<PeerMessage> {
+  for (;;) {
+    const message = await connection.receive()
+    if (message.code === DISCONNECT) throw disconnected(message.data.at(-1) ?? 0)
+    if (message.code !== PING) return message
+    send(connection, PONG, [])
+  }
+}
+
+function send(connection: PeerConnection, code: number, item: RlpItem): void {
+  connection.send({ code, data: encodeRlp(item) })
+}
+
+/**
+ * Builds the Fault for a Disconnect. Execution clients send the reason bare or in a list; it is the last byte in both
+ * cases, and the RLP of zero and of an empty list have no low bits.
+ */
+function disconnected(lastByte: number): Fault {
+  const reason = lastByte & 0x3f
+  const message = `peer disconnected: ${REASONS[reason] ?? `reason ${reason}`}`
+  return new Fault(reason === TOO_MANY_PEERS ? 'peer/full' : 'peer/lost', message, { reason })
+}

@@ -1,0 +1,85 @@
+/** Converts the EVM's state changes for a block into a canonical delta, as defined in `docs/internals/feed.md` §3. */
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import { type HashedSlot, hashKeys, makeHashedDelta } from '#ethereum/chain/delta/delta-builder.ts'
+import type { Delta, SlotChange, StateChanges } from '#ethereum/chain/delta/delta.ts'
+import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import type { BlockChange, BlockChanges } from '#ethereum/revm/evm-values.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
+import type { Failure } from './system-calls.ts'
+
+const ZERO = new Uint8Array(32)
+
+/**
+ * Builds a block's delta from its net changes. An account that was destroyed and created again is not `cleared` in a
+ * delta, which lists the slots that differ instead. That fails if the view cannot list the old ones.
+ *
+ * @param view the parent state
+ */
+export function deltaFrom(changes: StateChanges, view: StateView): Delta | Failure {
+  const hashed = hashKeys(changes)
+  if (hashed.cleared.length === 0) return makeHashedDelta(hashed)
+  const deleted = new Set(hashed.accounts.flatMap(({ hash, after }) => (after ? [] : [wordKey(hash)])))
+  const recreated = hashed.cleared.filter(({ hash }) => !deleted.has(wordKey(hash)))
+  const byAccount = Map.groupBy(hashed.slots, ({ accountHash }) => wordKey(accountHash))
+  const before = new Uint8Array(32)
+  for (const { hash: accountHash, address: known } of recreated) {
+    const address = known as Address
+    const oldKeys = view.slotKeys?.(address)
+    if (oldKeys === undefined)
+      return { reason: `${toHex(address)} is destroyed and created again, which requires all of its storage` }
+    const slots = new Map<string, HashedSlot>()
+    for (const { hash, key } of oldKeys)
+      slots.set(wordKey(hash), { accountHash, hash, address, key, value: ZERO })
+    for (const slot of byAccount.get(wordKey(accountHash)) ?? []) {
+      view.slot(address, slot.key as Uint8Array, before)
+      if (equalBytes(before, slot.value)) slots.delete(wordKey(slot.hash))
+      else slots.set(wordKey(slot.hash), slot)
+    }
+    byAccount.set(wordKey(accountHash), [...slots.values()])
+  }
+  const cleared = hashed.cleared.filter(({ hash }) => deleted.has(wordKey(hash)))
+  return makeHashedDelta({ ...hashed, slots: [...byAccount.values()].flat(), cleared })
+}
+
+/**
+ * Returns the net changes of an EVM session. For an account in `cleared`, they list all non-zero slots.
+ *
+ * @param view the state before the session
+ */
+export function changesFrom(changes: BlockChanges, view: StateView, rules: Rules): StateChanges {
+  const accounts: StateChanges['accounts'][number][] = []
+  const slots: SlotChange[] = []
+  const cleared: Address[] = []
+  for (const change of changes.accounts) {
+    const { address } = change
+    if (change.changed || removesEmpty(change, view))
+      accounts.push({ address, after: change.exists ? change : undefined })
+    // A wiped account with no storage to clear had only zeros, so all its listed slots have changed.
+    if (clears(change, view, rules)) cleared.push(address)
+    for (const { key, value } of change.slots) slots.push({ address, key, value })
+  }
+  return { accounts, slots, cleared, codes: changes.codes }
+}
+
+/**
+ * An existing empty account is removed when it is touched (EIP-161). The EVM sees it as absent both before
+ * and after.
+ */
+function removesEmpty(change: BlockChange, view: StateView): boolean {
+  return change.wiped && !change.exists && exists(change.address, view)
+}
+
+/**
+ * If the view cannot tell, a destroyed account is assumed to have storage, because clearing none is harmless. From
+ * Cancun on it is assumed to have none (EIP-6780): only an account without nonce and code can then be deleted.
+ */
+function clears({ address, wiped, existed }: BlockChange, view: StateView, rules: Rules): boolean {
+  if (!wiped || !(existed || exists(address, view))) return false
+  return view.hasStorage?.(address) ?? !isActive(rules, 'cancun')
+}
+
+function exists(address: Address, view: StateView): boolean {
+  return view.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+}

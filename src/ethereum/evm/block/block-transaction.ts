@@ -1,0 +1,46 @@
+/** Executes one transaction of a block in the open EVM session and builds its receipt. */
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
+import { isSystem, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { type Failure, failureOf } from './system-calls.ts'
+import type { TransactionRunner } from './transaction-runner.ts'
+
+/** The block's two gas totals, which are tracked separately from the gas in receipts (EIP-8037). */
+export interface BlockGas {
+  regular: bigint
+  state: bigint
+}
+
+/** Appends the receipt of transaction `i`, and adds to the block's gas. */
+export function transact(
+  run: TransactionRunner,
+  block: Block,
+  i: number,
+  made: { readonly receipts: Receipt[]; readonly gas: BlockGas },
+  rules: Rules,
+): Failure | undefined {
+  const transaction = block.transactions[i] as Transaction
+  const { receipts, gas } = made
+  const before = receipts.at(-1)?.cumulativeGasUsed ?? 0n
+  // From Amsterdam on, different parts of a transaction's limit count towards two gas sums (EIP-8037). The
+  // node has already decided that the transaction fits.
+  if (
+    !isActive(rules, 'amsterdam') &&
+    before + transaction.gasLimit > block.header.gasLimit &&
+    !isSystem(transaction)
+  )
+    return { reason: `transaction ${i} cannot be in the block: gas limit reached` }
+  const outcome = run(i)
+  if (outcome.kind === 'invalid' || outcome.kind === 'missing') return failureOf(`transaction ${i}`, outcome)
+  gas.regular += outcome.settlement.regular
+  gas.state += outcome.settlement.state
+  const receipt: Receipt = {
+    type: transaction.type,
+    outcome: { status: outcome.kind === 'success' ? 1 : 0 },
+    cumulativeGasUsed: before + outcome.gasUsed,
+    logs: outcome.logs,
+  }
+  receipts.push(outcome.receiptExtra === undefined ? receipt : { ...receipt, extra: outcome.receiptExtra })
+  return undefined
+}

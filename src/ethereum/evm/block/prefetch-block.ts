@@ -1,0 +1,60 @@
+/**
+ * Loads the state that a block will read, with many reads in flight (decision 97). Each transaction runs as a call on
+ * the parent's state, and again for as long as it misses pages. All outcomes are discarded.
+ */
+import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import { ACCOUNT_BYTES, type StateView } from '#ethereum/chain/state-view.ts'
+import { isSystem, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { faultCode } from '#base/lib/fault.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
+import type { Prefetcher } from '#base/lib/prefetcher.ts'
+import { threadEvm } from '#ethereum/revm/evm.ts'
+import { checkHeaderLimits } from './execute-block.ts'
+import { isOutOfRange, transactionFor } from './transaction-runner.ts'
+
+/**
+ * The gas of one run. Until a page is missed, runs only probe whether the state is in memory. The block's own limit is no
+ * bound, because a transaction may use far more on the parent's state than in its place.
+ */
+const GAS_MAX = { warm: 200_000n, cold: 1n << 24n }
+
+interface PrefetchDeps {
+  /** The state of the block's parent. */
+  readonly view: StateView
+  readonly pageCache: Prefetcher
+  readonly pace?: Pace
+}
+
+/**
+ * Prefetches for a block's transactions and withdrawals. The block need not be valid. No EVM session may be open.
+ *
+ * @throws WOULD_BLOCK within a trial, Fault wasm/trap, and anything that `view` or `pace` throws
+ */
+export function prefetchBlock(
+  block: Pick<Block, 'header' | 'transactions' | 'senders'> & Partial<Pick<Block, 'withdrawals'>>,
+  rules: Rules,
+  { view, pageCache, pace = unpaced }: PrefetchDeps,
+): void {
+  const { header, transactions, senders, withdrawals = [] } = block
+  if (checkHeaderLimits(block, rules) !== undefined) return
+  const evm = threadEvm()
+  evm.bind(view, environmentOf(header, rules, 'call'), (next) => {
+    pace(next)
+    pageCache.limitGuessing()
+  })
+  pageCache.prefetch([...transactions.keys()], (index) => {
+    const transaction = transactions[index] as Transaction
+    if (isSystem(transaction) || !rules.set.transactionTypes.includes(transaction.type)) return
+    const call = transactionFor(transaction, senders[index] as Address)
+    const gasMax = pageCache.isCold ? GAS_MAX.cold : GAS_MAX.warm
+    try {
+      if (!isOutOfRange(call)) evm.call(call.gas > gasMax ? { ...call, gas: gasMax } : call)
+    } catch (error) {
+      if (faultCode(error) !== 'wasm/failed') throw error // it may still run in its place
+    }
+  })
+  pageCache.prefetch(withdrawals, ({ address }) => view.account(address, new Uint8Array(ACCOUNT_BYTES)))
+}

@@ -1,0 +1,182 @@
+/**
+ * Executes the bundles of `eth_callMany` as reth 2.5.1 does. Each call sees the state that the previous ones left, and
+ * the block with its own bundle's overrides. Overridden block hashes last until the end of the request.
+ *
+ * Unlike `eth_call`, a call pays no fees and needs no funds to start, its nonce is ignored, and an override leaves
+ * precompiles and the fork's rules as they are.
+ */
+import type { Bundle, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
+import { checksumAddress } from '#ethereum/chain/codec/checksum.ts'
+import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
+import { withBlockHashes } from '#ethereum/chain/state-view.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import {
+  type RethError,
+  rethErrors,
+  rethHaltText,
+  rethRejection,
+} from '#ethereum/evm/error-text/reth-text.ts'
+import { balanceOf, type MissingOutcome, nonceOf } from '#ethereum/evm/pre-check.ts'
+import { changesOfTouched } from '#ethereum/evm/trace/touched-changes.ts'
+import { equalBytes, fromHex } from '#base/lib/bytes.ts'
+import { callEvm } from '#ethereum/revm/evm.ts'
+import type { EvmEnvironment, EvmTransaction } from '#ethereum/revm/evm-values.ts'
+import type { TouchedAccount } from '#ethereum/revm/run-watcher.ts'
+import type { CallContext } from './call.ts'
+import { overrideEnvironment, readOverrides } from './overrides.ts'
+
+export type BundleCallResult =
+  | { readonly kind: 'returned' | 'reverted'; readonly output: Uint8Array }
+  | { readonly kind: 'halted'; readonly reason: string }
+
+export type CallManyOutcome =
+  /** One list for each bundle that has calls. */
+  | { readonly kind: 'executed'; readonly results: readonly (readonly BundleCallResult[])[] }
+  /** A call could not start, which fails the whole request. */
+  | (RethError & { readonly bundle: number; readonly call: number })
+  | { readonly kind: 'tooLarge' }
+  | MissingOutcome
+
+type Context = Pick<CallContext, 'view' | 'header' | 'rules' | 'gasMax' | 'pace'>
+
+const ZERO_ADDRESS = new Uint8Array(20)
+/** The prefix, the version and an address (EIP-7702). */
+const DELEGATION_BYTES = 23
+
+/**
+ * Executes bundles of calls in order, and discards their changes at the end.
+ *
+ * @param context.outputBytesMax the most output of all calls together
+ * @throws Fault wasm/trap, and anything that `view` or `pace` throws
+ */
+export function callMany(
+  bundles: readonly Bundle[],
+  overrides: StateOverrides,
+  context: Context & { readonly outputBytesMax: number },
+): CallManyOutcome {
+  const first = bundles.findIndex(({ calls }) => calls.length > 0)
+  if (first < 0) return { kind: 'executed', results: [] }
+  const hashes = new Map<number, Uint8Array>()
+  const view = new StagedState(withBlockHashes(context.view, hashes))
+  const refusal = applyOverrides(view, overrides)
+  if (refusal !== undefined)
+    return refusal.kind === 'missing' ? refusal : { ...refusal, bundle: first, call: 0 }
+  const own = environmentOf(context.header, context.rules, 'call')
+  const results: BundleCallResult[][] = []
+  let outputBytes = 0
+  for (const [bundle, { calls, block, blockHashes }] of bundles.entries()) {
+    if (calls.length === 0) continue
+    for (const [number, hash] of blockHashes) hashes.set(number, hash)
+    const environment = overrideEnvironment(own, block)
+    const ofBundle: BundleCallResult[] = []
+    for (const [call, input] of calls.entries()) {
+      context.pace()
+      const result = execute(input, environment, { ...context, view })
+      if (result.kind === 'missing') return result
+      if (result.kind === 'rejected') return { ...result, bundle, call }
+      if (result.kind !== 'halted') outputBytes += result.output.length
+      if (outputBytes > context.outputBytesMax) return { kind: 'tooLarge' }
+      ofBundle.push(result)
+    }
+    results.push(ofBundle)
+  }
+  return { kind: 'executed', results }
+}
+
+function applyOverrides(
+  view: StagedState,
+  overrides: StateOverrides,
+): RethError | MissingOutcome | undefined {
+  for (const [address, { code, state, stateDiff }] of overrides) {
+    if (code?.[0] === 0xef && code[1] === 0x01) {
+      if (code.length !== DELEGATION_BYTES) return rethErrors.delegationLength
+      if (code[2] !== 0) return rethErrors.delegationVersion
+    }
+    if (state && stateDiff) return rethErrors.bothStates(checksumAddress(fromHex(address)))
+  }
+  const unmoved = [...overrides].map(
+    ([address, { movePrecompileTo: _, ...rest }]) => [address, rest] as const,
+  )
+  const read = readOverrides(view, new Map(unmoved), undefined)
+  if ('kind' in read) return read.kind === 'missing' ? read : rethRejection(read.reason)
+  view.apply(read.changes)
+  return undefined
+}
+
+function execute(
+  input: Bundle['calls'][number],
+  block: EvmEnvironment,
+  { view, gasMax, pace }: Context & { readonly view: StagedState },
+): BundleCallResult | RethError | MissingOutcome {
+  const transaction = transactionOf(input, block, { view, gasMax })
+  if ('kind' in transaction) return transaction
+  const evm = callEvm()
+  evm.bind(view, transaction.gasPrice === 0n ? { ...block, baseFee: 0n } : block, pace)
+  const touched: TouchedAccount[] = []
+  const outcome = evm.call(transaction, {
+    touched: { hasCodes: true, account: (account) => void touched.push(account) },
+    hasRevmHalts: true,
+    isFree: block.chain === undefined, // the fees of other chains cannot be turned off
+  })
+  if (outcome.kind === 'missing') return outcome
+  if (outcome.kind === 'invalid') return rethRejection(outcome.reason)
+  view.apply(changesOfTouched(touched))
+  if (outcome.kind === 'halt') return { kind: 'halted', reason: rethHaltText(outcome) }
+  return { kind: outcome.kind === 'success' ? 'returned' : 'reverted', output: outcome.output }
+}
+
+/** Makes the checks that reth makes before revm's, in the same order. */
+function transactionOf(
+  call: Bundle['calls'][number],
+  block: EvmEnvironment,
+  { view, gasMax }: Pick<Context, 'view' | 'gasMax'>,
+): EvmTransaction | RethError | MissingOutcome {
+  const { from = ZERO_ADDRESS, to, value = 0n, accessList, blobVersionedHashes, authorizationList } = call
+  const nonce = nonceOf(from, view)
+  if (typeof nonce !== 'bigint') return nonce
+  if (blobVersionedHashes?.length === 0) return rethErrors.noBlobHashes
+  const gasPrice = gasPriceOf(call, block)
+  if (typeof gasPrice !== 'bigint') return gasPrice
+  const data = call.input ?? new Uint8Array(0)
+  if (call.data !== undefined && !equalBytes(call.data, data)) return rethErrors.bothInputs
+  let gas = least(call.gas ?? gasMax, gasMax)
+  if (call.gas === undefined && gasPrice > 0n) {
+    const balance = balanceOf(from, view)
+    if (typeof balance !== 'bigint') return balance
+    if (balance < value) return rethErrors.noFunds(balance, value)
+    gas = least(gas, least((balance - value) / gasPrice, block.gasLimit))
+  }
+  if ((call.chainId ?? block.chainId) !== block.chainId) return rethErrors.chainId
+  const isDynamic = (call.maxFeePerGas ?? call.maxPriorityFeePerGas) !== undefined
+  return {
+    type: authorizationList ? 4 : blobVersionedHashes ? 3 : isDynamic ? 2 : accessList ? 1 : 0,
+    from,
+    to,
+    gas,
+    gasPrice,
+    priorityFee: call.maxPriorityFeePerGas,
+    value,
+    nonce,
+    chainId: block.chainId,
+    data,
+    accessList,
+    blobHashes: blobVersionedHashes,
+    maxFeePerBlobGas: blobVersionedHashes && (call.maxFeePerBlobGas ?? block.blob?.gasPrice ?? 0n),
+    authorizationList,
+  }
+}
+
+/** Returns the effective gas price. A legacy price may be below the base fee, and a tip needs no fee cap. */
+function gasPriceOf(call: CallInput, { baseFee }: EvmEnvironment): bigint | RethError {
+  const { gasPrice, maxFeePerGas: cap, maxPriorityFeePerGas: tip = 0n, maxFeePerBlobGas } = call
+  if ((cap ?? call.maxPriorityFeePerGas ?? maxFeePerBlobGas) === undefined) return gasPrice ?? 0n
+  if (gasPrice !== undefined) return rethErrors.bothFees
+  if (cap !== undefined && cap < baseFee && cap + tip > 0n) return rethErrors.feeCapTooLow
+  if (cap !== undefined && cap < tip) return rethErrors.tipAboveFeeCap
+  if (maxFeePerBlobGas !== undefined && !call.blobVersionedHashes) return rethErrors.noBlobHashes
+  return least(cap ?? 2n ** 128n - 1n, baseFee + tip)
+}
+
+function least(a: bigint, b: bigint): bigint {
+  return a < b ? a : b
+}

@@ -1,0 +1,157 @@
+/** Implements `eth_estimateGas`, following geth's eth/gasestimator. */
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
+import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
+import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
+import { type EvmEnvironment, SPEC } from '#ethereum/revm/evm-values.ts'
+import type { CallContext, CallRunner, CallInput, CallOutcome } from './call.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import { TRANSACTION_GAS } from '#ethereum/evm/intrinsic-gas.ts'
+import { checkCallArgs } from '#ethereum/evm/message.ts'
+import { balanceOf, type MissingOutcome } from '#ethereum/evm/pre-check.ts'
+
+const CALL_STIPEND = 2_300n
+/** The transaction gas cap from Osaka on (EIP-7825). */
+export const TRANSACTION_GAS_MAX = 16_777_216n
+/** The search stops when the gap between the bounds is less than this fraction of the upper bound. */
+const ERROR_RATIO = 0.015
+
+type Returned = Extract<CallOutcome, { kind: 'returned' }>
+type Failed = {
+  readonly kind: 'failed'
+  readonly outcome: Exclude<CallOutcome, Returned>
+  readonly gas: bigint
+}
+
+export type Estimate =
+  | { readonly kind: 'estimated'; readonly gas: bigint }
+  /** `gas required exceeds allowance (N)`. */
+  | { readonly kind: 'exceeds'; readonly allowance: bigint }
+  /** The sender cannot pay for the value or the blobs. `reason` is geth's message. */
+  | { readonly kind: 'noFunds'; readonly reason: string }
+  /** The call failed with the limit `gas`. geth reports a rejection as `failed with <gas> gas: <reason>`. */
+  | Failed
+
+/**
+ * Estimates the gas limit that a call needs.
+ *
+ * Runs the call at the highest allowed limit, then at a limit derived from the gas that run spent, then
+ * binary-searches until the bounds are within 1.5 %.
+ *
+ * @returns `estimated` with the limit in gas; `exceeds` if the allowance is too low; `noFunds` if the sender
+ *   cannot pay; `failed` with the revert, halt, rejection or missing state
+ */
+export function* estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Steps<Estimate> {
+  const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
+  const conflict = checkCallArgs(input, environment)
+  if (conflict !== undefined) return { kind: 'failed', outcome: conflict, gas: 0n }
+  const bound = upperBound(input, context, environment)
+  if (typeof bound !== 'bigint')
+    return bound.kind === 'missing' ? { kind: 'failed', outcome: bound, gas: 0n } : bound
+  const attempt = (gas: bigint): Steps<CallOutcome> =>
+    caller.callInSteps({ ...input, gas }, { ...context, environment, gasMax: gas })
+
+  if (isPlainTransfer(input, context)) {
+    const transfer = yield* attempt(TRANSACTION_GAS)
+    if (transfer.kind === 'returned') return { kind: 'estimated', gas: transfer.gasUsed }
+    if (transfer.kind === 'missing') return { kind: 'failed', outcome: transfer, gas: TRANSACTION_GAS }
+  }
+  const first = yield* attempt(bound)
+  if (first.kind !== 'returned') {
+    const outOfGas =
+      (first.kind === 'halted' && first.reason.startsWith('out of gas')) ||
+      (first.kind === 'rejected' && first.cause === 'intrinsicGas')
+    return outOfGas ? { kind: 'exceeds', allowance: bound } : { kind: 'failed', outcome: first, gas: bound }
+  }
+  return yield* search(attempt, { first, bound }, context)
+}
+
+function* search(
+  attempt: (gas: bigint) => Steps<CallOutcome>,
+  { first, bound }: { readonly first: Returned; readonly bound: bigint },
+  { isSliceOver }: CallContext,
+): Steps<Estimate> {
+  // Less gas than the first run used cannot be enough, unless the code checks its remaining gas.
+  let low = first.gasUsed - 1n
+  let high = bound
+  function* tryAt(gas: bigint): Steps<Failed | undefined> {
+    if (isSliceOver?.()) yield // a short run never polls
+    const outcome = yield* attempt(gas)
+    if (outcome.kind === 'missing') return { kind: 'failed', outcome, gas }
+    if (outcome.kind === 'rejected' && outcome.cause !== 'intrinsicGas')
+      return { kind: 'failed', outcome, gas }
+    if (outcome.kind === 'returned') high = gas
+    else low = gas
+    return undefined
+  }
+  // Peak usage is the gas before refunds, but at least the EIP-7623 floor, which gasUsed includes.
+  const peak = first.gasSpent > first.gasUsed ? first.gasSpent : first.gasUsed
+  const optimistic = ((peak + CALL_STIPEND) * 64n) / 63n
+  if (optimistic < high) {
+    const failed = yield* tryAt(optimistic)
+    if (failed !== undefined) return failed
+  }
+  while (low + 1n < high && Number(high - low) / Number(high) >= ERROR_RATIO) {
+    const middle = low + (high - low) / 2n
+    // Most transactions need little more than they use, so bias the search towards the lower bound.
+    const failed = yield* tryAt(middle > low * 2n ? low * 2n : middle)
+    if (failed !== undefined) return failed
+  }
+  return { kind: 'estimated', gas: high }
+}
+
+/** From Amsterdam on, a transaction has less gas for execution than `eth_call` allows (EIP-8037). */
+function asMined(environment: EvmEnvironment): EvmEnvironment {
+  return environment.spec < SPEC.amsterdam
+    ? environment
+    : { ...environment, executionGasMax: TRANSACTION_GAS_MAX }
+}
+
+/** The most gas that the block, the rules, the sender's balance and the node allow. */
+function upperBound(
+  input: CallInput,
+  context: CallContext,
+  { legacyFees }: EvmEnvironment,
+): bigint | MissingOutcome | Extract<Estimate, { kind: 'noFunds' }> {
+  const { rules, view, gasMax, isTransactionCapped = hasTransactionGasCap(rules) } = context
+  let high = input.gas !== undefined && input.gas >= TRANSACTION_GAS ? input.gas : blockGas(context)
+  if (isTransactionCapped) high = smaller(high, rules.set.evmRules?.transactionGasMax ?? TRANSACTION_GAS_MAX)
+  const feeCap = input.gasPrice ?? (legacyFees === true ? 0n : (input.maxFeePerGas ?? 0n))
+  if (feeCap > 0n) {
+    const balance = balanceOf(input.from ?? new Uint8Array(20), view)
+    if (typeof balance !== 'bigint') return balance
+    const { value = 0n, blobVersionedHashes: blobs = [], maxFeePerBlobGas = 0n } = input
+    // As in geth, the balance must exceed the value, even if the value is zero.
+    if (value >= balance) return { kind: 'noFunds', reason: 'insufficient funds for transfer' }
+    // geth computes this in 256 bits. On overflow, the call itself is rejected later.
+    const blobCost = BigInt.asUintN(256, BigInt(blobs.length) * GAS_PER_BLOB * maxFeePerBlobGas)
+    if (blobs.length > 0 && blobCost >= balance - value)
+      return { kind: 'noFunds', reason: 'insufficient funds for gas * price + value' }
+    high = smaller(high, (balance - value - blobCost) / feeCap)
+  }
+  return smaller(high, gasMax)
+}
+
+/**
+ * Returns whether the rules cap a transaction's gas limit (EIP-7825). From Amsterdam on, the cap applies only
+ * to execution gas (EIP-8037), so it does not count here.
+ */
+export function hasTransactionGasCap(rules: Rules): boolean {
+  if (rules.set.evmRules?.transactionGasMax !== undefined) return true
+  return isActive(rules, 'osaka') && !isActive(rules, 'amsterdam')
+}
+
+function blockGas({ environment, header }: CallContext): bigint {
+  return environment?.gasLimit ?? header.gasLimit
+}
+
+function smaller(a: bigint, b: bigint): bigint {
+  return a < b ? a : b
+}
+
+function isPlainTransfer({ to, input = new Uint8Array(0) }: CallInput, { view }: CallContext): boolean {
+  if (to === undefined || input.length > 0) return false
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  return view.account(to, account) !== Lookup.found || toHex(account, 40) === EMPTY_CODE_HASH
+}

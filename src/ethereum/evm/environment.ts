@@ -1,0 +1,60 @@
+/** Builds the EVM's block environment from a header and the chain rules. */
+import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { type Fork, isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
+import { type EvmEnvironment, SPEC, type Spec } from '#ethereum/revm/evm-values.ts'
+
+/** A fork has the revm spec of the same name, or else that of the fork with the same EVM. */
+const SPEC_OF: Record<Fork, Spec> = {
+  ...SPEC,
+  dao: SPEC.homestead,
+  // revm has no Constantinople spec, because EIP-1283 was live only on testnets, for a few weeks. Petersburg
+  // is Constantinople without it.
+  constantinople: SPEC.petersburg,
+  muirGlacier: SPEC.istanbul,
+  arrowGlacier: SPEC.london,
+  grayGlacier: SPEC.london,
+}
+
+/** Maximum blobs per transaction from Osaka on (EIP-7594). */
+const BLOBS_PER_TRANSACTION_MAX = 6
+
+/**
+ * Builds the EVM environment of a block.
+ *
+ * @param checks `transaction` for full validation, or `call` for the relaxed checks of `eth_call`
+ */
+export function environmentOf(
+  header: Header,
+  rules: Rules,
+  checks: EvmEnvironment['checks'],
+): EvmEnvironment {
+  const { blob, set } = rules
+  return {
+    checks,
+    spec: SPEC_OF[rules.fork],
+    chainId: rules.chainId,
+    number: header.number,
+    timestamp: header.timestamp,
+    gasLimit: header.gasLimit,
+    baseFee: header.baseFeePerGas ?? 0n,
+    legacyFees: header.baseFeePerGas === undefined,
+    beneficiary: set.feeRecipient(header),
+    chain: set.evmRules,
+    difficulty: header.difficulty,
+    slot: header.slotNumber,
+    prevRandao: isActive(rules, 'merge') ? set.randomness(header) : undefined,
+    // A call may run an older block under rules with blobs, in which case its header has no blob price.
+    blob:
+      blob && (header.excessBlobGas !== undefined || checks === 'call')
+        ? {
+            excessGas: header.excessBlobGas ?? 0n,
+            gasPrice: header.excessBlobGas === undefined ? 0n : blobBaseFee(header.excessBlobGas, blob),
+            fraction: blob.baseFeeUpdateFraction,
+            blobsPerTransactionMax: isActive(rules, 'osaka')
+              ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
+              : blob.max || Number.MAX_SAFE_INTEGER, // calls may have blobs even on a chain without them
+          }
+        : undefined,
+  }
+}

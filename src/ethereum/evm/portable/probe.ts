@@ -1,0 +1,204 @@
+/**
+ * The programs of portable calls (docs/internals/portable-calls.md). Each is an `eth_call` with state overrides, which
+ * the node and Drover's EVM both run. The driver calls a list of items, each in its own frame, and returns one row for
+ * each. The items of the block probe are snippets that cover every opcode.
+ */
+import type { Hex } from '#base/lib/bytes.ts'
+import { assemble, hexOf, numbered } from './assemble.ts'
+
+/** A call object and its state overrides, in JSON. */
+export interface Program {
+  readonly call: { readonly to?: Hex; readonly data?: Hex; readonly gas?: Hex; readonly from?: Hex }
+  readonly overrides?: Readonly<Record<Hex, Account>>
+}
+
+interface Account {
+  readonly code: Hex
+  /** Always stated, because anyone can send ether to an address. */
+  readonly balance: Hex
+  readonly stateDiff?: Readonly<Record<Hex, Hex>>
+}
+
+export interface Item {
+  readonly to: Hex
+  readonly gas: number
+  /** Hex digits without a prefix. */
+  readonly input: string
+}
+
+export interface Row {
+  /** The whole row, which covers the gas, the status, the output and the callee's code hash. */
+  readonly text: string
+  /** Includes the cost of the call instruction. */
+  readonly gasUsed: number
+  /** The first word of the output. */
+  readonly word: bigint
+}
+
+/** Nobody has the keys of these addresses. */
+const spare = (index: number): Hex => `0xd70e5c3f19b84a6e02d1c7b5a9384f60e1b2${hexOf(index, 2)}`
+const [DRIVER, ECHO, FUNDED, EMPTY] = [spare(0xffff), spare(0xfffe), spare(0xfffd), spare(0xfffc)]
+
+/**
+ * Returns the gas at its own start, and then three words for each item: the gas used with the status, a hash of the
+ * output and of the callee's code hash, and the first word of the output. It ignores callbacks.
+ */
+const DRIVER_CODE = assemble(`GAS 0 MSTORE CALLER ORIGIN EQ @start JUMPI STOP :start 32 0
+  :loop DUP1 CALLDATASIZE GT ISZERO @end JUMPI
+    DUP1 64 ADD CALLDATALOAD DUP1 DUP3 96 ADD DUP5 96 ADD CALLDATACOPY
+    GAS 0 0 DUP4 DUP7 96 ADD 0 DUP8 CALLDATALOAD DUP9 32 ADD CALLDATALOAD CALL
+    SWAP1 GAS SWAP1 SUB 8 SHL OR DUP4 MSTORE
+    0 DUP4 64 ADD MSTORE RETURNDATASIZE 0 DUP5 64 ADD RETURNDATACOPY
+    DUP2 CALLDATALOAD EXTCODEHASH DUP4 32 ADD MSTORE RETURNDATASIZE 32 ADD DUP4 32 ADD KECCAK256 DUP4 32 ADD MSTORE
+    ADD 96 ADD SWAP1 96 ADD SWAP1 @loop JUMP
+  :end POP 0 RETURN`)
+
+/** Builds the program that runs `code` with these fields of a call. */
+export function programOf(code: Hex, call: Program['call'] = {}): Program {
+  return { call: { ...call, to: DRIVER }, overrides: { [DRIVER]: { code, balance: '0x0' } } }
+}
+
+/** Builds the program that calls each item. */
+export function driverFor(items: readonly Item[], call: Program['call'] = {}): Program {
+  const encoded = items.map(
+    ({ to, gas, input }) => hexOf(BigInt(to)) + hexOf(gas) + hexOf(input.length / 2) + input,
+  )
+  return programOf(DRIVER_CODE, { ...call, data: `0x${encoded.join('')}` })
+}
+
+/** Splits the driver's output. */
+export function rowsOf(output: string): Row[] {
+  return (output.slice(66).match(/[\da-f]{192}/g) ?? []).map((text) => ({
+    text,
+    gasUsed: Number(`0x${text.slice(0, 62)}`),
+    word: BigInt(`0x${text.slice(128)}`),
+  }))
+}
+
+/** Appends the top of the stack to the memory, which is a snippet's output. */
+const KEEP = 'MSIZE MSTORE'
+const MAX = `0x${'ff'.repeat(32)}`
+const OPERANDS = ['0', '1', '31', '255', `0x80${'00'.repeat(31)}`, `0x${'0123456789abcdef'.repeat(4)}`, MAX]
+const BY_ARITY = ['ISZERO NOT CLZ', 'ADD MUL SUB DIV SDIV MOD SMOD EXP SIGNEXTEND LT GT SLT SGT EQ AND OR XOR BYTE SHL SHR SAR', 'ADDMOD MULMOD'] // biome-ignore format: one table
+const PLAIN = 'NUMBER TIMESTAMP COINBASE PREVRANDAO GASLIMIT CHAINID BASEFEE BLOBBASEFEE ORIGIN GASPRICE ADDRESS CALLER CALLVALUE SELFBALANCE PUSH0 GAS' // biome-ignore format: one table
+
+const times = (count: number, text: (i: number) => string): string =>
+  Array.from({ length: count }, (_, i) => text(i)).join(' ')
+const pure = (name: string, arity: number): string =>
+  times(
+    14,
+    (i) => `${times(arity, (k) => OPERANDS[(i + (k + 1) * (i < 7 ? 1 : 3)) % 7] as string)} ${name} ${KEEP}`,
+  )
+const price = (code: string): string => `GAS ${code} GAS SWAP1 SUB`
+const surcharge = (code: string): string => `${price(code)} ${price(code)} SWAP1 SUB ${KEEP}`
+const calling = (name: string, value = ''): string =>
+  `128 0 0 0 ${value} ${ECHO} GAS ${name} ${KEEP} 128 0 0 0 ${value} ${ECHO} 5000 ${name} ${KEEP}`
+/** The probe has no state but its overrides, so of the coinbase only the price counts. */
+const inspecting = (name: string): string =>
+  `${[FUNDED, FUNDED, ECHO, EMPTY, 'ORIGIN'].map((at) => `${at} ${name} ${KEEP}`).join(' ')} COINBASE ${name}`
+
+/** Each returns one price, in the order of `add_to_prices` (crates/evm/src/guard.rs). */
+export const PRICES = {
+  coldAccount: surcharge(`${FUNDED} BALANCE POP`),
+  coldRead: surcharge('1 SLOAD POP'),
+  coldWrite: surcharge('1 1 SSTORE'),
+  newSlot: `2 SLOAD POP ${price('5 2 SSTORE')} ${KEEP}`,
+  changedSlot: `1 SLOAD POP ${price('5 1 SSTORE')} ${KEEP}`,
+}
+
+/** The key lists what a snippet confirms. Slots 1, 3 and the last have the value 1. */
+const SNIPPETS: Readonly<Record<string, string>> = {
+  [`base STOP POP JUMP JUMPI JUMPDEST PC MSIZE MLOAD MSTORE MSTORE8 RETURN REVERT INVALID ${numbered('PUSH', 32)} ${numbered('DUP', 16)} ${numbered('SWAP', 16)}`]: `
+    ${times(32, (i) => `0x${'a5'.repeat(i + 1)}`)} ${times(16, (i) => `SWAP${i + 1} DUP${i + 1} XOR`)} ${KEEP} POP PC ${KEEP}
+    0 @a JUMPI 1 @a JUMPI INVALID :a @b JUMP INVALID :b 7 33 MSTORE8 2 MLOAD ${KEEP} ${price('262144 MLOAD POP')} 96 MSTORE 128 0 REVERT`,
+  // It calls itself until its input has 64 bytes.
+  depth: 'CALLDATASIZE 0 MSTORE CALLDATASIZE 64 EQ @done JUMPI 32 0 CALLDATASIZE 1 ADD 0 0 ADDRESS GAS CALL POP :done 32 0 RETURN',
+  ...Object.fromEntries(BY_ARITY.flatMap((names, i) => names.split(' ').map((name) => [name, pure(name, i + 1)]))),
+  ...Object.fromEntries(PLAIN.split(' ').map((name) => [name, `${name} ${KEEP}`])),
+  ...PRICES,
+  KECCAK256: `0 0 KECCAK256 ${KEEP} 200 0 KECCAK256 ${KEEP}`,
+  'CALLDATALOAD CALLDATASIZE CALLDATACOPY': `70 1 0 CALLDATACOPY 2 CALLDATALOAD ${KEEP} CALLDATASIZE ${KEEP}`,
+  'CODESIZE CODECOPY': `70 1 0 CODECOPY CODESIZE ${KEEP}`,
+  'RETURNDATASIZE RETURNDATACOPY': `0 0 0 0 0 ${ECHO} GAS CALL POP 70 1 0 RETURNDATACOPY RETURNDATASIZE ${KEEP}`,
+  MCOPY: `${OPERANDS[5]} 0 MSTORE 70 0 5 MCOPY`,
+  'TLOAD TSTORE': `5 1 TSTORE 1 TLOAD ${KEEP} 2 TLOAD ${KEEP}`,
+  'LOG0 LOG1 LOG2 LOG3 LOG4': times(5, (topics) => `${price(`${'1 '.repeat(topics)} 40 0 LOG${topics}`)} ${KEEP}`),
+  // The loop finds keys that share a slot with the last one. That would also change what a write costs.
+  'SLOAD SSTORE': `${[1, 1, 2].map((slot) => `${price(`${slot} SLOAD POP`)} ${KEEP}`).join(' ')} 1 SLOAD ${KEEP}
+    0 1 :bit DUP1 DUP1 NOT SLOAD MUL DUP3 OR SWAP2 POP 1 SHL DUP1 @bit JUMPI POP ${KEEP}`,
+  SSTORE: `${['5 1', '6 1', '1 1', '0 3', '1 3', '5 2', '0 2', '0 4'].map((write) => `${price(`${write} SSTORE`)} ${KEEP}`).join(' ')}
+    7 5 SSTORE 5 SLOAD ${KEEP}`,
+  BALANCE: inspecting('BALANCE'),
+  EXTCODESIZE: inspecting('EXTCODESIZE'),
+  EXTCODEHASH: inspecting('EXTCODEHASH'),
+  EXTCODECOPY: `70 1 0 ${ECHO} EXTCODECOPY`,
+  // Its first word is the parent's hash, which a replica compares with its own.
+  BLOCKHASH: `1 NUMBER SUB BLOCKHASH ${KEEP} ${[0, 2, 256, 257].map((back) => `${back} NUMBER SUB BLOCKHASH ISZERO ${KEEP}`).join(' ')}`,
+  BLOBHASH: `0 BLOBHASH ${KEEP}`,
+  CALL: calling('CALL', '0'),
+  CALLCODE: calling('CALLCODE', '0'),
+  DELEGATECALL: calling('DELEGATECALL'),
+  STATICCALL: calling('STATICCALL'),
+  CREATE: `0x60206000f3 0 MSTORE 5 27 0 CREATE DUP1 ${KEEP} EXTCODEHASH ${KEEP}`,
+  CREATE2: `0x60206000f3 0 MSTORE 9 5 27 0 CREATE2 DUP1 ${KEEP} EXTCODEHASH ${KEEP}`,
+} // biome-ignore format: one table
+
+/** The sizes of valid inputs of zeros, where 128 bytes are not one. BLAKE2F also gets 12 rounds. */
+const INPUT_BYTES: Readonly<Record<number, number>> = { 8: 0, 9: 209, 11: 256, 12: 160, 13: 512, 14: 288, 15: 384, 16: 64 } // biome-ignore format: one table
+
+/** The gas limit that the probe confirms. A higher one in a request needs a fact. */
+export const PROBED_GAS = 2_000_000n
+
+export interface BlockProbe {
+  /** The first runs the items. The others show the gas that a call starts with, without and with a limit. */
+  readonly programs: readonly [Program, Program, Program]
+  /** The snippets, and then the precompiles, which have no name. Those confirm nothing, but are in the fingerprint. */
+  readonly items: readonly (Item & { readonly name?: string })[]
+}
+
+let probe: BlockProbe | undefined
+
+/** Returns the block probe, which is the same for every block. */
+export function blockProbe(): BlockProbe {
+  return (probe ??= buildProbe())
+}
+
+function buildProbe(): BlockProbe {
+  const stateDiff = Object.fromEntries(
+    [1n, 3n, BigInt(MAX)].map((slot) => [`0x${hexOf(slot)}`, `0x${hexOf(1)}` as const]),
+  )
+  const accounts: Record<Hex, Account> = {
+    [ECHO]: {
+      code: assemble(`CALLER ${KEEP} ADDRESS ${KEEP} CALLVALUE ${KEEP} GAS ${KEEP} MSIZE 0 RETURN`),
+      balance: '0x0',
+    },
+    [FUNDED]: { code: '0x', balance: '0x123456789abcdef01' },
+    [EMPTY]: { code: '0x', balance: '0x0' },
+    // This is the default sender, which a node might give ether for the call.
+    '0x0000000000000000000000000000000000000000': { code: '0x', balance: '0x77' },
+  }
+  const snippets = Object.entries(SNIPPETS).map(([name, text], i) => {
+    const hasStorage = /SLOAD|SSTORE/.test(text)
+    accounts[spare(i)] = {
+      code: assemble(`${text} MSIZE 0 REVERT`),
+      balance: '0x9',
+      ...(hasStorage && { stateDiff }),
+    }
+    return {
+      name,
+      to: spare(i),
+      gas: hasStorage || /CREATE|base|depth/.test(name) ? 3_000_000 : 100_000,
+      input: 'c0ffee',
+    }
+  })
+  const precompiles = [...Array.from({ length: 17 }, (_, i) => i + 1), 0x100].map((number): Item => {
+    const input = (number === 9 ? '0000000c' : '') + '00'.repeat(INPUT_BYTES[number] ?? 128)
+    return { to: `0x${hexOf(number, 20)}`, gas: 250_000, input }
+  })
+  const items = [...snippets, ...precompiles]
+  const { call, overrides } = driverFor(items)
+  const limited = driverFor([{ to: EMPTY, gas: 0, input: 'c0ffee00'.repeat(50) }], {
+    gas: `0x${PROBED_GAS.toString(16)}`,
+  })
+  return { programs: [{ call, overrides: { ...overrides, ...accounts } }, driverFor([]), limited], items }
+}

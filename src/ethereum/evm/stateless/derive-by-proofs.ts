@@ -1,0 +1,66 @@
+/**
+ * Verifies a block from Merkle proofs of individual keys, in rounds. The keys that a block reads are known
+ * only after it has run, so each run reports what is missing and the caller retries with more proofs.
+ */
+import type { Block, Frame } from '#ethereum/chain/block/frame.ts'
+import type { Witness } from '#ethereum/chain/block/witness.ts'
+import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import { nodesBeforeCollapse } from '#ethereum/chain/proof/collapsed-nodes.ts'
+import type { ProvenState } from '#ethereum/chain/proof/proven-state.ts'
+import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
+import { checkBlock } from '#ethereum/evm/block/check-block.ts'
+import {
+  frameOf,
+  type Mismatch,
+  rootDifference,
+  stateBefore,
+  withdrawalsDifference,
+} from '#ethereum/evm/block/derive-block.ts'
+import { SpeculativeState, type MissingState } from './speculative-state.ts'
+
+export interface Proofs extends Witness {
+  /** Nodes from the post-state proofs of deleted keys. */
+  readonly after?: readonly Uint8Array[]
+}
+
+/** How the keys were found: `bal` by the block's access list. */
+type KeySource = 'bal' | 'proofs'
+
+/**
+ * Executes a block on the proofs collected so far and verifies it against its header, including the state
+ * root.
+ *
+ * @returns the frame, the first mismatch, or the state to fetch before the next round
+ * @throws the same errors as `deriveBlock`
+ */
+export function deriveByProofs(
+  block: Block,
+  rules: Rules,
+  proofs: Proofs & { readonly source?: KeySource },
+): { readonly frame: Frame } | Mismatch | { readonly missing: MissingState } {
+  const { after, source = 'proofs', ...before } = proofs
+  const state = after === undefined ? before.state : [...before.state, ...after.flatMap(nodesBeforeCollapse)]
+  const begun = stateBefore(block, { ...before, state })
+  if ('difference' in begun) return begun
+  const { parent, view } = begun
+  const speculative = new SpeculativeState(view)
+  const checked = checkBlock(block, rules, { parent, view: speculative })
+  // The frame also needs the replaced values, so record those that are missing.
+  if (checked.kind !== 'different' && checked.delta.preimages) valuesBefore(checked.delta, speculative)
+  const missing = speculative.missing()
+  if (missing !== undefined) return { missing }
+  if (checked.kind === 'different') return { difference: checked.difference }
+  const frame = frameOf(block, checked, { view, source })
+  const difference = rootDifference(block, view, checked.delta)
+  if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
+  const removed = deletedKeysWithUnknownSibling(view)
+  if (after === undefined && removed.size > 0) return { missing: { keys: new KeySet(), codes: [], removed } }
+  return { difference, deltaHash: checked.deltaHash }
+}
+
+function deletedKeysWithUnknownSibling(view: ProvenState): KeySet {
+  const removed = new KeySet()
+  for (const { address, slot } of view.assumed()) removed.add(address, slot === undefined ? [] : [slot])
+  return removed
+}

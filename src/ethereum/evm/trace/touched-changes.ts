@@ -1,0 +1,42 @@
+/**
+ * Converts the accounts that a traced run touched into state changes, so that the next run can start from the
+ * resulting state.
+ */
+import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import type { AccountValues, TouchedAccount } from '#ethereum/revm/run-watcher.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
+
+/** Returns whether an account exists. An empty account does not (EIP-161). */
+export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
+  return nonce > 0n || balance > 0n || toHex(codeHash) !== EMPTY_CODE_HASH
+}
+
+/**
+ * Returns the state changes of a traced run.
+ *
+ * @param accounts every account that the run touched, including its code
+ */
+export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChanges {
+  const changed = accounts.filter(
+    (one) => !isSame(one.before, one.after) || (one.isAbsentAfter && !one.isAbsentBefore),
+  )
+  const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
+  const kept = accounts.filter(({ after }) => exists(after))
+  return {
+    accounts: changed.map(({ address, after }) => ({ address, after: exists(after) ? after : undefined })),
+    slots: kept.flatMap(({ address, slots }) =>
+      slots
+        .filter(({ before, after }) => !equalBytes(before, after))
+        .map(({ key, after }) => ({ address, key, value: after })),
+    ),
+    cleared: deleted.map(({ address }) => address),
+    codes: changed
+      .filter(({ before, after }) => after.code.length > 0 && !equalBytes(before.codeHash, after.codeHash))
+      .map(({ after }) => ({ hash: after.codeHash, code: after.code })),
+  }
+}
+
+function isSame(a: AccountValues, b: AccountValues): boolean {
+  return a.nonce === b.nonce && a.balance === b.balance && equalBytes(a.codeHash, b.codeHash)
+}

@@ -1,0 +1,272 @@
+/** The input and output types of the EVM. They are independent of headers, JSON-RPC and the store. */
+import type { Hex } from '#base/lib/bytes.ts'
+
+/**
+ * State as the EVM reads it; `ethereum/chain/state-view.ts` implements it. Lookups return −1 for missing, 0 for
+ * absent, 1 for found. The arrays are valid only during the call.
+ */
+export interface HostState {
+  account(address: Uint8Array, out: Uint8Array): number
+  slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
+  code(codeHash: Uint8Array): Uint8Array | undefined
+  blockHash(number: number, out: Uint8Array): number
+}
+
+/** revm's SpecId, in its numbering. */
+export const SPEC = {
+  frontier: 0, homestead: 1, tangerine: 2, spuriousDragon: 3, byzantium: 4, petersburg: 5, istanbul: 6, berlin: 7, london: 8,
+  merge: 9, shanghai: 10, cancun: 11, prague: 12, osaka: 13, amsterdam: 14,
+} as const // biome-ignore format: one table
+export type Spec = (typeof SPEC)[keyof typeof SPEC]
+
+export interface EvmEnvironment {
+  /**
+   * `call` follows eth_call: nonce, base fee, sender's code, block gas limit and chain id are not checked,
+   * but the balance is.
+   */
+  readonly checks: 'transaction' | 'call'
+  /**
+   * The most gas that a `call` may spend on execution; the rest of its limit is for state (EIP-8037). If
+   * absent, the entire limit is available for execution.
+   */
+  readonly executionGasMax?: bigint
+  readonly spec: Spec
+  readonly chainId: bigint
+  readonly number: number
+  readonly timestamp: number
+  readonly gasLimit: bigint
+  readonly baseFee: bigint
+  /** The block has no base fee, even if its fork's rules have one. A call in it uses legacy fees. */
+  readonly legacyFees?: boolean
+  readonly beneficiary: Uint8Array
+  readonly difficulty: bigint
+  /** Slot of the beacon chain, from Amsterdam on (EIP-7843). */
+  readonly slot?: bigint | undefined
+  /** From the Merge on. */
+  readonly prevRandao?: Uint8Array | undefined
+  /** From Cancun on. */
+  readonly blob?:
+    | {
+        readonly excessGas: bigint
+        /** Wei per blob gas. */
+        readonly gasPrice: bigint
+        readonly fraction: bigint
+        readonly blobsPerTransactionMax: number
+      }
+    | undefined
+  /**
+   * Precompiles that are not at their fork's address. The set of warm addresses does not change, as in geth.
+   */
+  readonly precompiles?: readonly PrecompileChange[]
+  /** Chain-specific rules. Absent on Ethereum. */
+  readonly chain?: EvmChainRules | undefined
+  /** Gas that is added to five of the fork's prices (`add_to_prices` in crates/evm/src/guard.rs). */
+  readonly surcharges?: readonly number[]
+  /**
+   * Guards the runs of portable calls: 32 bytes with a bit for each opcode that may run. A run that fails one of the
+   * guard's conditions is `invalid`, with its name as the reason: `opcode`, `halt`, `value`, `size`, `no_code` or `gas`.
+   */
+  readonly confirmedOpcodes?: Uint8Array
+}
+
+/** What a guarded run has depended on. */
+export interface Usage {
+  /** It ran GAS other than right before a call. */
+  readonly readsGas: boolean
+  readonly creates: boolean
+  /** The first call with each key. The contracts that the run created are not listed. */
+  readonly callees: readonly {
+    /** The address, followed by the selector or by the size of a precompile's input. */
+    readonly key: Hex
+    readonly gasUsed: number
+    /** At most its first 4 KiB. */
+    readonly input: Uint8Array
+  }[]
+}
+
+/** `RuleSet` of crates/evm/src/rules. Ethereum's number is 0. */
+export const RULE_SET = { opStack: 1, bor: 2 } as const
+
+/** How a chain's EVM differs from Ethereum's within a transaction. */
+export interface EvmChainRules {
+  readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
+  /** 20 bytes. Undefined: the base fee is burnt. */
+  readonly baseFeeRecipient: Uint8Array | undefined
+  /** Replaces the code size limit of EIP-170. */
+  readonly codeBytesMax?: number
+  /** Replaces the gas cap of EIP-7825. */
+  readonly transactionGasMax?: bigint
+  /** Replaces the prices and refunds of SLOAD and SSTORE. */
+  readonly storageGas?: 'pip88'
+  /** Each of bor's system calls begins with the warm keys and transient storage of a new transaction. */
+  readonly resetsSystemCalls?: true
+  readonly precompiles: readonly PrecompileRule[]
+}
+
+/**
+ * `fork` is Ethereum's precompile at the same fork, and `pip88` the same at Polygon's price. `rip7212` is P256VERIFY
+ * at half of Osaka's price.
+ */
+export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212', 'pip88'] as const
+
+export interface PrecompileRule {
+  /** The address as a number. */
+  readonly number: number
+  readonly version: (typeof PRECOMPILE_VERSIONS)[number]
+  /** A longer input fails. */
+  readonly inputBytesMax?: number
+}
+
+/**
+ * The payment of an OP stack transaction: a deposit's mint, or the fees on top of gas. Amounts are in wei.
+ */
+export type Payment =
+  /** An invalid deposit mints and uses all its gas, but does not run. */
+  | { readonly kind: 'deposit'; readonly mint: bigint; readonly isInvalid: boolean }
+  | {
+      readonly kind: 'surcharge'
+      readonly l1Fee: bigint
+      readonly operatorPerMillionGas: bigint
+      readonly operatorConstant: bigint
+    }
+
+export interface PrecompileChange {
+  readonly at: Uint8Array
+  /** The original address of the precompile that runs at `at`. If absent, the account's own code runs. */
+  readonly runs?: Uint8Array
+}
+
+interface EvmAuthorization {
+  readonly chainId: bigint
+  readonly address: Uint8Array
+  readonly nonce: bigint
+  readonly yParity: number
+  readonly r: bigint
+  readonly s: bigint
+}
+
+export interface EvmTransaction {
+  readonly type: number
+  readonly from: Uint8Array
+  /** Absent: contract creation. */
+  readonly to?: Uint8Array | undefined
+  readonly gas: bigint
+  /** For types 2 and up the fee cap. */
+  readonly gasPrice: bigint
+  readonly priorityFee?: bigint | undefined
+  readonly value: bigint
+  readonly nonce: bigint
+  readonly chainId?: bigint | undefined
+  readonly data: Uint8Array
+  readonly accessList?:
+    | readonly { readonly address: Uint8Array; readonly storageKeys: readonly Uint8Array[] }[]
+    | undefined
+  readonly blobHashes?: readonly Uint8Array[] | undefined
+  readonly maxFeePerBlobGas?: bigint | undefined
+  readonly authorizationList?: readonly EvmAuthorization[] | undefined
+  readonly payment?: Payment | undefined
+}
+
+/** A call by the system address 0xff…fe. */
+export interface SystemCall {
+  readonly to: Uint8Array
+  readonly data: Uint8Array
+}
+
+/** A withdrawal or a reward. The sum for an address is below 2^128. */
+export interface Credit {
+  readonly address: Uint8Array
+  readonly wei: bigint
+}
+
+export interface EvmLog {
+  readonly address: Uint8Array
+  readonly topics: readonly Uint8Array[]
+  readonly data: Uint8Array
+}
+
+/** How a transaction's gas is settled. From Amsterdam on, a block's gas is the larger of two totals (EIP-8037). */
+export interface GasSettlement {
+  /** The transaction's contribution to the block's regular gas. */
+  readonly regular: bigint
+  /** Its contribution to the block's state gas. */
+  readonly state: bigint
+  /** The refund after the cap of EIP-3529, and before the floor of EIP-7623 applies. */
+  readonly refund: bigint
+}
+
+interface RunResult {
+  /** After refunds, and at least the floor of EIP-7623. Receipts have this value. */
+  readonly gasUsed: bigint
+  /** Before refunds. */
+  readonly gasSpent: bigint
+  readonly settlement: GasSettlement
+  readonly output: Uint8Array
+  /** Empty for a failed run, unless the chain logs fees. */
+  readonly logs: readonly EvmLog[]
+  /** Present if the run was guarded. */
+  readonly usage?: Usage
+}
+
+/** State that the run read and the host does not have. */
+export type MissingKey =
+  | { readonly kind: 'account'; readonly address: Hex }
+  | { readonly kind: 'slot'; readonly address: Hex; readonly slot: Hex }
+  | { readonly kind: 'code'; readonly hash: Hex }
+  | { readonly kind: 'blockHash'; readonly number: number }
+
+export interface Halted extends RunResult {
+  readonly kind: 'halt'
+  /** revm's name for the halt reason. */
+  readonly reason: string
+  /**
+   * The instruction at which the outermost frame stopped, and the number of items on its stack. Both are
+   * meaningless if that frame ran no code.
+   */
+  readonly opcode: number
+  readonly stackItems: number
+  /** The operand in the code of a `DUPN`, `SWAPN` or `EXCHANGE` (EIP-8024). */
+  readonly immediate: number
+  /**
+   * If a memory instruction or a creation failed because of its cost or size, its operands, top of the stack
+   * first. Topics and salts are not included. Empty if the instruction's constant gas was not paid.
+   */
+  readonly operands: readonly bigint[]
+}
+
+export type EvmOutcome =
+  | (RunResult & { readonly kind: 'success'; readonly created?: Uint8Array })
+  | (RunResult & { readonly kind: 'revert' })
+  | Halted
+  /** The transaction is not valid in this block. `reason` is revm's message. */
+  | { readonly kind: 'invalid'; readonly reason: string }
+  | { readonly kind: 'missing'; readonly keys: readonly MissingKey[] }
+
+export interface BlockChange {
+  readonly address: Uint8Array
+  readonly exists: boolean
+  readonly existed: boolean
+  /**
+   * The existence, nonce, balance or code hash changed. Otherwise the account is listed for its slots or
+   * because it was wiped.
+   */
+  readonly changed: boolean
+  /**
+   * The account was deleted at the end of a transaction of the block. All its non-zero slots after the block
+   * are listed.
+   */
+  readonly wiped: boolean
+  readonly nonce: bigint
+  readonly balance: Uint8Array
+  readonly codeHash: Uint8Array
+  readonly slots: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
+}
+
+/** Net changes: an account or slot with the same value before and after the session is not included. */
+export interface BlockChanges {
+  readonly accounts: readonly BlockChange[]
+  /** The new codes of accounts. */
+  readonly codes: readonly { readonly hash: Uint8Array; readonly code: Uint8Array }[]
+  /** RLP of the block's access list (EIP-7928), from Amsterdam on. */
+  readonly accessList?: Uint8Array
+}

@@ -1,0 +1,226 @@
+/**
+ * Instantiates the WebAssembly module that contains revm and the cryptographic primitives. Each thread
+ * installs the module once at startup. It then has one *hash* instance, which never calls a host import, and
+ * *EVM* instances, which are replaced after a trap. The module is deterministic: it returns the same results
+ * on every platform and in the simulation. Where the native addon loads, EVM instances run in it instead
+ * (`native-instance.ts`).
+ */
+import { assert } from '#base/lib/assert.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { instantiate } from './instantiate.ts'
+import { KeccakInstance } from './keccak-instance.ts'
+
+/**
+ * The exports of `crates/evm/src/` that both builds have. A returned number is a `Status` of codec.rs (0: done),
+ * unless it is a length.
+ */
+export interface EvmExports {
+  code_cache(limitBytes: number): number
+  set_env(length: number): number
+  /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
+  call(length: number, kinds: number, stepsBytesMax: number, id: number): number
+  call_resume(id: number): number
+  call_abandon(id: number): void
+  block_begin(): number
+  block_access_index(index: number): number
+  block_tx(length: number, kinds: number, stepsBytesMax: number): void
+  block_system_call(length: number): void
+  block_credit(length: number): number
+  block_account(): number
+  block_slot(): number
+  block_set_code(length: number): number
+  block_finish(): number
+  block_abandon(): void
+}
+
+/** The exports of the WebAssembly module. */
+export interface WasmExports extends EvmExports {
+  readonly memory: WebAssembly.Memory
+  alloc(length: number): number
+  in_buf(length: number): number
+  out_ptr(): number
+  out_len(): number
+  keccak(length: number): void
+  sha256(length: number): void
+  recover(): number
+  run_precompile(length: number): number
+}
+
+/**
+ * The imports of `crates/evm/src/wasm.rs`. A pointer is an argument for {@link EvmInstance.view}. A negative
+ * result ends the run.
+ */
+export interface WasmImports {
+  account(address: number, out: number): number
+  storage(address: number, slot: number, out: number): number
+  code(hash: number, outPointer: number): number
+  block_hash(low: number, high: number, out: number): number
+  precompile(
+    spec: number,
+    address: number,
+    gas: number,
+    input: number,
+    length: number,
+    out: number,
+    capacity: number,
+  ): number
+  tick(): number
+  record(events: number, length: number): number
+}
+
+/** An instance of either build of the EVM. It throws after a trap, and must then be freed. */
+export interface EvmInstance {
+  readonly exports: EvmExports
+  /** The message of the last Rust panic. */
+  readonly panicText: string
+  /** Returns the bytes that an import's pointer refers to, valid until the import returns. */
+  view(at: number, length: number): Uint8Array
+  /** Sets the input of the next export. */
+  input(bytes: Uint8Array): void
+  /** Returns the output of the last export, valid until the next run. */
+  outputView(): Uint8Array
+  /** Answers the `code` import. */
+  provideCode(code: Uint8Array, outPointer: number): void
+  /** The memory of the instance that V8 does not count. */
+  nativeBytes?(): number
+  /** Releases the memory, unless that is left to the garbage collector. */
+  free?(): void
+}
+
+/** Number of entries in the view cache. Must be a power of two. */
+const VIEWS = 64
+
+/** An instance and its memory as bytes. The byte array is replaced whenever the memory has grown. */
+export class WasmInstance implements EvmInstance {
+  readonly exports: WasmExports
+  /** The message of the module's last Rust panic. */
+  panicText = ''
+  #bytes = new Uint8Array(0)
+  readonly #views: Uint8Array[] = []
+
+  constructor(module: WebAssembly.Module, imports: WasmImports) {
+    const host = {
+      ...imports,
+      panic: (at: number, length: number) => {
+        this.panicText = fromUtf8(this.memory().slice(at, at + length))
+      },
+    }
+    this.exports = instantiate(module, { host })
+  }
+
+  /** Returns the instance's memory, valid until the instance next allocates. */
+  memory(): Uint8Array {
+    // Growth of the memory detaches the old array and makes it empty. Checking its length is cheaper than
+    // reading `buffer`.
+    if (this.#bytes.length === 0) this.#bytes = new Uint8Array(this.exports.memory.buffer)
+    return this.#bytes
+  }
+
+  /**
+   * Returns a view of the memory, valid until the instance next allocates. Views are cached, because runs use
+   * the same few addresses repeatedly.
+   */
+  view(at: number, length: number): Uint8Array {
+    const slot = ((at >>> 2) ^ (at >>> 9)) & (VIEWS - 1)
+    const known = this.#views[slot]
+    if (known !== undefined && known.length === length && known.byteOffset === at) return known
+    const fresh = this.memory().subarray(at, at + length)
+    this.#views[slot] = fresh
+    return fresh
+  }
+
+  /** Copies bytes into the input buffer. */
+  input(bytes: Uint8Array): void {
+    const at = this.exports.in_buf(bytes.length)
+    assert(at !== 0, 'input must not exceed INPUT_BYTES_MAX of the WebAssembly module')
+    this.memory().set(bytes, at)
+  }
+
+  /** Copies the code into memory that the module allocates and owns. */
+  provideCode(code: Uint8Array, outPointer: number): void {
+    const pointer = this.exports.alloc(code.length)
+    const memory = this.memory()
+    memory.set(code, pointer)
+    new DataView(memory.buffer).setUint32(outPointer, pointer, true)
+  }
+
+  /** A copy of the output buffer. */
+  output(): Uint8Array {
+    return this.outputView().slice()
+  }
+
+  /** Returns a view of the output buffer, valid until the next run. */
+  outputView(): Uint8Array {
+    return this.view(this.exports.out_ptr(), this.exports.out_len())
+  }
+}
+
+const unreachableImports: WasmImports = {
+  account: () => -1,
+  storage: () => -1,
+  code: () => -1,
+  block_hash: () => -1,
+  precompile: () => 0,
+  tick: () => 1,
+  record: () => 1,
+}
+
+// The only singleton allowed in a thread. Pure code hashes everywhere, and passing a hasher to every function
+// would add nothing.
+let installed:
+  | { readonly module: WebAssembly.Module; readonly hash: WasmInstance; readonly keccak: KeccakInstance }
+  | undefined
+
+/**
+ * Installs the compiled module for this thread. Call it at thread startup, or in a test, before any hashing
+ * or execution. Later calls have no effect.
+ */
+export function installWasm(module: WebAssembly.Module): void {
+  installed ??= { module, hash: new WasmInstance(module, unreachableImports), keccak: new KeccakInstance() }
+}
+
+/**
+ * The native addon's faster versions of some of the module's functions (`crates/native/src/lib.rs`). Results
+ * are identical.
+ */
+export interface NativeCode {
+  /**
+   * Runs the precompile at `address` under the fork `spec`, and writes gas used (4 bytes, little-endian) ‖
+   * output, or 0xffffffff ‖ the error's text for an invalid input. Returns the number of bytes written, or 0 if it
+   * leaves the call to the WebAssembly module. Never throws.
+   */
+  precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
+  /** Writes 32 bytes. */
+  keccak?(data: Uint8Array, out: Uint8Array): void
+  /** Creates an instance of the native build of the EVM. */
+  newEvm?(imports: WasmImports): EvmInstance
+}
+
+let native: NativeCode | undefined
+
+/** Enables the native addon for this thread, or disables it if `code` is undefined. */
+export function installNativeCode(code: NativeCode | undefined): void {
+  native = code
+}
+
+export function nativeCode(): NativeCode | undefined {
+  return native
+}
+
+/** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */
+export function hashInstance(): WasmInstance {
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
+  return installed.hash
+}
+
+/** Returns the dedicated keccak instance, which hashes faster than the main module. */
+export function keccakInstance(): KeccakInstance {
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
+  return installed.keccak
+}
+
+/** A fresh instance of the WebAssembly module (about 0.3 ms). */
+export function newInstance(imports = unreachableImports): WasmInstance {
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
+  return new WasmInstance(installed.module, imports)
+}

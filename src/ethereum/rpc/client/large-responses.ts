@@ -1,0 +1,149 @@
+/**
+ * Reads a JSON-RPC response piece by piece, because V8's strings end at 512 MiB. A response is either parsed, or its
+ * result is passed on as bytes. Both check that strings and brackets are balanced, but not the whole grammar.
+ */
+import type { RoomCheck } from '#base/io/memory-guard.ts'
+import type { MessageSink } from '#base/io/net/http.ts'
+import { joinParts } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+
+/** A forwarded response above this size is streamed. With geth's limit on a batch, it fits a gateway's budget for a body. */
+export const STREAMED_BYTES_MIN = 40 * 1024 * 1024
+
+/** The response, its result and the lists in that are built here. JSON.parse reads the values in them. */
+const BUILT_DEPTH = 3
+/** The members of a response other than its result are short. */
+const ENVELOPE_BYTES_MAX = 4_096
+const CHECK_EVERY_BYTES = 16 * 1024 * 1024
+const [QUOTE, BACKSLASH, COMMA, COLON] = [0x22, 0x5c, 0x2c, 0x3a]
+const [OPEN_LIST, CLOSE_LIST, OPEN_OBJECT, CLOSE_OBJECT] = [0x5b, 0x5d, 0x7b, 0x7d]
+const decoder = new TextDecoder()
+
+/** How large a response may grow. */
+export interface SizeLimits {
+  readonly responseBytesMax: number
+  /** Set if the response stays in memory. */
+  readonly hasRoom?: RoomCheck | undefined
+}
+
+/** Makes a sink throw Fault net/response-too-large above the limits. As much memory as it has taken must stay free. */
+export function withinLimits({ responseBytesMax, hasRoom }: SizeLimits, sink: MessageSink): MessageSink {
+  let [length, checked] = [0, 0]
+  return {
+    write(piece) {
+      if ((length += piece.length) > responseBytesMax)
+        throw tooLarge(`it exceeds --max-response-size (${responseBytesMax} bytes)`)
+      if (length > checked + CHECK_EVERY_BYTES && hasRoom?.((checked = length)) === false)
+        throw tooLarge(`there is not enough memory for more than ${length} bytes`)
+      sink.write(piece)
+    },
+    end: () => sink.end(),
+  }
+}
+
+/** Creates a sink that parses a JSON object or array. It throws Fault net/protocol if that is malformed. */
+export function parseInPieces(onValue: (value: unknown) => void): MessageSink {
+  /** The values so far of each open container. Those of an object alternate between names and values. */
+  const open: unknown[][] = [[]]
+  const pieces: Uint8Array[] = []
+  return splitJson(BUILT_DEPTH, {
+    write: (piece) => void pieces.push(piece),
+    punctuation(byte) {
+      const values = open.at(-1) as unknown[]
+      const value = parse(pieces.splice(0))
+      if (value !== undefined) values.push(value)
+      if (byte === OPEN_LIST || byte === OPEN_OBJECT) open.push([])
+      if (byte !== CLOSE_LIST && byte !== CLOSE_OBJECT) return
+      open.pop()
+      const entries = () => values.flatMap((name, i) => (i % 2 === 0 ? [[name, values[i + 1]]] : []))
+      open.at(-1)?.push(byte === CLOSE_LIST ? values : Object.fromEntries(entries()))
+    },
+    end: () => onValue(open[0]?.[0]),
+  })
+}
+
+/**
+ * Creates a sink that passes on only the result of a response. It throws Fault net/protocol if the response is
+ * malformed, and net/response-too-large if it has an error, which a node may append to a partial result.
+ */
+export function extractResult(result: MessageSink): MessageSink {
+  const pieces: Uint8Array[] = []
+  let [envelopeBytes, results] = [0, 0]
+  let name: unknown
+  return splitJson(1, {
+    write(piece) {
+      if (name === 'result') return result.write(piece)
+      if ((envelopeBytes += piece.length) > ENVELOPE_BYTES_MAX) throw tooLarge('it is not a result')
+      pieces.push(piece)
+    },
+    punctuation(byte) {
+      const value = parse(pieces.splice(0))
+      if (name === 'error' && value !== null) throw tooLarge('the server has not completed it')
+      name = byte === COLON ? value : undefined
+      if (name === 'result') results++
+    },
+    end() {
+      if (results !== 1) throw malformed()
+      result.end()
+    },
+  })
+}
+
+/** Splits JSON at the brackets, commas and colons of the containers up to `depthMax`, and writes what lies between. */
+function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: number): void }): MessageSink {
+  const state = { depth: 0, isInString: false, escaped: 0 }
+  return {
+    write(piece) {
+      let { depth, isInString, escaped: at } = state
+      let [from, quote, backslash] = [0, -1, -1]
+      const find = (byte: number): number => Math.min(piece.indexOf(byte, at) >>> 0, piece.length)
+      for (; at < piece.length; at++) {
+        if (isInString) {
+          if (backslash < at) backslash = find(BACKSLASH)
+          if (quote < at) quote = find(QUOTE)
+          at = Math.min(quote, backslash)
+          if (at === piece.length) break
+          if (at === backslash) at++
+          else isInString = false
+          continue
+        }
+        const byte = piece[at] as number
+        const opens = byte === OPEN_LIST || byte === OPEN_OBJECT
+        const closes = byte === CLOSE_LIST || byte === CLOSE_OBJECT
+        isInString = byte === QUOTE
+        if (opens) depth++
+        if (depth <= depthMax && (opens || closes || byte === COMMA || byte === COLON)) {
+          if (depth === 0) throw malformed()
+          if (at > from) out.write(piece.subarray(from, at))
+          out.punctuation(byte)
+          from = at + 1
+        }
+        if (closes) depth--
+      }
+      if (from < piece.length) out.write(piece.subarray(from))
+      Object.assign(state, { depth, isInString, escaped: at - piece.length })
+    },
+    end() {
+      if (state.depth > 0) throw malformed()
+      out.end()
+    },
+  }
+}
+
+/** Returns undefined for white space. */
+function parse(pieces: readonly Uint8Array[]): unknown {
+  try {
+    const text = decoder.decode(pieces.length === 1 ? pieces[0] : joinParts(pieces))
+    return text.trim() === '' ? undefined : JSON.parse(text)
+  } catch (cause) {
+    throw malformed(cause)
+  }
+}
+
+function malformed(cause?: unknown): Fault {
+  return new Fault('net/protocol', 'a large response is not valid JSON-RPC', {}, { cause })
+}
+
+function tooLarge(reason: string): Fault {
+  return new Fault('net/response-too-large', `response too large: ${reason}`)
+}

@@ -1,0 +1,183 @@
+/** Classifies the two replies to one call. */
+import { classifyError, toGethError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
+import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
+import { KNOWN_DIFFERENCES } from '#ethereum/rpc/dialect/known-differences.ts'
+import { CODE, NEEDS_CLIENT, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { boundOf } from '#ethereum/rpc/node-load/bounds.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
+import { isSizeError } from '#ethereum/rpc/server/size-errors.ts'
+import { type Call, isSubmission, isUnpinnable, NO_RESPONSE, type Reply } from './calls.ts'
+
+export interface Difference {
+  /** Where the replies first differ, such as `result.logs[2].data`. */
+  readonly path: string
+  readonly client: unknown
+  readonly gateway: unknown
+}
+
+export type Verdict =
+  /** `isEmpty` is set if the node returned an error, null, no bytes or an empty list. */
+  | { readonly kind: 'same'; readonly isEmpty?: true }
+  | ({ readonly kind: 'different' } & Difference)
+  /** The gateway does not serve a call that the node serves. */
+  | { readonly kind: 'refused'; readonly reason: string }
+  /** A documented difference, by its name. */
+  | { readonly kind: 'known'; readonly reason: string; readonly isEmpty?: true }
+  /** The call was not sent, or its replies prove nothing. */
+  | { readonly kind: 'skipped'; readonly reason: string }
+
+export const CLIENT_FAILED = 'the node failed, timed out or was overloaded'
+const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
+const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
+const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
+/** A node takes a built-in tracer that it lacks for JavaScript. */
+const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
+/** geth also says `invalid opcode` if an opcode exists, but its immediate operand is invalid (EIP-8024). */
+const UNDEFINED_OPCODE = /(invalid|undefined|unknown|bad)[ _](opcode|operation|instruction)(?!.*operand)/i
+
+/** Returns the verdict on a node's and a gateway's replies to one call at the same block. */
+export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
+  const theirs = kindOf(client.error)
+  if ((theirs !== undefined && TRANSIENT.includes(theirs)) || [client, gateway].some(hasTimedOutTrace))
+    return { kind: 'skipped', reason: CLIENT_FAILED }
+  const ours = kindOf(gateway.error)
+  if (theirs === 'unsupported' && ours === theirs)
+    return { kind: 'skipped', reason: 'neither side offers it' }
+  const { result } = client
+  const isEmpty = result == null || result === '0x' || (Array.isArray(result) && result.length === 0)
+  const difference = firstDifference(client, gateway)
+  if (difference === undefined) return { kind: 'same', ...(isEmpty && { isEmpty }) }
+  const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
+  if (theirs !== undefined && PRUNED.includes(theirs))
+    return { kind: 'skipped', reason: 'the node has pruned the data' }
+  if (isRefusal(theirs) || (ours === undefined && UNKNOWN_TRACER.test(client.error?.message ?? '')))
+    return { kind: 'skipped', reason: 'the node does not serve it' }
+  if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
+    return { kind: 'refused', reason: gateway.error.message }
+  const known = knownDifference(call, client, gateway)
+  if (known !== undefined) return { kind: 'known', reason: known, ...(isEmpty && { isEmpty }) }
+  if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
+    return { kind: 'skipped', reason: `${difference.path} differs, but depends on the moment or the server` }
+  return { kind: 'different', ...difference }
+}
+
+/** Judges like {@link judge}, but accepts that a gateway does not forward scripts or unbounded traces by default. */
+export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdict {
+  const verdict = judge(call, client, gateway)
+  if (verdict.kind !== 'refused' || gateway.error?.code !== CODE.server) return verdict
+  const isOptional = clientTracersOf(call).length > 0 || boundOf(call, 0).kind !== 'bounded'
+  return isOptional ? { ...verdict, kind: 'skipped' } : verdict
+}
+
+/**
+ * Judges like {@link judge}, but ignores the wording of errors, also inside a trace or a simulation. Apart from a
+ * revert, an error of the node proves nothing, because Drover may answer more than a node does.
+ */
+export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict {
+  if (client.error !== undefined && client.error.code !== CODE.reverted)
+    return { kind: 'skipped', reason: 'the node returned an error' }
+  const verdict = judge(call, client, gateway)
+  const isAboutWording = verdict.kind === 'known' && verdict.reason === 'gas-first'
+  if (verdict.kind !== 'different' && !isAboutWording) return verdict
+  const difference = firstDifference(client, gateway, isWording)
+  return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
+}
+
+/**
+ * Judges like {@link judge}, but only by what the rules of an EVM decide: the result, the revert data, whether an
+ * opcode exists, or that the call has failed otherwise. Each node has its own words and codes for these failures.
+ */
+export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdict {
+  const verdict = judge(call, client, gateway)
+  if (verdict.kind !== 'different' || !client.error || !gateway.error) return verdict
+  if (kindOf(client.error) === 'unknownBlock' || kindOf(gateway.error) === 'unknownBlock') return verdict
+  const [theirs, ours] = [toGethError(call.method, client.error), toGethError(call.method, gateway.error)]
+  const hasReverted = theirs.code === CODE.reverted || ours.code === CODE.reverted
+  // The translated message of a revert follows from its data, which a node may omit.
+  const isSameRevert = theirs.message === ours.message && (theirs.data ?? ours.data) === ours.data
+  const isSameHalt = UNDEFINED_OPCODE.test(theirs.message) === UNDEFINED_OPCODE.test(ours.message)
+  const isSame = hasReverted ? isSameRevert : isSameHalt && ours.code !== CODE.internal
+  return isSame ? { kind: 'known', reason: 'dialect', isEmpty: true } : verdict
+}
+
+/** In a block's trace, geth reports a transaction's timeout inside the result. A gateway may have forwarded it. */
+function hasTimedOutTrace({ result }: Reply): boolean {
+  return Array.isArray(result) && result.some((trace) => trace?.error === 'execution timeout')
+}
+
+function isWording({ path, client, gateway }: Difference): boolean {
+  if (typeof client !== 'string' || typeof gateway !== 'string') return false
+  return /\berror(\.message)?$/.test(path) && /revert/i.test(client) === /revert/i.test(gateway)
+}
+
+/** Recognizes a rejected API key or origin, and an error that names the option or the node that would help. */
+function isPolicy({ code, message }: RpcError, client: Reply): boolean {
+  if (code === CODE.reverted) return false // a contract has chosen the message
+  if (code === CODE.invalidRequest && client.error?.code !== code) return true
+  return /--[a-z]+-?[a-z]/.test(message) || message.includes(NEEDS_CLIENT)
+}
+
+function kindOf(error: RpcError | undefined): ErrorKind | undefined {
+  if (error === undefined) return undefined
+  if (error.code === NO_RESPONSE) return 'unavailable'
+  if (isSizeError(error.message) || error.message === 'batch too large') return 'tooLarge'
+  const kind = classifyError(error)
+  return kind === 'other' && error.code === CODE.limit ? 'overloaded' : kind
+}
+
+function knownDifference({ method, params }: Call, client: Reply, gateway: Reply): string | undefined {
+  const pair = { request: { method, params }, geth: client, ours: gateway }
+  const [name] = Object.entries(KNOWN_DIFFERENCES).find(([, applies]) => applies(pair)) ?? []
+  if (name !== undefined) return name
+  const { error, result } = client
+  if (
+    isSubmission(method) &&
+    gateway.error === undefined &&
+    /^(alreadyKnown|nonceTooLow)$/.test(kindOf(error) ?? '')
+  )
+    return 'resend'
+  // Replicas may keep what the node has dropped: an index, or a block that was reorged out.
+  // The null of trace_get may instead be about the position.
+  if (
+    ((result === null && method !== 'trace_get') || kindOf(error) === 'unknownBlock') &&
+    gateway.result != null
+  )
+    return 'retained'
+  // A gateway answers in geth's form, whatever its node is (docs/reference/differences-from-geth.md).
+  const asGeth = error
+    ? { error: toGethError(method, error, params) }
+    : { result: toGethResult(method, result) }
+  if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
+  // A translated message may lack the details that geth appends to it.
+  const isTranslated = asGeth.error !== undefined && asGeth.error.message !== error?.message
+  const hasDetails = isTranslated && gateway.error?.message.includes(asGeth.error.message) === true
+  return hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
+    ? 'dialect'
+    : undefined
+}
+
+/** Finds the first place at which two JSON values differ. The order of an object's keys does not matter. */
+export function firstDifference(
+  client: unknown,
+  gateway: unknown,
+  isIgnored?: (difference: Difference) => boolean,
+): Difference | undefined {
+  const pending: Difference[] = [{ path: '', client, gateway }]
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    const { path, client: a, gateway: b } = next
+    if (a === b || isIgnored?.(next)) continue
+    if (!isContainer(a) || !isContainer(b) || Array.isArray(a) !== Array.isArray(b)) return next
+    // If only one side failed, both whole replies say more than the missing half of one.
+    if (path === '' && 'error' in a !== 'error' in b) return { ...next, path: 'response' }
+    for (const key of [...new Set([...Object.keys(a), ...Object.keys(b)])].reverse()) {
+      const step = Array.isArray(a) ? `[${key}]` : path === '' ? key : `.${key}`
+      if (a[key] !== b[key]) pending.push({ path: path + step, client: a[key], gateway: b[key] })
+    }
+  }
+  return undefined
+}
+
+function isContainer(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === 'object' && value !== null
+}

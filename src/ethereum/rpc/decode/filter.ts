@@ -1,0 +1,180 @@
+/** Decodes the filter object of eth_getLogs (geth's filters.FilterCriteria) and matches logs against it. */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { bloomMayContain } from '#ethereum/chain/transaction/bloom.ts'
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import { decodeBytes, fixedBytes, invalidArgument } from './geth-hex.ts'
+import { fieldNames, listOf, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
+import { type NumberSelector, numberSelector } from './params.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import type { RawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
+
+/** geth's limits, which no flag changes. */
+const TOPIC_POSITIONS_MAX = 4
+const ALTERNATIVES_MAX = 1_000
+
+export interface LogFilter {
+  readonly where:
+    | { readonly kind: 'block'; readonly hash: BlockHash }
+    | {
+        readonly kind: 'range'
+        readonly from: NumberSelector | undefined
+        readonly to: NumberSelector | undefined
+      }
+  /** Alternatives; an empty list matches any address. */
+  readonly addresses: readonly Uint8Array[]
+  /** Alternatives for each position; an empty list matches any topic. */
+  readonly topics: readonly (readonly Uint8Array[])[]
+}
+
+const NAMES = fieldNames('blockHash', 'fromBlock', 'toBlock', 'address', 'topics')
+
+/**
+ * Decodes parameter `index` as a log filter.
+ *
+ * @throws RpcFailure with geth's message if the filter is invalid
+ */
+export function logFilter(value: unknown, index: number): LogFilter {
+  const { blockHash: hash, fromBlock: from, toBlock: to, address, topics } = fieldsOf(value, index)
+  if (hash !== undefined && (from ?? to) !== undefined)
+    throw invalidArgument(
+      index,
+      'cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other',
+    )
+  return {
+    where: hash === undefined ? { kind: 'range', from, to } : { kind: 'block', hash },
+    addresses: addressesOf(address, index),
+    topics: topicsOf(topics ?? [], index),
+  }
+}
+
+/**
+ * Returns a filter's undecoded values under their canonical keys. geth matches keys case-insensitively, so
+ * `Topics` becomes `topics`.
+ */
+export function rawFilter(json: object): Readonly<Record<string, unknown>> {
+  return Object.fromEntries(structFields(json, NAMES))
+}
+
+/**
+ * Strips a valid filter of the values that decoding skips, which can occupy twenty times their text size in
+ * memory.
+ */
+export function minimalFilter(json: object): Readonly<Record<string, unknown>> {
+  const { topics, ...rest } = rawFilter(json)
+  if (!Array.isArray(topics)) return rest
+  return {
+    ...rest,
+    topics: topics.map((topic) => (Array.isArray(topic) && topic.includes(null) ? null : topic)),
+  }
+}
+
+interface FilterFields {
+  readonly blockHash?: BlockHash
+  readonly fromBlock?: NumberSelector
+  readonly toBlock?: NumberSelector
+  readonly address?: unknown
+  readonly topics?: readonly unknown[]
+}
+
+function fieldsOf(value: unknown, index: number): FilterFields {
+  return unmarshal((state) => {
+    const out: Record<string, unknown> = {}
+    const json = objectOf(value, { index, type: 'filters.input' }, state)
+    for (const [name, given] of structFields(json ?? {}, NAMES))
+      out[name] = given === null ? undefined : fieldOf(name, given, index, state)
+    return out
+  })
+}
+
+function fieldOf(name: string, given: unknown, index: number, state: DecodeState): unknown {
+  const field = `input.${name}`
+  switch (name) {
+    case 'blockHash':
+      fixedBytes(given, 32, { index, type: 'common.Hash', field })
+      return (given as string).toLowerCase()
+    case 'fromBlock':
+    case 'toBlock':
+      return numberSelector(given, index)
+    case 'topics':
+      return listOf(given, { index, type: '[]interface {}', field }, state)
+    default:
+      return given
+  }
+}
+
+function addressesOf(value: unknown, index: number): Uint8Array[] {
+  if (value === undefined) return []
+  if (typeof value === 'string') return [sized(value, 20, 'address', index, 'invalid address: ')]
+  if (!Array.isArray(value)) throw invalidArgument(index, 'invalid addresses in query')
+  return value.map((one, i) => {
+    if (typeof one !== 'string') throw invalidArgument(index, `non-string address at index ${i}`)
+    return sized(one, 20, 'address', index, `invalid address at index ${i}: `)
+  })
+}
+
+function topicsOf(given: readonly unknown[], index: number): Uint8Array[][] {
+  if (given.length > TOPIC_POSITIONS_MAX) throw invalidArgument(index, 'exceed max topics')
+  return given.map((topic) => alternatives(topic, index))
+}
+
+function alternatives(topic: unknown, index: number): Uint8Array[] {
+  if (topic === null) return []
+  const list: readonly unknown[] = Array.isArray(topic) ? topic : [topic]
+  if (list.length > ALTERNATIVES_MAX) throw invalidArgument(index, 'exceed max topics')
+  const read: Uint8Array[] = []
+  for (const one of list) {
+    // A null alternative matches any topic, so the whole position does. As in geth, later alternatives are
+    // not checked.
+    if (one === null) return []
+    if (typeof one !== 'string') throw invalidArgument(index, 'invalid topic(s)')
+    read.push(sized(one, 32, 'topic', index, ''))
+  }
+  return read
+}
+
+/**
+ * Checks the number of addresses, and of topics per position. geth does this after decoding the whole
+ * request.
+ *
+ * @throws RpcFailure if a list exceeds the limit
+ */
+export function checkAlternatives({ addresses, topics }: LogFilter, logQueryLimit: number): void {
+  if ([addresses, ...topics].some((list) => exceeds(list.length, logQueryLimit)))
+    throw failed('server', 'exceed max addresses or topics per search position')
+}
+
+function sized(text: string, length: number, what: string, index: number, before: string): Uint8Array {
+  const bytes = decodeBytes(text)
+  if (typeof bytes === 'string') throw invalidArgument(index, before + bytes)
+  if (bytes.length === length) return bytes
+  throw invalidArgument(
+    index,
+    `${before}hex has invalid length ${bytes.length} after decoding; expected ${length} for ${what}`,
+  )
+}
+/** Tests a filter against a block's logs bloom. False means that no log of the block matches. */
+export function mayMatch({ addresses, topics }: LogFilter, bloom: Uint8Array): boolean {
+  const any = (values: readonly Uint8Array[]): boolean =>
+    values.length === 0 || values.some((value) => bloomMayContain(bloom, value))
+  return any(addresses) && topics.every(any)
+}
+
+/** Returns true if the log's address and topics match the filter. The block range is not checked. */
+export function matches({ addresses, topics }: LogFilter, log: RawLog): boolean {
+  const { bytes, addressAt, topicsAt, topicCount } = log
+  if (topics.length > topicCount || !isOneOf(addresses, bytes, addressAt)) return false
+  for (let i = 0; i < topics.length; i++)
+    if (!isOneOf(topics[i] as readonly Uint8Array[], bytes, topicsAt + TOPIC_BYTES * i)) return false
+  return true
+}
+const TOPIC_BYTES = 32
+
+/** Returns true if `wanted` is empty or one of its entries equals the bytes at offset `at`. */
+function isOneOf(wanted: readonly Uint8Array[], bytes: Uint8Array, at: number): boolean {
+  return wanted.length === 0 || wanted.some((one) => equalsAt(one, bytes, at))
+}
+
+function equalsAt(wanted: Uint8Array, bytes: Uint8Array, at: number): boolean {
+  for (let i = 0; i < wanted.length; i++) if (bytes[at + i] !== wanted[i]) return false
+  return true
+}

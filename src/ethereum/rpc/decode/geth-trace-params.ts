@@ -1,0 +1,156 @@
+/**
+ * Decodes the parameters of trace_* in geth's format, with its errors. It is stricter than geth's other methods: the
+ * fields of a call are case-sensitive, and a filter has no unknown fields. Fields are checked in order of name.
+ */
+import { failed } from '#ethereum/rpc/server/errors.ts'
+import { type CallObject, callObject } from './call-object.ts'
+import { cannotUnmarshal, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
+import { fieldNames, isPlainObject, listOf, nameOf, unmarshal } from './go-struct.ts'
+import { blockHash, LATEST, numberSelector, string, strings } from './params.ts'
+import { TRACE_TYPES, type TraceFilter, type TraceType } from './trace-filter.ts'
+
+const CALL_FIELDS = [
+  'accessList', 'authorizationList', 'blobVersionedHashes', 'chainId', 'data', 'from', 'gas', 'gasPrice', 'input',
+  'maxFeePerBlobGas', 'maxFeePerGas', 'maxPriorityFeePerGas', 'nonce', 'to', 'type', 'value',
+] // biome-ignore format: one table
+const FILTER_FIELDS = fieldNames(
+  'blockHash',
+  'fromBlock',
+  'toBlock',
+  'fromAddress',
+  'toAddress',
+  'mode',
+  'after',
+  'count',
+)
+const TRANSACTION_TYPE_MAX = 4
+
+type Fields = Readonly<Record<string, unknown>>
+
+/** Returns a call with only the fields that geth reads. Anything but an object is returned unchanged. */
+export function knownCallFields(call: unknown): unknown {
+  if (!isPlainObject(call)) return call
+  const entries = CALL_FIELDS.map((name) => [name, (call as Fields)[name]])
+  return Object.fromEntries(entries.filter(([, value]) => value != null))
+}
+
+/** Returns a filter with each field under its own name, and with its first block. Unknown fields are kept. */
+export function explicitFilter(filter: unknown): unknown {
+  if (!isPlainObject(filter)) return filter
+  const fields = Object.fromEntries(filterEntries(filter))
+  return 'blockHash' in fields ? fields : { fromBlock: LATEST.tag, ...fields }
+}
+
+export function gethCall(value: unknown, index: number): CallObject {
+  if (value === null) throw invalidArgument(index, 'call must be an object')
+  const fields = knownCallFields(object(value, index)) as Fields
+  const type = string(fields['type'] ?? '0x0', index)
+  if (!/^(0x[\da-fA-F]|0[xX][\da-fA-F]{2})$/.test(type))
+    throw invalidArgument(index, 'type must be a hex-encoded byte')
+  if (Number(type) > TRANSACTION_TYPE_MAX)
+    throw invalidArgument(
+      index,
+      `unsigned trace calls support transaction types 0 through ${TRANSACTION_TYPE_MAX}`,
+    )
+  return callObject(fields, index)
+}
+
+export function gethTypes(value: unknown, index: number): readonly TraceType[] {
+  if (value === null) throw invalidArgument(index, 'trace types must be an array')
+  return strings(list(value, index), index).map((name, i, names) => {
+    const type = TRACE_TYPES.find((known) => known === name)
+    if (type !== undefined && names.indexOf(name) === i) return type
+    throw invalidArgument(index, `${type ? 'duplicate' : 'unknown'} trace type ${JSON.stringify(name)}`)
+  })
+}
+
+/** Decodes the calls of `trace_callMany`. `raw` has each call as JSON. */
+export function gethCalls(value: unknown, index: number) {
+  return list(value, index).map((entry) => {
+    const pair = list(entry ?? [], index, '[]json.RawMessage')
+    if (pair.length !== 2) throw invalidArgument(index, 'expected [call, traceTypes]')
+    return {
+      call: gethCall(pair[0], index),
+      types: gethTypes(pair[1], index),
+      raw: { call: knownCallFields(pair[0]) },
+    }
+  })
+}
+
+export function gethTraceAddress(value: unknown, index: number): readonly number[] {
+  return list(value, index).map((one) => Number(quantity(one, 64, { index, type: 'hexutil.Uint64' })))
+}
+
+/** Decodes a filter. It covers the latest block by default, and a trace must match both lists of addresses. */
+export function gethFilter(value: unknown, index: number): TraceFilter {
+  const filter: { -readonly [K in keyof TraceFilter]: TraceFilter[K] } = {
+    from: LATEST,
+    to: LATEST,
+    fromAddresses: [],
+    toAddresses: [],
+    mode: 'intersection',
+    after: 0,
+    count: Infinity,
+  }
+  unmarshal((state) => {
+    for (const [name, given] of filterEntries(object(value, index))) {
+      const into = (type: string) => ({ index, type, field: `plain.${name}` })
+      switch (name) {
+        case 'blockHash':
+          fixedBytes(given, 32, into('common.Hash'))
+          filter.blockHash = blockHash(given, index)
+          break
+        case 'fromBlock':
+        case 'toBlock':
+          filter[name === 'toBlock' ? 'to' : 'from'] = numberSelector(given, index)
+          break
+        case 'fromAddress':
+        case 'toAddress':
+          filter[`${name}es`] = (listOf(given, into('[]common.Address'), state) ?? []).map((one) =>
+            fixedBytes(one, 20, into('common.Address')),
+          )
+          break
+        case 'mode':
+          if (typeof given !== 'string') throw invalidArgument(index, 'mode must be a string')
+          if (given !== 'union' && given !== 'intersection')
+            throw invalidArgument(index, `unknown filter mode ${JSON.stringify(given)}`)
+          filter.mode = given
+          break
+        case 'after':
+        case 'count':
+          if (typeof given !== 'number') state.error ??= cannotUnmarshal(goKind(given), into('uint64'))
+          else if (Number.isInteger(given) && given >= 0 && given <= 2 ** 64) filter[name] = given
+          else state.error ??= cannotUnmarshal(`number ${given}`, into('uint64'))
+          break
+        default:
+          state.error ??= invalidArgument(index, `json: unknown field ${JSON.stringify(name)}`)
+      }
+    }
+  })
+  return filter
+}
+
+/** Rejects a filter of `gethFilter` that has both a hash and an end. An end that was given is never `LATEST` itself. */
+export function checkOneSelector({ blockHash: hash, from, to }: TraceFilter): void {
+  if (hash !== undefined && (from !== LATEST || to !== LATEST))
+    throw failed('invalidParams', 'blockHash is mutually exclusive with fromBlock and toBlock')
+}
+
+function filterEntries(filter: object): (readonly [string, unknown])[] {
+  return Object.keys(filter)
+    .sort()
+    .flatMap((key) => {
+      const [name, value] = [nameOf(FILTER_FIELDS, key), (filter as Fields)[key]]
+      return name !== undefined && value === null ? [] : [[name ?? key, value] as const]
+    })
+}
+
+function object(value: unknown, index: number): object {
+  if (isPlainObject(value)) return value
+  throw cannotUnmarshal(goKind(value), { index, type: 'map[string]json.RawMessage' })
+}
+
+function list(value: unknown, index: number, type = 'traceapi.plain'): readonly unknown[] {
+  if (Array.isArray(value)) return value
+  throw cannotUnmarshal(goKind(value), { index, type })
+}

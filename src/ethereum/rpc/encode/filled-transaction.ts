@@ -1,0 +1,34 @@
+/** Encodes the result of `eth_fillTransaction`. */
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { type Json, quantityText, typedFields } from './encode.ts'
+
+/**
+ * Encodes an unsigned transaction as `{ raw, tx }`, where `tx` has the JSON form of geth's
+ * `types.Transaction`.
+ */
+export function filledTransactionJson(t: Transaction): Json {
+  const typed = t.type === 0 ? {} : typedFields(t)
+  // Unlike in a mined transaction, this list may be empty, and Go then omits it.
+  if (t.type === 4 && t.authorizationList.length === 0) delete typed['authorizationList']
+  return {
+    raw: toHex(t.raw),
+    tx: {
+      type: quantityText(t.type),
+      nonce: quantityText(t.nonce),
+      to: t.to === undefined ? null : toHex(t.to),
+      gas: quantityText(t.gasLimit),
+      gasPrice: t.type < 2 ? quantityText((t as { gasPrice: bigint }).gasPrice) : null,
+      maxPriorityFeePerGas: null,
+      maxFeePerGas: null,
+      value: quantityText(t.value),
+      input: toHex(t.data),
+      ...typed,
+      v: quantityText(t.v),
+      r: quantityText(t.r),
+      s: quantityText(t.s),
+      ...(t.type === 0 ? {} : { yParity: quantityText(t.v) }),
+      hash: toHex(t.hash),
+    },
+  }
+}

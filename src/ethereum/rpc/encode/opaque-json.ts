@@ -1,0 +1,338 @@
+/**
+ * The JSON of a block without rules: Drover's own encoding, changed as the frame's `clientJson` says.
+ *
+ * Each encoder here returns an object's JSON together with the fields that a node may change, which are those
+ * that no root proves. A master compares its node's JSON with it (`changesFrom`), and a replica applies the result
+ * (`withChanges`). Both skip what is not allowed, so a proven field is never overridden.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { FieldChanges } from '#ethereum/chain/block/client-json.ts'
+import { envelopeType } from '#ethereum/chain/block/envelope.ts'
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpList, rlpOfHex } from '#ethereum/chain/codec/rlp-fields.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { OPTIONAL_HEADER_FIELDS } from '#ethereum/chain/header/header-rlp.ts'
+import { BLOOM_BYTES } from '#ethereum/chain/transaction/bloom.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { bloomIn } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { hasMessage, systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { isOpaque, isSystem } from '#ethereum/chain/transaction/transaction.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import {
+  type BlockData,
+  headerJson,
+  logJson,
+  quantityText,
+  type ReceiptData,
+  receiptJson,
+  systemFields,
+  transactionJson,
+  withdrawalJson,
+} from './encode.ts'
+
+/** An object as Drover encodes it. */
+export interface OwnJson {
+  readonly json: JsonObject
+  /** Returns whether the field `name` may be as it is in `changed`: added, different or absent. */
+  allows(name: string, changed: JsonObject): boolean
+}
+
+/** Applies the changes that `own` allows. */
+export function withChanges(own: OwnJson, { set, omit = [] }: FieldChanges = {}): JsonObject {
+  if (set === undefined && omit.length === 0) return own.json
+  // An undefined value is left out of the JSON text.
+  const changed: Record<string, unknown> = { ...own.json, ...set }
+  for (const name of omit) if (Object.hasOwn(changed, name)) changed[name] = undefined
+  const refused = [...Object.keys(set ?? {}), ...omit].filter((name) => !own.allows(name, changed))
+  for (const name of refused) if (Object.hasOwn(changed, name)) changed[name] = fieldOf(own.json, name)
+  return changed
+}
+
+/**
+ * Computes how a node's JSON differs from Drover's.
+ *
+ * @param ignore called with the name of each field that contradicts a proven one
+ */
+export function changesFrom(own: OwnJson, client: JsonObject, ignore: (name: string) => void): FieldChanges {
+  const isAllowed = (name: string): boolean => {
+    if (own.allows(name, client)) return true
+    ignore(name)
+    return false
+  }
+  const set = Object.keys(client)
+    .filter((name) => !isSameJson(fieldOf(own.json, name), client[name]) && isAllowed(name))
+    .map((name) => [name, client[name]])
+  const omit = Object.keys(own.json).filter((name) => !Object.hasOwn(client, name) && isAllowed(name))
+  return { ...(set.length > 0 && { set: Object.fromEntries(set) }), ...(omit.length > 0 && { omit }) }
+}
+
+/** Compares two JSON values, whatever the order of their keys. */
+export function isSameJson(one: unknown, other: unknown): boolean {
+  if (one === other) return true
+  if (typeof one !== 'object' || typeof other !== 'object' || one === null || other === null) return false
+  if (Array.isArray(one) && Array.isArray(other))
+    return one.length === other.length && one.every((value, i) => isSameJson(value, other[i]))
+  const entries = Object.entries(one)
+  return (
+    Array.isArray(one) === Array.isArray(other) &&
+    entries.length === Object.keys(other).length &&
+    entries.every(([name, value]) => isSameJson(value, fieldOf(other as JsonObject, name)))
+  )
+}
+
+/** Encodes a header as the result of `eth_getHeaderBy*`. */
+export function ownHeader(header: Header): OwnJson {
+  return withMovableFields(header, ownJson(headerJson(header), {}))
+}
+
+/** Encodes a block as the result of `eth_getBlockBy*`, but with an empty list of transactions. */
+export function ownBlock(
+  block: Omit<BlockData, 'transactions' | 'senders'> & { readonly extraElements?: unknown },
+): OwnJson {
+  const { header, ommers, withdrawals, size } = block
+  const json = {
+    ...headerJson(header),
+    size: quantityText(size),
+    transactions: [],
+    uncles: ommers.map(({ hash }) => hash),
+    ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
+  }
+  const { allows } = withMovableFields(
+    header,
+    ownJson(json, {
+      unproven: ['size'],
+      optional: withdrawals?.length === 0 ? ['withdrawals'] : [],
+      reserved: ['withdrawals'],
+    }),
+  )
+  if (withdrawals !== undefined || block.extraElements === undefined) return { json, allows }
+  // Only a root can have proven withdrawals of an unknown layout. The node says which field of the header it is.
+  const namesRoot = (changed: JsonObject): boolean => {
+    const root = changed['withdrawalsRoot']
+    if (typeof root !== 'string') return false
+    return root === fieldOf(json, 'withdrawalsRoot') || allows('withdrawalsRoot', changed)
+  }
+  return {
+    json,
+    allows: (name, changed) => (name === 'withdrawals' && namesRoot(changed)) || allows(name, changed),
+  }
+}
+
+/** Encodes the transaction at `index` as the result of `eth_getTransactionBy*`. */
+export function ownTransaction(
+  { header, transaction, sender, index }: Omit<ReceiptData, 'receipt' | 'blobGasPrice'>,
+  extra: Receipt['extra'],
+): OwnJson {
+  const json = transactionJson(transaction, sender, header, index)
+  if (!isSystem(transaction))
+    return ownJson(json, 'gasPrice' in transaction ? SIGNED : { ...SIGNED, unproven: ['gasPrice'] })
+  if (isOpaque(transaction)) {
+    const { blockHash, blockNumber, blockTimestamp, from, hash, transactionIndex } = json
+    const type = quantityText(envelopeType(transaction.raw))
+    return ownJson(
+      { blockHash, blockNumber, blockTimestamp, from, hash, transactionIndex, type },
+      { unproven: ['from', 'type'], optional: ['blockTimestamp'] },
+    )
+  }
+  const unproven = [
+    'gasPrice',
+    'nonce',
+    'v',
+    'r',
+    's',
+    ...(systemTypeOf(transaction.type)?.receiptExtra ?? []),
+  ]
+  return ownJson(
+    { ...json, ...systemFields(transaction, extra) },
+    {
+      unproven: hasMessage(transaction) ? unproven : [...unproven, 'from', 'to', 'gas', 'value', 'input'],
+      optional: ['blockTimestamp'],
+    },
+  )
+}
+
+/** The blob fee is a rule, so a node supplies it. */
+export type OpaqueReceiptData = Omit<ReceiptData, 'blobGasPrice'>
+
+/** Encodes a receipt as the result of `eth_getTransactionReceipt`, with `logs` as Drover encodes them. */
+export function ownReceipt(data: OpaqueReceiptData): OwnJson {
+  const { transaction, receipt } = data
+  const json = receiptJson({ ...data, blobGasPrice: undefined }) as JsonObject
+  const unproven = ['gasUsed', 'effectiveGasPrice', 'contractAddress']
+  if (!hasMessage(transaction)) unproven.push('from', 'to', 'type')
+  const reserved = ['status', 'root']
+  if (receipt.raw === undefined) return ownJson(json, { unproven, optional: ['type'], reserved })
+  const bloom = bloomIn(receipt.raw)
+  if (bloom === undefined)
+    return ownJson(json, { unproven: [...unproven, 'type', 'status', 'cumulativeGasUsed', 'logsBloom'] })
+  // A node computes the bloom for its JSON if the receipt has none.
+  if (bloom.length !== BLOOM_BYTES) return ownJson(json, { unproven: [...unproven, 'logsBloom'], reserved })
+  return ownJson({ ...json, logsBloom: toHex(bloom) }, { unproven, reserved })
+}
+
+/** Describes a log of `ownReceipt`. All of its fields are proven. */
+export function ownLog(json: JsonObject): OwnJson {
+  return ownJson(json, LOG)
+}
+
+/**
+ * Formats the timestamp of a log, and the fields that the node adds to it, as JSON members in ASCII. Each begins
+ * with a comma.
+ */
+export function changedLogFields(timestamp: number, changes: FieldChanges): string {
+  const block = { blockHash: '0x' as BlockHash, blockNumber: 0, timestamp }
+  const own = logJson({ address: NO_BYTES, topics: [], data: NO_BYTES }, block, '0x', 0, 0) as JsonObject
+  return Object.entries(withChanges(ownLog(own), changes))
+    .filter(
+      ([name, value]) => value !== undefined && (name === 'blockTimestamp' || !Object.hasOwn(own, name)),
+    )
+    .map(([name, value]) => `,${JSON.stringify(name)}:${JSON.stringify(value)}`)
+    .join('')
+    .replace(/[^ -~]/g, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`)
+}
+const NO_BYTES = new Uint8Array(0)
+
+/** What a node may change in an object. Any other field of Drover's is proven, and any new field may be added. */
+interface Freedom {
+  /** Fields that follow from a rule, or from nothing in the block. */
+  readonly unproven?: readonly string[]
+  /** Proven fields that some execution clients leave out. So may any field that is null. */
+  readonly optional?: readonly string[]
+  /** Fields that would be proven if the object had them. They may be added only as null or empty. */
+  readonly reserved?: readonly string[]
+}
+
+const SIGNED: Freedom = {
+  optional: ['blockTimestamp', 'chainId', 'type', 'v', 'yParity'],
+  reserved: ['accessList', 'authorizationList', 'blobVersionedHashes', 'chainId'],
+}
+const LOG: Freedom = { optional: ['blockTimestamp'] }
+
+function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): OwnJson {
+  return {
+    json,
+    allows(name, changed) {
+      const value = fieldOf(changed, name)
+      if (unproven?.includes(name)) return true
+      if (Object.hasOwn(json, name))
+        return value === undefined && (optional?.includes(name) === true || json[name] === null)
+      if (reserved?.includes(name)) return isEmpty(value)
+      if (isNewName(name)) return true
+      const spelling = KNOWN_NAMES.get(foldCase(name)) as string
+      const original = ALIASES.get(spelling)?.find((known) => Object.hasOwn(json, known))
+      return (
+        name === spelling &&
+        (original === undefined || unproven?.includes(original) === true || value === json[original])
+      )
+    },
+  }
+}
+
+/** Names that libraries such as ethers read in preference to the standard ones. A node may add them only as copies. */
+const ALIASES: ReadonlyMap<string, readonly string[]> = new Map([
+  ['data', ['input']],
+  ['gasLimit', ['gas']],
+  ['hash', ['transactionHash']],
+  ['index', ['logIndex', 'transactionIndex']],
+  ['prevRandao', ['mixHash']],
+])
+
+/**
+ * The names in Drover's encodings, by their folded case. Go and .NET match names in any case and take the last, so a
+ * field `Value` would replace the proven `value` for their callers.
+ */
+const KNOWN_NAMES: ReadonlyMap<string, string> = new Map(
+  [
+    'number', 'parentHash', 'nonce', 'mixHash', 'sha3Uncles', 'logsBloom', 'stateRoot', 'miner', 'difficulty', 'extraData', 'gasUsed',
+    'timestamp', 'transactionsRoot', 'receiptsRoot', 'size', 'transactions', 'uncles', 'withdrawals', ...OPTIONAL_HEADER_FIELDS,
+    'blockHash', 'blockNumber', 'blockTimestamp', 'from', 'gas', 'gasPrice', 'input', 'to', 'transactionIndex', 'value', 'type', 'chainId',
+    'accessList', 'maxFeePerGas', 'maxPriorityFeePerGas', 'maxFeePerBlobGas', 'blobVersionedHashes', 'authorizationList', 'v', 'r', 's',
+    'yParity', 'sourceHash', 'mint', 'isSystemTx', 'depositNonce', 'depositReceiptVersion', 'transactionHash', 'cumulativeGasUsed',
+    'contractAddress', 'logs', 'effectiveGasPrice', 'status', 'root', 'address', 'topics', 'logIndex', 'removed', ...ALIASES.keys(),
+  ].map((name) => [foldCase(name), name]),
+) // biome-ignore format: one table
+
+/** Folds case as Go does, where the long s and the Kelvin sign match ASCII letters. */
+function foldCase(name: string): string {
+  return name.toUpperCase().toLowerCase()
+}
+
+function isNewName(name: string): boolean {
+  return !KNOWN_NAMES.has(foldCase(name))
+}
+
+/**
+ * Formats changes that only add fields to a signed transaction or its receipt, as JSON members that each begin with a
+ * comma. Returns undefined for any other changes, which need `withChanges`.
+ */
+export function addedMembers({ set, omit }: FieldChanges = {}): string | undefined {
+  if (omit !== undefined) return undefined
+  if (set === undefined) return ''
+  for (const name in set) if (name !== 'blobGasUsed' && !isNewName(name)) return undefined
+  const members = JSON.stringify(set).slice(1, -1)
+  return members && `,${members}`
+}
+
+function isEmpty(value: unknown): boolean {
+  return value === null || value === '0x' || value === '0x0' || (Array.isArray(value) && value.length === 0)
+}
+
+function fieldOf(json: JsonObject, name: string): unknown {
+  return Object.hasOwn(json, name) ? json[name] : undefined
+}
+
+/** The header fields that chains reshape, leave out or put in other positions. */
+const MOVABLE = ['logsBloom', 'mixHash', 'nonce', ...OPTIONAL_HEADER_FIELDS]
+const BLOOM_POSITION = 6
+const MIX_HASH_POSITION = 13
+
+/**
+ * Lets a node name the movable fields of a header. Their values must still be in the header's RLP. A field that
+ * Drover has read keeps its value, unless the node's JSON accounts for the whole header in another layout.
+ */
+function withMovableFields(header: Header, { json, allows }: OwnJson): OwnJson {
+  return {
+    json,
+    allows(name, changed) {
+      if (!MOVABLE.includes(name)) return allows(name, changed)
+      const value = fieldOf(changed, name)
+      if (value === null && json[name] === undefined) return true
+      const items = movableItems(header)
+      if (value !== undefined && !items.includes(itemOf(value))) return false
+      if (header.hasUnknownFields && !items.includes(itemOf(json[name]))) return true
+      const lacksKnownField = MOVABLE.some(
+        (known) => json[known] !== undefined && changed[known] === undefined,
+      )
+      return (header.hasUnknownFields === true || lacksKnownField) && accountsFor(items, { json, changed })
+    },
+  }
+}
+
+/** Lists the byte strings in the positions of the movable fields, as hex. */
+function movableItems({ rlp }: Header): (string | undefined)[] {
+  return rlpList(decodeRlp(rlp), 'a header').flatMap((item, i) =>
+    (i === BLOOM_POSITION || i >= MIX_HASH_POSITION) && item instanceof Uint8Array ? [toHex(item)] : [],
+  )
+}
+
+function itemOf(value: unknown): string | undefined {
+  const bytes = rlpOfHex(value)
+  return bytes && toHex(bytes)
+}
+
+/** Returns whether every movable field of `changed` has an item of its own, and its unknown fields have the rest. */
+function accountsFor(
+  items: readonly (string | undefined)[],
+  { json, changed }: { readonly json: JsonObject; readonly changed: JsonObject },
+): boolean {
+  const left = [...items]
+  const take = (name: string): boolean => {
+    const at = left.indexOf(itemOf(changed[name]))
+    return at >= 0 && left.splice(at, 1).length > 0
+  }
+  if (!MOVABLE.every((name) => (changed[name] ?? null) === null || take(name))) return false
+  for (const name of Object.keys(changed))
+    if (!MOVABLE.includes(name) && !Object.hasOwn(json, name)) take(name)
+  return left.length === 0
+}

@@ -1,0 +1,213 @@
+/**
+ * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
+ * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
+ */
+import type { LogChanges } from '#ethereum/chain/block/client-json.ts'
+import { addLogs, BLOOM_BYTES } from '#ethereum/chain/transaction/bloom.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { Log } from '#ethereum/chain/transaction/receipt.ts'
+import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
+import { fieldsJson, receiptJson, type ReceiptData } from './encode.ts'
+import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
+import { changedLogFields } from './opaque-json.ts'
+import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
+import type { RpcFields } from '#ethereum/chain/transaction/system-type.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+
+const N = memberNames(
+  'transactionIndex',
+  'topics',
+  'data',
+  'from',
+  'to',
+  'gasUsed',
+  'cumulativeGasUsed',
+  'contractAddress',
+  'logs',
+  'logsBloom',
+  'type',
+  'effectiveGasPrice',
+  'status',
+  'root',
+  'blobGasUsed',
+  'blobGasPrice',
+)
+const ADDRESS_BYTES = 20
+const TOPIC_BYTES = 32
+const bloom = new Uint8Array(BLOOM_BYTES)
+const NOT_REMOVED = literal(',"removed":false}')
+const REMOVED = literal(',"removed":true}')
+
+/** JSON text that all logs of a block share. */
+export interface LogContext {
+  readonly block: Literal
+  readonly time: Literal
+  /** Replaces `time` if the node's fields differ from log to log. */
+  readonly timeOf: ((logIndex: number) => Literal) | undefined
+}
+
+/** JSON text and values that all receipts of a block share. */
+export interface ReceiptContext extends LogContext {
+  readonly receipt: Literal
+  readonly baseFee: bigint
+  readonly header: Header
+  /** Returns the fields that the chain's rule set adds to the receipt of a raw transaction. */
+  readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
+}
+
+/**
+ * Precomputes the JSON fragments that all logs of a block share.
+ *
+ * @param block.changes how the node's logs differ, in a block without rules
+ */
+export function createLogContext({
+  hash,
+  number,
+  timestamp,
+  changes,
+}: Pick<Header, 'hash' | 'number' | 'timestamp'> & {
+  readonly changes?: LogChanges | undefined
+}): LogContext {
+  const [block, time] = [number, timestamp].map((n) => `"0x${n.toString(16)}"`)
+  const around = (fields: string): Literal => literal(`,"blockHash":"${hash}"${fields},"logIndex":`)
+  const each = changes?.eachLog
+  return {
+    block: literal(`,"blockNumber":${block},"transactionHash":`),
+    time: around(changes ? changedLogFields(timestamp, changes.logs) : `,"blockTimestamp":${time}`),
+    timeOf: each && ((logIndex) => around(changedLogFields(timestamp, each[logIndex] ?? {}))),
+  }
+}
+
+/** Precomputes the JSON fragments and values that all receipts of a block share. */
+export function createReceiptContext(
+  header: Header,
+  fieldsOf?: ReceiptContext['fieldsOf'],
+  changes?: LogChanges,
+): ReceiptContext {
+  const { hash, number, timestamp } = header
+  return {
+    ...createLogContext({ hash, number, timestamp, changes }),
+    receipt: literal(
+      `{"blockHash":"${header.hash}","blockNumber":"0x${header.number.toString(16)}","transactionHash":`,
+    ),
+    baseFee: header.baseFeePerGas ?? 0n,
+    header,
+    fieldsOf,
+  }
+}
+
+/** The position of a log in its block. */
+interface LogPosition {
+  readonly transactionHash: Uint8Array
+  readonly transactionIndex: number
+  readonly logIndex: number
+  readonly isRemoved?: boolean
+}
+
+export function writeLog(
+  out: JsonBytes,
+  context: LogContext,
+  { address, topics, data }: Log,
+  at: LogPosition,
+): void {
+  out.put(JSON_TEXT.address).hex(address).put(N.topics).put(JSON_TEXT.openList)
+  for (let i = 0; i < topics.length; i++) {
+    if (i > 0) out.put(JSON_TEXT.comma)
+    out.hex(topics[i] as Uint8Array)
+  }
+  out.put(JSON_TEXT.closeList).put(N.data).hex(data)
+  writeLogEnd(out, context, at)
+}
+
+/** A log inside a stored row, with the byte offsets of its fields. */
+export interface RawLog {
+  readonly bytes: Uint8Array
+  readonly addressAt: number
+  /** Offset of the topics, which are 32 bytes each. */
+  readonly topicsAt: number
+  readonly topicCount: number
+  readonly dataAt: number
+  readonly dataTo: number
+}
+
+/** Writes a log as JSON directly from the bytes of its stored row. */
+export function writeRawLog(out: JsonBytes, context: LogContext, log: RawLog, at: LogPosition): void {
+  const { bytes, addressAt, dataAt } = log
+  out
+    .put(JSON_TEXT.address)
+    .hex(bytes, addressAt, addressAt + ADDRESS_BYTES)
+    .put(N.topics)
+    .put(JSON_TEXT.openList)
+  for (let topic = log.topicsAt; topic < dataAt; topic += TOPIC_BYTES) {
+    if (topic > log.topicsAt) out.put(JSON_TEXT.comma)
+    out.hex(bytes, topic, topic + TOPIC_BYTES)
+  }
+  out.put(JSON_TEXT.closeList).put(N.data).hex(bytes, dataAt, log.dataTo)
+  writeLogEnd(out, context, at)
+}
+
+function writeLogEnd(
+  out: JsonBytes,
+  context: LogContext,
+  { transactionHash, transactionIndex, logIndex, isRemoved }: LogPosition,
+): void {
+  out.put(context.block).hex(transactionHash).put(N.transactionIndex).integer(transactionIndex)
+  out
+    .put(context.timeOf?.(logIndex) ?? context.time)
+    .integer(logIndex)
+    .put(isRemoved === true ? REMOVED : NOT_REMOVED)
+}
+
+export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
+  /** The transaction's canonical bytes, and their hash. */
+  readonly raw: Uint8Array
+  readonly hash: Uint8Array
+  /** Further JSON members, each after a comma. Not for a system transaction. */
+  readonly added?: string
+}
+
+/**
+ * Writes a receipt and its logs as JSON. Receipts of system transactions go through the reference encoder.
+ */
+export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
+  const { raw, hash, sender, index, receipt, blobGasPrice } = source
+  const own = context.fieldsOf?.(raw)
+  if (systemTypeOf(receipt.type)) {
+    const parts = { ...source, header: context.header, transaction: decodeTransaction(raw) }
+    return void out.text(JSON.stringify({ ...(receiptJson(parts) as object), ...fieldsJson(own ?? {}) }))
+  }
+  out.put(context.receipt).hex(hash).put(N.transactionIndex).integer(index)
+  out.put(N.from).hex(sender).put(N.to)
+  writeRecipientOf(out, raw)
+  out.put(N.gasUsed).integer(receipt.gasUsed).put(N.cumulativeGasUsed).integer(receipt.cumulativeGasUsed)
+  out.put(N.contractAddress)
+  if (receipt.contractAddress === undefined) out.put(JSON_TEXT.null)
+  else out.hex(receipt.contractAddress)
+  writeLogs(out, context, source)
+  addLogs(bloom.fill(0), receipt.logs)
+  out.put(N.logsBloom).hex(bloom).put(N.type).integer(receipt.type)
+  out.put(N.effectiveGasPrice)
+  writePriceOf(out, raw, context.baseFee)
+  if ('status' in receipt.outcome) out.put(N.status).integer(receipt.outcome.status)
+  else out.put(N.root).hex(receipt.outcome.stateRoot)
+  const blobs = blobCount(raw)
+  if (blobGasPrice !== undefined && blobs !== undefined) {
+    out.put(N.blobGasUsed).integer(BigInt(blobs) * GAS_PER_BLOB)
+    out.put(N.blobGasPrice).integer(blobGasPrice)
+  }
+  if (own !== undefined) out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(own)).slice(1, -1))
+  if (source.added) out.text(source.added)
+  out.put(JSON_TEXT.close)
+}
+
+function writeLogs(out: JsonBytes, context: LogContext, { hash, index, receipt }: ReceiptSource): void {
+  const { logs, firstLogIndex } = receipt
+  out.put(N.logs).put(JSON_TEXT.openList)
+  for (let i = 0; i < logs.length; i++) {
+    if (i > 0) out.put(JSON_TEXT.comma)
+    const at = { transactionHash: hash, transactionIndex: index, logIndex: firstLogIndex + i }
+    writeLog(out, context, logs[i] as Log, at)
+  }
+  out.put(JSON_TEXT.closeList)
+}

@@ -1,0 +1,73 @@
+/** Encodes the blocks that `eth_simulateV1` returns, in the format of geth 1.17. */
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { blockSize } from '#ethereum/chain/block/block-rlp.ts'
+import type { Log } from '#ethereum/chain/transaction/receipt.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { blockJson, type Json, logJson, blockInfoOf, quantityText } from './encode.ts'
+import { revertMessage } from './revert.ts'
+
+export interface SimulatedCallData {
+  readonly outcome: { readonly gasUsed: bigint; readonly gasSpent: bigint } & (
+    | { readonly kind: 'returned'; readonly output: Uint8Array }
+    | { readonly kind: 'reverted'; readonly output: Uint8Array }
+    | { readonly kind: 'halted'; readonly reason: string }
+  )
+  readonly logs: readonly Log[]
+  readonly isGasCapped: boolean
+}
+
+export interface SimulatedBlockData {
+  readonly block: Block
+  /** One for each transaction. */
+  readonly calls: readonly SimulatedCallData[]
+}
+
+/** Encodes a simulated block: the usual block object, plus the result of each call in `calls`. */
+export function simulatedBlockJson(
+  { block, calls }: SimulatedBlockData,
+  transactions: 'full' | 'hashes',
+): Json {
+  const blockInfo = blockInfoOf(block.header)
+  let logIndex = 0
+  return Object.assign(
+    blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json },
+    {
+      calls: calls.map((call, i) => {
+        const hash = toHex(block.transactions[i]?.hash as Uint8Array)
+        return callJson(
+          call,
+          call.logs.map((log) => logJson(log, blockInfo, hash, i, logIndex++)),
+        )
+      }),
+    },
+  )
+}
+
+function callJson({ outcome, isGasCapped }: SimulatedCallData, logs: readonly Json[]): Json {
+  const { kind, gasUsed, gasSpent } = outcome
+  return {
+    returnData: kind === 'returned' ? toHex(outcome.output) : '0x',
+    logs,
+    gasUsed: quantityText(gasUsed),
+    // The floor of EIP-7623 may be above what the code spent.
+    maxUsedGas: quantityText(gasSpent > gasUsed ? gasSpent : gasUsed),
+    status: kind === 'returned' ? '0x1' : '0x0',
+    ...errorOf(outcome, isGasCapped),
+  }
+}
+
+function errorOf(outcome: SimulatedCallData['outcome'], isGasCapped: boolean): { readonly error?: Json } {
+  switch (outcome.kind) {
+    case 'returned':
+      return {}
+    case 'reverted': {
+      const { output } = outcome
+      return { error: { message: revertMessage(output), code: CODE.reverted, data: toHex(output) } }
+    }
+    case 'halted': {
+      const reason = isGasCapped ? " (gas limit was capped by the RPC server's global gas cap)" : ''
+      return { error: { message: `${outcome.reason}${reason}`, code: CODE.simulatedFailure } }
+    }
+  }
+}

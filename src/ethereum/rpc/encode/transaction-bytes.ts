@@ -1,0 +1,336 @@
+/**
+ * Fast path that encodes transactions as JSON bytes directly from their canonical encoding, without
+ * intermediate objects or strings. Tests check that it produces the same fields in the same order as the
+ * reference encoder, `transactionJson` in encode.ts.
+ */
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { assert } from '#base/lib/assert.ts'
+import { bigintFrom } from '#base/lib/bytes.ts'
+import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
+import { RlpScanner } from './rlp-scanner.ts'
+import { systemFields, transactionJson } from './encode.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+
+/** Values that all transactions of a block share. */
+export interface TransactionContext {
+  readonly start: Literal
+  readonly baseFee: bigint
+  readonly header: Header
+  /** Reads the extra fields of a receipt. Only system transactions need them. */
+  readonly extraOf: ((index: number) => Receipt['extra']) | undefined
+}
+
+/** Precomputes the JSON fragment and values that all transactions of a block share. */
+export function createTransactionContext(
+  header: Header,
+  extraOf?: TransactionContext['extraOf'],
+): TransactionContext {
+  const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
+  return {
+    start: literal(`{"blockHash":"${header.hash}","blockNumber":${number},"blockTimestamp":${time},"from":`),
+    baseFee: header.baseFeePerGas ?? 0n,
+    header,
+    extraOf,
+  }
+}
+
+const N = memberNames(
+  'gas',
+  'gasPrice',
+  'hash',
+  'input',
+  'nonce',
+  'to',
+  'transactionIndex',
+  'value',
+  'type',
+  'chainId',
+  'accessList',
+  'maxFeePerGas',
+  'maxPriorityFeePerGas',
+  'maxFeePerBlobGas',
+  'blobVersionedHashes',
+  'authorizationList',
+  'v',
+  'r',
+  's',
+  'yParity',
+  'storageKeys',
+  'address',
+)
+const CHAIN_ID = literal('{"chainId":')
+
+/** The index of each field in the RLP list of a transaction type. */
+interface Layout {
+  readonly fee: number
+  readonly tip?: number
+  readonly nonce: number
+  readonly gas: number
+  readonly to: number
+  readonly value: number
+  readonly data: number
+  readonly accessList?: number
+  readonly blobFee?: number
+  readonly blobs?: number
+  readonly authorizations?: number
+  readonly v: number
+}
+const LAYOUTS: Readonly<Record<number, Layout>> = {
+  0: { nonce: 0, fee: 1, gas: 2, to: 3, value: 4, data: 5, v: 6 },
+  1: { nonce: 1, fee: 2, gas: 3, to: 4, value: 5, data: 6, accessList: 7, v: 8 },
+  2: { nonce: 1, tip: 2, fee: 3, gas: 4, to: 5, value: 6, data: 7, accessList: 8, v: 9 },
+  3: {
+    nonce: 1,
+    tip: 2,
+    fee: 3,
+    gas: 4,
+    to: 5,
+    value: 6,
+    data: 7,
+    accessList: 8,
+    blobFee: 9,
+    blobs: 10,
+    v: 11,
+  },
+  4: { nonce: 1, tip: 2, fee: 3, gas: 4, to: 5, value: 6, data: 7, accessList: 8, authorizations: 9, v: 10 },
+}
+/** A transaction's canonical bytes, with its hash, sender and index from the store. */
+export interface StoredTransaction {
+  readonly raw: Uint8Array
+  readonly hash: Uint8Array
+  readonly sender: Uint8Array
+  readonly index: number
+  /** Further JSON members, each after a comma. Not for a system transaction. */
+  readonly added?: string
+}
+
+const fields = new RlpScanner()
+
+/** Writes a stored transaction as JSON, with the same output as `transactionJson` in encode.ts. */
+export function writeTransaction(
+  out: JsonBytes,
+  context: TransactionContext,
+  { raw, hash, sender, index, added }: StoredTransaction,
+): void {
+  if (systemTypeOf(raw[0] as number))
+    return writeSystemTransaction(out, context, { raw, hash, sender, index })
+  const { type, layout } = scanTransaction(raw)
+  out.put(context.start).hex(sender).put(N.gas)
+  writeField(out, raw, layout.gas).put(N.gasPrice)
+  writePrice(out, raw, layout, context.baseFee)
+  out
+    .put(N.hash)
+    .hex(hash)
+    .put(N.input)
+    .hex(raw, fields.from[layout.data], fields.to[layout.data])
+    .put(N.nonce)
+  writeField(out, raw, layout.nonce).put(N.to)
+  writeRecipient(out, raw, layout)
+  out.put(N.transactionIndex).integer(index).put(N.value)
+  writeField(out, raw, layout.value).put(N.type).integer(type)
+  const { v } = layout
+  if (type === 0) writeLegacyChainId(out, raw, v)
+  else {
+    out.put(N.chainId)
+    writeField(out, raw, 0)
+    writeTypedFields(out, raw, layout)
+  }
+  // `each` does not change the positions in `fields`, so they are still valid.
+  out.put(N.v)
+  writeField(out, raw, v).put(N.r)
+  writeField(out, raw, v + 1).put(N.s)
+  writeField(out, raw, v + 2)
+  if (type !== 0) {
+    out.put(N.yParity)
+    writeField(out, raw, v)
+  }
+  if (added) out.text(added)
+  out.put(JSON_TEXT.close)
+}
+
+/** Uses the reference encoder, because a block has few system transactions. */
+function writeSystemTransaction(
+  out: JsonBytes,
+  { header, extraOf }: TransactionContext,
+  { raw, sender, index }: StoredTransaction,
+): void {
+  const transaction = decodeTransaction(raw)
+  const own = systemFields(transaction, extraOf?.(index))
+  out.text(JSON.stringify({ ...transactionJson(transaction, sender, header, index), ...own }))
+}
+
+function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layout } {
+  const first = raw[at] as number
+  const type = first >= 0xc0 ? 0 : first
+  fields.scan(raw, type === 0 ? at : at + 1)
+  const layout = LAYOUTS[type]
+  assert(layout !== undefined, 'stored transaction has an unknown type')
+  return { type, layout }
+}
+
+function writeTypedFields(out: JsonBytes, raw: Uint8Array, layout: Layout): void {
+  if (layout.accessList !== undefined) {
+    out.put(N.accessList)
+    writeAccessList(out, raw, startOf(layout.accessList), endOf(layout.accessList))
+  }
+  if (layout.tip === undefined) return
+  out.put(N.maxFeePerGas)
+  writeField(out, raw, layout.fee)
+  out.put(N.maxPriorityFeePerGas)
+  writeField(out, raw, layout.tip)
+  if (layout.blobFee !== undefined && layout.blobs !== undefined) {
+    out.put(N.maxFeePerBlobGas)
+    writeField(out, raw, layout.blobFee)
+    out.put(N.blobVersionedHashes)
+    writeHashes(out, raw, startOf(layout.blobs), endOf(layout.blobs))
+  }
+  if (layout.authorizations !== undefined) {
+    out.put(N.authorizationList)
+    writeAuthorizations(out, raw, startOf(layout.authorizations), endOf(layout.authorizations))
+  }
+}
+
+/** Writes a field of the last scanned list as a quantity. */
+function writeField(out: JsonBytes, raw: Uint8Array, field: number): JsonBytes {
+  return out.quantity(raw, startOf(field), endOf(field))
+}
+
+function startOf(field: number): number {
+  return fields.from[field] as number
+}
+
+function endOf(field: number): number {
+  return fields.to[field] as number
+}
+
+function writeRecipient(out: JsonBytes, raw: Uint8Array, { to }: Layout): void {
+  const [from, end] = [fields.from[to] as number, fields.to[to] as number]
+  if (from === end) out.put(JSON_TEXT.null)
+  else out.hex(raw, from, end)
+}
+
+/** Writes the effective gas price. */
+function writePrice(out: JsonBytes, raw: Uint8Array, layout: Layout, baseFee: bigint): void {
+  if (layout.tip === undefined) writeField(out, raw, layout.fee)
+  else out.integer(priceIn(raw, layout, baseFee))
+}
+
+/** Returns the effective gas price: a number if all inputs are small, otherwise a bigint. */
+function priceIn(raw: Uint8Array, { fee, tip }: Layout, baseFee: bigint): number | bigint {
+  const paid = tip === undefined ? 0 : smallInteger(raw, tip)
+  const most = smallInteger(raw, fee)
+  if (paid !== undefined && most !== undefined && baseFee < SMALL_END)
+    return tip === undefined ? most : Math.min(Number(baseFee) + paid, most)
+  const bigint = (i: number): bigint => bigintFrom(raw.subarray(fields.from[i], fields.to[i]))
+  const limit = bigint(fee)
+  const price = tip === undefined ? limit : baseFee + bigint(tip)
+  return price < limit ? price : limit
+}
+
+const SMALL_BYTES = 6
+const SMALL_END = 2n ** 48n
+
+/**
+ * Reads a field of up to six bytes as a number, which covers real prices. Returns undefined for a longer
+ * field.
+ */
+function smallInteger(raw: Uint8Array, field: number): number | undefined {
+  const [from, to] = [fields.from[field] as number, fields.to[field] as number]
+  if (to - from > SMALL_BYTES) return undefined
+  let value = 0
+  for (let i = from; i < to; i++) value = value * 256 + (raw[i] as number)
+  return value
+}
+
+/** EIP-155: v is 35 or 36 plus twice the chain id. */
+function writeLegacyChainId(out: JsonBytes, raw: Uint8Array, v: number): void {
+  const value = bigintFrom(raw.subarray(fields.from[v], fields.to[v]))
+  if (value >= 35n) out.put(N.chainId).integer((value - 35n) / 2n)
+}
+
+function writeHashes(out: JsonBytes, raw: Uint8Array, from: number, to: number): void {
+  out.put(JSON_TEXT.openList)
+  let isFirst = true
+  fields.each(from, to, (start, end) => {
+    if (!isFirst) out.put(JSON_TEXT.comma)
+    isFirst = false
+    out.hex(raw, start, end)
+  })
+  out.put(JSON_TEXT.closeList)
+}
+
+function writeAccessList(out: JsonBytes, raw: Uint8Array, from: number, to: number): void {
+  out.put(JSON_TEXT.openList)
+  let isFirst = true
+  fields.each(from, to, (start, end) => {
+    if (!isFirst) out.put(JSON_TEXT.comma)
+    isFirst = false
+    const parts: number[] = []
+    fields.each(start, end, (a, b) => void parts.push(a, b))
+    const [addressFrom, addressTo, keysFrom, keysTo] = parts as [number, number, number, number]
+    out.put(JSON_TEXT.address).hex(raw, addressFrom, addressTo).put(N.storageKeys)
+    writeHashes(out, raw, keysFrom, keysTo)
+    out.put(JSON_TEXT.close)
+  })
+  out.put(JSON_TEXT.closeList)
+}
+
+function writeAuthorizations(out: JsonBytes, raw: Uint8Array, from: number, to: number): void {
+  out.put(JSON_TEXT.openList)
+  let isFirst = true
+  fields.each(from, to, (start, end) => {
+    if (!isFirst) out.put(JSON_TEXT.comma)
+    isFirst = false
+    const parts: (readonly [number, number])[] = []
+    fields.each(start, end, (a, b) => void parts.push([a, b]))
+    const [chain, address, nonce, parity, r, s] = parts as [Part, Part, Part, Part, Part, Part]
+    out
+      .put(CHAIN_ID)
+      .quantity(raw, ...chain)
+      .put(N.address)
+      .hex(raw, ...address)
+    out
+      .put(N.nonce)
+      .quantity(raw, ...nonce)
+      .put(N.yParity)
+      .quantity(raw, ...parity)
+    out
+      .put(N.r)
+      .quantity(raw, ...r)
+      .put(N.s)
+      .quantity(raw, ...s)
+      .put(JSON_TEXT.close)
+  })
+  out.put(JSON_TEXT.closeList)
+}
+type Part = readonly [number, number]
+
+/** Writes the recipient, for a receipt. */
+export function writeRecipientOf(out: JsonBytes, raw: Uint8Array): void {
+  writeRecipient(out, raw, scanTransaction(raw).layout)
+}
+
+export function writePriceOf(out: JsonBytes, raw: Uint8Array, baseFee: bigint): void {
+  writePrice(out, raw, scanTransaction(raw).layout, baseFee)
+}
+
+/**
+ * Returns the effective tip, in wei per gas above the base fee, of the transaction at offset `at`. The result
+ * is a number if all inputs are small, otherwise a bigint. It is 0 for a system transaction.
+ */
+export function tipOf(bytes: Uint8Array, at: number, baseFee: bigint): number | bigint {
+  if (systemTypeOf(bytes[at] as number)) return 0
+  const price = priceIn(bytes, scanTransaction(bytes, at).layout, baseFee)
+  return typeof price === 'number' ? price - Number(baseFee) : price - baseFee
+}
+
+/** Returns the number of blobs, or undefined unless this is a blob transaction. */
+export function blobCount(raw: Uint8Array): number | undefined {
+  const { blobs } = scanTransaction(raw).layout
+  if (blobs === undefined) return undefined
+  let count = 0
+  fields.each(fields.from[blobs] as number, fields.to[blobs] as number, () => void count++)
+  return count
+}

@@ -1,0 +1,200 @@
+/**
+ * Works out what a call reads: the kind of data, and the blocks. Gateways route and pin by it, replicas look up those
+ * blocks, and masters decide from it what they may cache (docs/internals/routing.md).
+ *
+ * It expects the parameters that will be sent (`toClientParams`). A value that is not understood here is left for
+ * the server to judge, and the call then counts as one that may read any block.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { NeededPart } from '#ethereum/chain/part.ts'
+import { fieldNames, isPlainObject, nameOf } from '#ethereum/rpc/decode/go-struct.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { hasTrait, methodOf } from './method-table.ts'
+import type { BlockParam } from '#ethereum/rpc/pass-through/table.ts'
+import type { BlockRange } from '#ethereum/rpc/server/size-errors.ts'
+
+export interface Need {
+  /** What a node must have retained. `receipts` includes logs. */
+  readonly resource: 'blocks' | 'receipts' | 'state' | 'stateproofs'
+  /** The blocks that the parameters select, including by default. */
+  readonly blocks: readonly SelectedBlock[]
+  /** True if the call may also read others: the server's own head, `pending`, or a block that is not understood. */
+  readonly isOpen: boolean
+  /** True if it reads the pending block, or nothing but the transaction pool. */
+  readonly isPending: boolean
+  /** Present if the numbers of all blocks that it reads are known. */
+  readonly range: BlockRange | undefined
+  /** Present if all that it reads is named by this one hash. */
+  readonly named: NamedHash | undefined
+}
+
+export interface SelectedBlock {
+  readonly param: BlockParam
+  readonly value: unknown
+  readonly number?: number | undefined
+  readonly named?: NamedHash
+  /** Set if servers may resolve the value differently, so that it must be replaced with `number`. */
+  readonly isTag?: true
+}
+
+export interface NamedHash {
+  readonly hash: BlockHash
+  readonly by: BlockParam['by']
+}
+
+/** What resolves tags and hashes. Without a head, a call that has a tag is open. */
+export interface KnownChain {
+  readonly head?: Readonly<Record<'head' | 'safe' | 'finalized', { readonly number: number }>>
+  readonly numberOf?: (named: NamedHash) => number | undefined
+}
+
+interface Call {
+  readonly method: string
+  readonly params?: unknown
+}
+
+const HASH = /^0x[\da-f]{64}$/i
+const QUANTITY = /^0x[\da-f]{1,16}$/i
+const OLDER_TAGS: readonly unknown[] = ['safe', 'finalized', 'earliest']
+const FILTER_END = /^(from|to)Block$/
+/** The namespaces in which even an unlisted method is about the server. */
+const ABOUT_THE_SERVER = /^(net|web3|admin|rpc)_|^portable\./
+const RESOURCES: Readonly<Record<string, Need['resource']>> = {
+  headers: 'blocks',
+  blocks: 'blocks',
+  receipts: 'receipts',
+  proofs: 'stateproofs',
+}
+
+/**
+ * Describes what a call reads. It accepts any parameters, and a method that is in no table.
+ *
+ * @param blockParams replaces the method's own
+ */
+export function needOf(
+  { method, params }: Call,
+  chain: KnownChain = {},
+  blockParams = methodOf(method)?.blocks ?? [],
+): Need {
+  const { data = ABOUT_THE_SERVER.test(method) ? 'server' : 'all' } = methodOf(method) ?? {}
+  const list = params ?? []
+  const blocks = Array.isArray(list) ? blockParams.flatMap((one) => select(one, list[one.index], chain)) : []
+  const isOpen =
+    hasTrait(method, 'readsHead') ||
+    (blocks.length === 0 ? data !== 'server' : blocks.some((one) => (one.number ?? one.named) === undefined))
+  const selectors = blocks.length > 0 ? blocks.map(({ value }) => value) : list
+  const first = isOpen ? undefined : blocks[0]
+  return {
+    resource: RESOURCES[data] ?? 'state',
+    blocks,
+    isOpen,
+    // Where the position of the tag is not known, no other parameter is that string.
+    isPending: data === 'pool' || (isOpen && JSON.stringify(selectors).includes('"pending"')),
+    range: first && rangeOf(blocks),
+    named: blocks.every(({ value }) => value === first?.value) ? first?.named : undefined,
+  }
+}
+
+/**
+ * Returns the part of the chain that a replica must store for a method. An unlisted method needs `all`.
+ *
+ * @param params those of a call, which may need more than its method usually does
+ */
+export function partReadBy(method: string, params?: unknown): NeededPart {
+  // The transactions before the index are replayed.
+  const index: unknown = method === 'eth_callMany' && Array.isArray(params) && params[1]?.transactionIndex
+  return typeof index === 'number' && index >= 0 ? 'all' : (methodOf(method)?.part ?? 'all')
+}
+
+/** Returns true if a call names each block that it reads by number or by hash, so that no head affects it. */
+export function isExplicit({ isOpen, blocks }: Need): boolean {
+  // A server that has pruned blocks resolves `earliest` to its own first one.
+  return !isOpen && blocks.length > 0 && blocks.every((one) => one.value !== 'earliest' || one.isTag)
+}
+
+/**
+ * Returns the first and the last block of a query at a head, for its limits. An end that is left out or is not
+ * understood counts as the farthest one, and a block hash as a single block.
+ */
+export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>): BlockRange {
+  const numberOf = ({ value, number }: SelectedBlock): number | undefined =>
+    number ?? (value === 'pending' ? head.head.number : OLDER_TAGS.includes(value) ? 0 : undefined)
+  const { blocks, named } = needOf(call, { head })
+  const ends = blocks.filter(({ param }) => param.field !== 'blockHash')
+  const lacksStart = ends[0]?.param.field === 'toBlock'
+  if (named !== undefined || (ends.length < 2 && !lacksStart)) return { from: 0, to: 0 }
+  const [from = 0, to = head.head.number] = [...(lacksStart ? [0] : []), ...ends.map(numberOf)]
+  return { from, to }
+}
+
+/** Returns the parameters of a call with numbers in place of its tags, including those that it leaves out. */
+export function withoutTags(params: unknown, { blocks }: Need): unknown {
+  return blocks.reduce((list, { param, number = 0, isTag }) => {
+    if (!isTag) return list
+    const [given, value] = [(list as unknown[] | undefined)?.[param.index], quantityText(number)]
+    if (!isNested(param, given)) return withParam(list, param.index, value)
+    const { field = 'blockNumber' } = param
+    const names = fieldNames(field)
+    const others = Object.entries(given ?? {}).filter(([key]) => nameOf(names, key) === undefined)
+    return withParam(list, param.index, Object.fromEntries([...others, [field, value]]))
+  }, params)
+}
+
+/** Returns a copy of a list of parameters in which one is replaced or added. Any gap is filled with null. */
+export function withParam(params: unknown, index: number, value: unknown): unknown[] {
+  const list = (params ?? []) as readonly unknown[]
+  const length = Math.max(list.length, index + 1)
+  return Array.from({ length }, (_, i) => (i === index ? value : (list[i] ?? null)))
+}
+
+function rangeOf(blocks: readonly SelectedBlock[]): BlockRange | undefined {
+  const numbers = blocks.flatMap(({ number }) => number ?? [])
+  if (numbers.length < blocks.length) return undefined
+  const lacksStart = blocks[0]?.param.field === 'toBlock'
+  return { from: lacksStart ? 0 : Math.min(...numbers), to: Math.max(...numbers) }
+}
+
+/** Returns nothing if the call leaves the block out, and it has no default. */
+function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedBlock | [] {
+  const { field, fallback } = param
+  if (!isNested(param, given)) {
+    const value = given ?? fallback
+    return value === undefined || (field !== undefined && Array.isArray(value))
+      ? []
+      : resolve(param, value, chain)
+  }
+  const names = fieldNames(field ?? 'blockNumber', 'blockHash')
+  const entries = Object.entries(given ?? {}).filter(
+    ([key, value]) => nameOf(names, key) && (value !== null || nameOf(names, key) !== key),
+  )
+  const [key, value = fallback] = entries[0] ?? []
+  if (value === undefined) return []
+  const block = resolve(param, value, chain)
+  const name = key && nameOf(names, key)
+  // Execution clients differ in which of several values counts, in whether a call's context may have a hash, and in
+  // whether they read `ToBlock` as `toBlock`. A tag is rewritten under the right name.
+  const isInContext = name === 'blockHash' && field !== undefined && field !== name && !FILTER_END.test(field)
+  const isAmbiguous = block.isTag ? name === 'blockHash' && field !== name : name !== key
+  return entries.length > 1 || isInContext || isAmbiguous ? { param, value: given } : block
+}
+
+/** An object in place of a block is EIP-1898's. Nethermind takes a block in place of the others' objects. */
+function isNested({ field }: BlockParam, given: unknown): boolean {
+  return isPlainObject(given) || (field !== undefined && given == null)
+}
+
+function resolve(param: BlockParam, value: unknown, { head, numberOf }: KnownChain): SelectedBlock {
+  if (typeof value === 'string' && HASH.test(value)) {
+    const named = { hash: value.toLowerCase() as BlockHash, by: param.by }
+    return { param, value, named, number: numberOf?.(named) }
+  }
+  if (param.by === 'transaction' || param.isHashOnly) return { param, value }
+  const tag = param.ignoresTags && OLDER_TAGS.includes(value) ? 'latest' : value
+  if (tag === 'earliest') return { param, value, number: 0, ...(param.fallback === tag && { isTag: true }) }
+  if (tag === 'latest' && head !== undefined) return { param, value, number: head.head.number, isTag: true }
+  // Block 0 stands for a tag that the node has not reported yet. It has its own error for that.
+  if ((tag === 'safe' || tag === 'finalized') && head?.[tag].number)
+    return { param, value, number: head[tag].number, isTag: true }
+  const isNumber = typeof value === 'string' ? QUANTITY.test(value) : Number.isSafeInteger(value)
+  return { param, value, number: isNumber && Number(value) >= 0 ? Number(value) : undefined }
+}

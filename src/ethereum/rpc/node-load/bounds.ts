@@ -1,0 +1,156 @@
+/**
+ * Decides whether a node can keep a call's time and output within bounds (decision 77).
+ *
+ * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only the
+ * struct logger has a parameter for its size. The output of a few other tracers grows at most linearly with the gas.
+ * The rest run only on mined transactions, whose gas somebody has paid for.
+ */
+import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
+import { withKind } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import { type REPLICA_TRACERS, TRACER_OPTIONS, type Workload } from '#ethereum/rpc/pass-through/table.ts'
+import { type ListedCall, unknownFormOf } from './forms.ts'
+import { nodeLimits } from './limits.ts'
+import { type TraceOptions, traceOptionsOf, withTraceOptions } from './trace-options.ts'
+import { type NodeCall, workloadOf } from './workload.ts'
+
+/** The entry of `--forward-methods` that lets a caller send unbounded work to a node. */
+export const UNBOUNDED_CALLS = 'unboundedCalls'
+
+export type Bound =
+  | { readonly kind: 'bounded' }
+  /** It is bounded once it has a `limit`, which applies to each transaction. */
+  | { readonly kind: 'structLogs'; readonly of: 'transaction' | 'block' }
+  /** `what` completes the sentence "the node cannot limit …". */
+  | { readonly kind: 'unbounded'; readonly what: string }
+
+const BOUNDED: Bound = { kind: 'bounded' }
+const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
+/** Enough for `erc7562Tracer` to ignore every opcode. */
+const CONFIG_CHARACTERS_MAX = 4_096
+const VM_TRACE = fieldNames('vmTrace')
+const DISABLE_CODE = fieldNames('disableCode')
+
+/** The most JSON that one unit of gas can add to each tracer's output. */
+const BYTES_PER_GAS: Readonly<Record<string, number>> = {
+  noopTracer: 0,
+  muxTracer: 0,
+  stateGasTracer: 0,
+  '4byteTracer': 0.25, // an entry for each call
+  prestateTracer: 64, // a contract's code for each cold account
+  // These copy memory, whose size the gas of a step does not reflect.
+  keccak256PreimageTracer: Infinity,
+  callTracer: Infinity,
+  flatCallTracer: Infinity,
+  erc7562Tracer: Infinity,
+  parityTracer: Infinity,
+} satisfies Record<(typeof REPLICA_TRACERS)[number] | 'stateGasTracer', number>
+/** The same for `prestateTracer` with `disableCode`: an entry for each cold account or slot. */
+const KEYS_BYTES_PER_GAS = 0.1
+
+/** The most gas with which a node lists the keys that a call reads. */
+export const KEYS_GAS_MAX = Math.floor(nodeLimits.nodeTraceBytesMax.value / KEYS_BYTES_PER_GAS) - 1
+
+type Check = (call: ListedCall, gasCap: number) => Bound
+
+/** These apply to a call whose form is known (forms.ts). */
+const CHECKS = {
+  read: () => BOUNDED,
+  call: () => BOUNDED,
+  search: () => BOUNDED,
+  simulation: () => BOUNDED,
+  dump: () => BOUNDED,
+  bundle({ params: [bundles] }) {
+    const max = nodeLimits.nodeBundleCallsMax.value
+    const calls = [bundles].flat().flatMap((one) => (one as { transactions?: unknown } | null)?.transactions)
+    return calls.length > max ? unbounded(`the time of more than ${max} calls`) : BOUNDED
+  },
+  replay(call) {
+    const { isPending, range } = needOf(call)
+    // Anybody can put a transaction into the pending block, and replace it before it costs anything.
+    if (TRACER_OPTIONS.has(call.method)) return traceBound(call, isPending ? 'pending' : 'mined')
+    if (isPending) return unbounded('the output of a trace of pending transactions')
+    if (/vmTrace/i.test(JSON.stringify(call.params))) return unbounded('the output of vmTrace')
+    const max = nodeLimits.nodeTraceBlocksMax.value
+    const isLong = call.method === 'trace_filter' && (range === undefined || range.to - range.from > max)
+    return isLong ? unbounded(`the output of a trace of more than ${max} blocks`) : BOUNDED
+  },
+  tracedCall(call, gasCap) {
+    const gas = Number((call.params[0] as { readonly gas?: unknown } | null)?.gas)
+    return traceBound(call, { gas: Math.min(gas || Infinity, gasCap || Infinity) })
+  },
+  unbounded: ({ method }) => unbounded(`the time and output of ${method}`),
+} satisfies Record<Workload, Check>
+
+/**
+ * Classifies a call by the limits that a node can apply to it.
+ *
+ * @param call with parameters from `toClientParams`, so that each field has one spelling
+ * @param gasCap the node's, or 0 if it has none
+ */
+export function boundOf(call: NodeCall & Pick<ListedCall, 'blockNumber'>, gasCap: number): Bound {
+  const { method, params, blockNumber } = call
+  const list = params ?? []
+  if (!Array.isArray(list)) return unbounded('a call with named parameters')
+  // Without parameters there is nothing to execute, and the node has its own error for that.
+  if (list.length === 0) return BOUNDED
+  const listed = { method, params: list, blockNumber }
+  const what = unknownFormOf(listed)
+  return what === undefined ? CHECKS[workloadOf(call)](listed, gasCap) : unbounded(what)
+}
+
+/** Returns the error for unbounded work. See {@link Bound} for `what`. */
+export function refusal(what: string): RpcError {
+  const message = `no replica can serve this call, and the node cannot limit ${what}. Change the call, or to send it there anyway, set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`
+  return withKind({ code: CODE.server, message }, 'unbounded')
+}
+
+/** Returns the parameters of a call with this `limit` on its struct logs, or undefined if it has a lower one. */
+export function withStructLogLimit(call: NodeCall, bytesMax: number): unknown[] | undefined {
+  const { limit } = traceOptionsOf(call) ?? {}
+  const isLower = Number.isSafeInteger(limit) && limit !== 0 && Number(limit) <= bytesMax
+  return isLower ? undefined : withTraceOptions(call, { limit: bytesMax })
+}
+
+function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: number }): Bound {
+  const options = traceOptionsOf(call)
+  if (options === undefined || typeof (options.tracer ?? '') !== 'string')
+    return unbounded('a trace with options in this form')
+  if (options.tracer === undefined) {
+    if (code === 'pending') return unbounded('the struct logs of pending transactions')
+    return { kind: 'structLogs', of: /^debug_trace(Bad)?Block/.test(call.method) ? 'block' : 'transaction' }
+  }
+  // geth copies the configuration and the results at each level of a muxTracer.
+  const tracers = tracersIn(options).slice(options.tracer === 'muxTracer' ? 1 : 0)
+  if (new Set(tracers.map(({ tracer }) => tracer)).size < tracers.length)
+    return unbounded('the output of a muxTracer that repeats a tracer')
+  const isBuiltIn = tracers.every(({ tracer }) => Object.hasOwn(BYTES_PER_GAS, tracer as string))
+  if (isBuiltIn && JSON.stringify(options.tracerConfig ?? null).length > CONFIG_CHARACTERS_MAX)
+    return unbounded('the time to read so long a tracerConfig for each transaction')
+  if (tracers.some(hasVmTrace)) return unbounded('the output of vmTrace')
+  const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
+  if (code === 'mined' || rate === 0) return BOUNDED
+  const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
+  return fits ? BOUNDED : unbounded("this tracer's output for a transaction that is not mined")
+}
+
+/** Lists a tracer, and those at any depth of a `muxTracer`. */
+export function tracersIn(options: TraceOptions): readonly TraceOptions[] {
+  const { tracer, tracerConfig } = options
+  const inner = tracer === 'muxTracer' && isPlainObject(tracerConfig) ? Object.entries(tracerConfig) : []
+  return [options, ...inner.flatMap(([name, own]) => tracersIn({ tracer: name, tracerConfig: own }))]
+}
+
+function hasVmTrace({ tracer, tracerConfig }: TraceOptions): boolean {
+  if (tracer !== 'parityTracer' || !isPlainObject(tracerConfig)) return false
+  return structFields(tracerConfig, VM_TRACE).some(([, value]) => value === true)
+}
+
+function bytesPerGasOf({ tracer, tracerConfig }: TraceOptions): number {
+  if (tracer === 'prestateTracer' && isPlainObject(tracerConfig) && 'disableCode' in tracerConfig)
+    if (structFields(tracerConfig, DISABLE_CODE).every(([, value]) => value === true))
+      return KEYS_BYTES_PER_GAS
+  // Any other tracer gets here only if the operator has enabled it (gateway/forward/policy.ts).
+  return Object.hasOwn(BYTES_PER_GAS, tracer as string) ? (BYTES_PER_GAS[tracer as string] as number) : 0
+}

@@ -1,0 +1,151 @@
+/**
+ * Writes the endpoint's gas cap, timeouts, fee floor and length of fee history into a call for a node,
+ * which knows nothing of the operator's options. Gateways do so for what they forward, and replicas for what they
+ * have a node trace.
+ */
+import { fieldNames, isPlainObject, nameOf } from '#ethereum/rpc/decode/go-struct.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import type { CallPath } from '#ethereum/rpc/pass-through/table.ts'
+import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
+import { timeoutMsOf, timeoutText, traceOptionsOf, withTraceOptions } from './trace-options.ts'
+import { type NodeCall, workloadOf } from './workload.ts'
+
+const COUNT = /^(0x[\da-f]{1,16}|\d{1,19})$/i
+const GAS = fieldNames('gas')
+/** An estimate ignores a lower gas limit than this. */
+const TRANSFER_GAS = 21_000
+
+type Fields = Readonly<Record<string, unknown>>
+
+export interface EndpointLimits
+  extends Pick<
+    RpcSettings,
+    'isGasCapLowered' | 'callGasMax' | 'callTimeMaxMs' | 'minPriorityFee' | 'feeHistoryBlocksMax'
+  > {
+  readonly requestTimeMaxMs?: number
+  /** The priority fee that the node suggests. */
+  readonly clientTip?: number
+  /** The gas limit of the served head. Estimates and simulations need it if the gas cap is lowered. */
+  readonly blockGasLimit?: number | undefined
+}
+
+/**
+ * Returns the parameters of a call with the limits that a replica would have applied.
+ *
+ * @param call with parameters from `toClientParams`
+ * @throws RpcFailure if its timeout is invalid
+ */
+export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unknown {
+  const { method, params: given } = call
+  if (!Array.isArray(given) || given.length === 0) return given
+  const params = given.with(0, firstParam(method, given, limits))
+  const options = traceOptionsOf(call)
+  const { callTimeMaxMs, requestTimeMaxMs = Infinity } = limits
+  const timeMaxMs = Math.min(requestTimeMaxMs, workloadOf(call) === 'replay' ? Infinity : callTimeMaxMs)
+  if (options === undefined || timeoutMsOf(options) <= timeMaxMs) return params
+  return withTraceOptions({ method, params }, { timeout: timeoutText(timeMaxMs) })
+}
+
+/**
+ * Returns true if a call of a simulation may have failed only because it got a share of the gas cap. A replica would
+ * have given it all that the earlier calls had left.
+ */
+export function hasSpentShare(params: Record<'given' | 'sent', unknown>, blocks: unknown): boolean {
+  const callsOf = (list: unknown) => objectsAt(list, [0, 'blockStateCalls', '*', 'calls', '*'])
+  const [given, sent] = [callsOf(params.given), callsOf(params.sent)]
+  return objectsAt(blocks, ['*', 'calls', '*']).some(({ status, gasUsed }, i) => {
+    const gas = sent[i]?.['gas']
+    return (
+      sent.length > 1 && gas !== given[i]?.['gas'] && status !== '0x1' && Number(gasUsed) > Number(gas) / 2
+    )
+  })
+}
+
+function firstParam(method: string, params: readonly unknown[], limits: EndpointLimits): unknown {
+  const { callGasMax, isGasCapLowered, feeHistoryBlocksMax, blockGasLimit = Infinity } = limits
+  const [first] = params
+  if (method === 'eth_feeHistory') {
+    const isCount = typeof first !== 'object' && COUNT.test(`${first as string}`)
+    return isCount && Number(first) > feeHistoryBlocksMax ? quantityText(feeHistoryBlocksMax) : first
+  }
+  if (method === 'eth_fillTransaction') return mapAt(first, [], (fields) => withFeeFloor(fields, limits))
+  const path = methodOf(method)?.calls
+  if (path === undefined || callGasMax === 0) return first
+  if (path[0] === 'blockStateCalls') return isGasCapLowered ? withSharedGas(first, path, limits) : first
+  return mapAt(first, path, (fields) => {
+    const stated = gasOf(fields)
+    const isEstimate = method === 'eth_estimateGas'
+    if (stated !== undefined && !(isEstimate && stated < TRANSFER_GAS))
+      return stated <= callGasMax ? fields : withGas(fields, callGasMax)
+    // An estimate without a gas limit searches up to the block's.
+    const implied = isEstimate ? (gasLimitOf(params[3]) ?? blockGasLimit) : Infinity
+    return isGasCapLowered && implied > callGasMax ? withGas(fields, callGasMax) : fields
+  })
+}
+
+/** The cap is for a whole simulation, and no parameter sets that. So the calls that want more share it equally. */
+function withSharedGas(simulation: unknown, path: CallPath, limits: EndpointLimits): unknown {
+  const wanted = objectsAt(simulation, path).map((call) => gasOf(call) ?? Infinity)
+  let [left, others] = [limits.callGasMax, wanted.length]
+  for (const gas of wanted.sort((a, b) => a - b))
+    if (gas * others <= left) [left, others] = [left - gas, others - 1]
+  if (others === 0) return simulation
+  const share = Math.floor(left / others)
+  let { blockGasLimit = Infinity } = limits
+  return mapAt(simulation, path.slice(0, 2), (block) => {
+    blockGasLimit = gasLimitOf(block['blockOverrides']) ?? blockGasLimit
+    // A call without a gas limit gets the rest of its block's.
+    const limited = (call: Fields) => ((gasOf(call) ?? blockGasLimit) <= share ? call : withGas(call, share))
+    return mapAt(block, path.slice(2), limited)
+  })
+}
+
+/** Returns the highest gas limit under any spelling, because no replica has normalised a pass-through method. */
+function gasOf(call: Fields): number | undefined {
+  const values = Object.entries(call).flatMap(([name, value]) => (nameOf(GAS, name) ? [value] : []))
+  if (call['gas'] == null || values.includes(null)) return undefined
+  return Math.max(...values.map((value) => quantityOf(value) ?? Infinity))
+}
+
+function gasLimitOf(blockOverrides: unknown): number | undefined {
+  return quantityOf((blockOverrides as Fields | null | undefined)?.['gasLimit'])
+}
+
+function quantityOf(value: unknown): number | undefined {
+  return typeof value !== 'object' && Number(value) >= 0 ? Number(value) : undefined
+}
+
+function withGas(call: Fields, gas: number): Fields {
+  const others = Object.entries(call).filter(([name]) => nameOf(GAS, name) === undefined)
+  return { ...Object.fromEntries(others), gas: quantityText(gas) }
+}
+
+function withFeeFloor(fields: Fields, { minPriorityFee, clientTip = Infinity }: EndpointLimits): Fields {
+  const isOpen = (fields['gasPrice'] ?? fields['maxPriorityFeePerGas'] ?? null) === null
+  return clientTip < minPriorityFee && isOpen
+    ? { ...fields, maxPriorityFeePerGas: quantityText(minPriorityFee) }
+    : fields
+}
+
+/** Replaces the objects at a path. Names match in any case, and a value of another shape stays as it is. */
+function mapAt(value: unknown, [step, ...rest]: CallPath, change: (fields: Fields) => unknown): unknown {
+  if (Array.isArray(value))
+    return value.map((each, i) => (step === '*' || step === i ? mapAt(each, rest, change) : each))
+  if (!isPlainObject(value)) return value
+  if (step === undefined) return change(value as Fields)
+  const names = fieldNames(String(step))
+  return Object.fromEntries(
+    Object.entries(value).map(([name, each]) => [
+      name,
+      nameOf(names, name) ? mapAt(each, rest, change) : each,
+    ]),
+  )
+}
+
+/** Lists the objects at a path. */
+export function objectsAt(value: unknown, path: CallPath): Fields[] {
+  const found: Fields[] = []
+  mapAt(value, path, (fields) => found.push(fields))
+  return found
+}

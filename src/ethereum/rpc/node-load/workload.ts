@@ -1,0 +1,47 @@
+/**
+ * Classifies the work that a call makes a node do (P11 in docs/internals/promises.md). Each row of the
+ * method tables names its workload, which decides the call's limits, its concurrency and whether it fails over.
+ */
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { isSend, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import type { Workload } from '#ethereum/rpc/pass-through/table.ts'
+
+/** A call as it is sent to a node. Its parameters need not be valid. */
+export interface NodeCall {
+  readonly method: string
+  readonly params?: unknown
+}
+
+/** The permits that a call takes from a master's share for heavy calls. Any call with a weight is heavy. */
+export const WEIGHTS = {
+  read: 0,
+  call: 0,
+  search: 1,
+  simulation: 1,
+  bundle: 1,
+  dump: 2,
+  replay: 2,
+  tracedCall: 2,
+  unbounded: 2,
+} as const satisfies Record<Workload, number>
+
+/** The error of a heavy call whose response was lost. It is not -32005, which client libraries retry. */
+export const NODE_LOST: RpcError = {
+  code: CODE.server,
+  message:
+    'the node went away during this request. Its heavy calls were not sent to another one, because they may be the cause',
+}
+
+/** Returns the workload of a call. A method that is in no table counts as heavy, unless it submits transactions. */
+export function workloadOf(call: NodeCall): Workload {
+  const { method } = call
+  if (method !== 'eth_getLogs') return methodOf(method)?.workload ?? (isSend(method) ? 'read' : 'dump')
+  const { named, range } = needOf(call)
+  return named !== undefined || (range !== undefined && range.from === range.to) ? 'read' : 'search'
+}
+
+/** Returns true if a call can take enough time or memory to bring a node down. It is sent to one node at a time. */
+export function isHeavy(call: NodeCall): boolean {
+  return WEIGHTS[workloadOf(call)] > 0
+}

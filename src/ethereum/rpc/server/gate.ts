@@ -1,0 +1,278 @@
+/**
+ * Backpressure for replicas and gateways: limits requests before their bodies are read.
+ *
+ * A request waits under memory pressure, when its caller has too many requests in flight, or when too many bytes
+ * of large bodies are. The server reads little from its connection meanwhile. If the request timeout passes first,
+ * its calls fail with -32002. Operator endpoints are always admitted.
+ */
+import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { type CallerKey, toCallerKey } from '#base/lib/fairness/caller-key.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from './errors.ts'
+import { isPost, json, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
+import { rpcLimits } from './limits.ts'
+import {
+  LARGE_BODY_BYTES,
+  RequestSlots,
+  type Reservation,
+  type SlotDeps,
+  type SlotOptions,
+} from './request-slots.ts'
+import { retryError } from './retry-reasons.ts'
+import type { RetryCounter } from './retry-metrics.ts'
+
+type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: string }
+
+/** Options of every role that has a gate. */
+export const gateOptions = {
+  bodyBytesMax: {
+    flag: 'max-request-size',
+    type: 'bytes',
+    default: '5MiB',
+    min: 1_024,
+    group: 'Limits',
+    help: 'Maximum size of an HTTP request body',
+    over: 'the request is rejected with HTTP 413',
+  },
+  messageBytesMax: {
+    flag: 'max-message-size',
+    type: 'bytes',
+    default: '32MiB',
+    min: 1_024,
+    max: 48 * 1024 * 1024,
+    group: 'Limits',
+    help: 'Maximum size of a WebSocket message',
+    over: 'the connection is closed with code 1009',
+  },
+  requestTimeMaxMs: {
+    flag: 'request-timeout',
+    type: 'duration',
+    default: '30s',
+    min: 100,
+    max: 300_000,
+    group: 'Limits',
+    help: 'Timeout of a request, including the time that it waits in queues',
+    over: 'unfinished calls fail with -32002',
+  },
+  callerRequestsMax: {
+    flag: 'max-in-flight-per-caller',
+    type: 'integer',
+    default: '512',
+    min: 1,
+    max: 100_000,
+    group: 'Limits',
+    help: 'Maximum number of concurrent requests per caller (an IPv4 address or an IPv6 /64). Behind a proxy, set --trusted-proxies',
+    over: 'further requests wait, but light reads may use an eighth more',
+  },
+  trustedProxies: {
+    flag: 'trusted-proxies',
+    type: 'list',
+    default: '127.0.0.1,::1',
+    value: 'cidr,...',
+    group: 'Limits',
+    help: 'Addresses and networks of proxies whose X-Forwarded-For header identifies the caller',
+  },
+} as const
+
+/** A wait at the gate. See `HttpGate`. */
+type Wait = Promise<number | RpcHttpResponse<string>>
+
+/** Implements `HttpGate` (base/io/net/http.ts) for JSON-RPC. */
+export interface RpcGate {
+  enter(head: Head): Wait | undefined
+  grown(head: Head, bodyBytes: number): Wait | undefined
+  arrived(head: Head, body: Uint8Array): void
+  isShort(wantedBytes: number): boolean
+  left(head: Head): void
+  shed(): string
+  clientOf(head: Head): CallerKey
+  /** Returns the gate for the messages of a WebSocket that was opened by this request. */
+  messagesOf(head: Head): MessageGate
+  readonly resize: RequestSlots['resize']
+}
+
+/** An admitted message. */
+export interface GateEntry {
+  readonly waitedMs: number
+  /** Call it once, when the message has been handled. */
+  leave(): void
+}
+
+export interface MessageGate {
+  readonly client: CallerKey
+  /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
+  enter(message: Uint8Array, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
+  /** Admits a message of light reads ahead of those that wait, if a spare slot is free. */
+  enterLight(message: Uint8Array): GateEntry | undefined
+  /**
+   * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns undefined if it
+   * is admitted.
+   */
+  subscribe(callBytes: number): RpcError | undefined
+  ended(callBytes: number): void
+}
+
+const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
+/** The response for a large body for which there was no room even after its timeout, so that its ids are unknown. */
+const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
+const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
+const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
+const SUBSCRIPTION_BYTES = 512
+
+/**
+ * Creates the admission gate of one server. Callers are identified by IP address, or by X-Forwarded-For
+ * behind a trusted proxy.
+ *
+ * @throws Fault options/invalid if `trustedProxies` is malformed
+ */
+export function createGate(
+  options: SlotOptions & {
+    readonly bodyBytesMax: number
+    /** Default: none. */
+    readonly trustedProxies?: readonly string[]
+  },
+  deps: SlotDeps & { readonly countRetry?: RetryCounter },
+): RpcGate {
+  const { trustedProxies = [] } = options
+  const nameOf = createCallerResolver(trustedProxies)
+  if (nameOf === undefined)
+    throw new Fault(
+      'options/invalid',
+      `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
+    )
+  const slots = new RequestSlots(options, deps)
+  const subscriptions = new SubscriptionQuota()
+  /** The requests that took the slow path. All others hold just a slot. */
+  const reservations = new Map<Head, Reservation>()
+  const reserve = (head: Head): Reservation => {
+    const reservation = reservations.get(head) ?? slots.reserve(nameOf(head))
+    reservations.set(head, reservation)
+    return reservation
+  }
+  /** The requests of the fast path whose chunked body has become large. */
+  const outgrown = new WeakSet<Head>()
+  /** For each request that was light enough for a spare slot, the function that frees it. */
+  const onSpare = new WeakMap<Head, () => void>()
+  return {
+    enter(head) {
+      if (!isPost(head)) return undefined
+      // The HTTP server rejects a longer body with its own error.
+      const declared = head.headers['content-length'] ?? ''
+      const length =
+        declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
+      if (length <= LARGE_BODY_BYTES && slots.tryEnter(nameOf(head))) return undefined
+      const reservation = reserve(head)
+      // After a timeout the body is still read, so that the handler can respond to each of its calls.
+      return reservation
+        .enter(length)
+        .then((hasEntered) =>
+          hasEntered || length <= LARGE_BODY_BYTES ? reservation.waitedMs : readLate(reservation, length),
+        )
+    },
+    arrived(head, body) {
+      const reservation = reservations.get(head)
+      const leave = reservation?.isQueued ? slots.tryEnterLight(nameOf(head), body) : undefined
+      if (leave === undefined) return
+      onSpare.set(head, leave)
+      reservation?.end()
+    },
+    isShort: deps.isShort,
+    grown(head, bodyBytes) {
+      if (!isPost(head) || bodyBytes <= LARGE_BODY_BYTES) return undefined
+      if (!reservations.has(head)) outgrown.add(head)
+      const reservation = reserve(head)
+      if (reservation.bodyBytes > 0) return undefined
+      if (reservation.hasTimedOut) return readLate(reservation, options.bodyBytesMax)
+      // Reserve the maximum at once. Bodies that waited for each piece could fill the limit without any finishing.
+      return reservation
+        .acquireBytes(options.bodyBytesMax)
+        .then((isAcquired) =>
+          isAcquired ? reservation.waitedMs : readLate(reservation, options.bodyBytesMax),
+        )
+    },
+    left(head) {
+      if (!isPost(head)) return
+      const reservation = reservations.size === 0 ? undefined : reservations.get(head)
+      if (reservation === undefined || outgrown.delete(head)) slots.leave(nameOf(head))
+      if (reservation === undefined) return
+      reservations.delete(head)
+      reservation.end()
+      onSpare.get(head)?.()
+    },
+    shed() {
+      const text = errorText('null', retryError('request_buffers'))
+      deps.countRetry?.(text)
+      return text
+    },
+    clientOf: (head) => toCallerKey(nameOf(head)),
+    messagesOf: (head) => messageGate(nameOf(head), slots, subscriptions),
+    resize: (capacities) => slots.resize(capacities),
+  }
+}
+
+async function readLate(reservation: Reservation, bytes: number): Wait {
+  const hasRoom = reservation.hasTimedOut && (await reservation.acquireLateBytes(bytes))
+  return hasRoom ? reservation.waitedMs : UNREAD_TIMED_OUT
+}
+
+function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
+  const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
+  const enterLight = (message: Uint8Array): GateEntry | undefined => {
+    const leave = slots.tryEnterLight(name, message)
+    return leave && { waitedMs: 0, leave }
+  }
+  return {
+    client: toCallerKey(name),
+    enter: (message, signal) =>
+      message.length <= LARGE_BODY_BYTES && slots.tryEnter(name)
+        ? atOnce
+        : (enterLight(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
+    enterLight,
+    subscribe: (callBytes) => subscriptions.add(name, callBytes),
+    ended: (callBytes) => subscriptions.remove(name, callBytes),
+  }
+}
+
+async function waitToEnter(
+  reservation: Reservation,
+  bytes: number,
+  signal: AbortSignal,
+): Promise<GateEntry | undefined> {
+  const leave = (): void => reservation.end()
+  signal.addEventListener('abort', leave)
+  const hasEntered = !signal.aborted && (await reservation.enter(bytes))
+  signal.removeEventListener('abort', leave)
+  if (hasEntered) return { waitedMs: reservation.waitedMs, leave }
+  leave()
+  return undefined
+}
+
+/** Counts the memory of open subscriptions, by caller and in total. */
+class SubscriptionQuota {
+  readonly #bytesByCaller = new Map<string, number>()
+  #bytes = 0
+
+  add(name: string, callBytes: number): RpcError | undefined {
+    const bytes = SUBSCRIPTION_BYTES + callBytes
+    if (bytes > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+      return {
+        code: CODE.invalidParams,
+        message: `subscription too large (max ${CLIENT_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
+      }
+    const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
+    if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+      return retryError('subscription_limit', 'from this caller, or their filters are too large')
+    if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX) return retryError('subscription_limit')
+    this.#bytesByCaller.set(name, own)
+    this.#bytes += bytes
+    return undefined
+  }
+
+  remove(name: string, callBytes: number): void {
+    const bytes = SUBSCRIPTION_BYTES + callBytes
+    const own = (this.#bytesByCaller.get(name) ?? 0) - bytes
+    this.#bytes -= bytes
+    if (own > 0) this.#bytesByCaller.set(name, own)
+    else this.#bytesByCaller.delete(name)
+  }
+}

@@ -1,0 +1,107 @@
+/** Limits of JSON-RPC requests, enforced by gateways and replicas alike. */
+import type { LimitTable } from '#base/lib/limit.ts'
+
+export const rpcLimits = {
+  bodyDepthMax: {
+    value: 128, // as in reth
+    unit: 'levels',
+    what: 'nesting depth of a request body',
+    over: 'rejected with -32600',
+  },
+  bodyValuesMax: {
+    value: 200_000,
+    unit: 'values',
+    what: 'JSON values in a request body, if it has fewer than 8 bytes for each',
+    over: 'rejected with -32600',
+  },
+  receiptHashesMax: {
+    value: 200, // as in geth
+    unit: 'transactions',
+    what: 'transaction hashes in one receipts subscription',
+    over: 'rejected with -32000',
+  },
+  storageSlotsMax: {
+    value: 1_024, // as in geth
+    unit: 'values',
+    what: 'slots in one eth_getStorageValues',
+    over: 'rejected with -38026',
+  },
+  proofKeysMax: {
+    value: 1_024, // as in geth
+    unit: 'values',
+    what: 'slots in one eth_getProof',
+    over: 'rejected with -32602',
+  },
+  gethTraceFilterBlocksMax: {
+    value: 1_000, // as in geth
+    unit: 'blocks',
+    what: "blocks in one trace_filter in geth's format, unless --max-trace-filter-blocks is set",
+    over: 'rejected with -32602',
+  },
+  gethTraceFilterTracesMax: {
+    value: 10_000, // as in geth
+    unit: 'values',
+    what: "traces that one trace_filter returns in geth's format",
+    over: 'rejected with -32000; page with count and after',
+  },
+  gethTracedCallsMax: {
+    value: 10_000, // as in geth
+    unit: 'calls',
+    what: "calls in one trace_callMany in geth's format",
+    over: 'rejected with -38026',
+  },
+  simulatedBlocksMax: {
+    value: 256, // as in geth
+    unit: 'blocks',
+    what: 'blocks in one eth_simulateV1, including those that fill gaps',
+    over: 'rejected with -38026',
+  },
+  simulatedBlockCallsMax: {
+    value: 5_000, // as in geth
+    unit: 'calls',
+    what: 'calls in one block of an eth_simulateV1',
+    over: 'rejected with -38026',
+  },
+  simulatedCallsMax: {
+    value: 10_000, // as in geth
+    unit: 'calls',
+    what: 'calls in one eth_simulateV1 or eth_callMany',
+    over: 'rejected with -38026',
+  },
+  simulatedBytesMax: {
+    value: 16 * 1024 * 1024, // more than twice as much as JSON
+    unit: 'bytes',
+    what: 'return data and logs of one eth_simulateV1 or eth_callMany',
+    over: 'rejected with -32003',
+  },
+  traceTimeoutMs: {
+    value: 5_000, // as in geth
+    unit: 'ms',
+    what: 'default time to trace one transaction, except a mined one in trace_*',
+    over: 'rejected with -32000, `execution timeout`',
+  },
+  largeBodiesBytesMax: {
+    value: 64 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'total size of the request bodies over 64 KiB that are in progress',
+    over: 'a further one waits',
+  },
+  callerLargeBodiesBytesMax: {
+    value: 16 * 1024 * 1024,
+    unit: 'bytes',
+    what: "total size of one caller's request bodies over 64 KiB that are in progress",
+    over: 'a further one waits',
+  },
+  callerSubscriptionsBytesMax: {
+    value: 16 * 1024 * 1024,
+    unit: 'bytes',
+    what: "size of one caller's subscriptions: their request texts, with slots at full length, plus 512 bytes each",
+    over: 'a further one is rejected with -32005',
+  },
+  subscriptionsBytesMax: {
+    value: 128 * 1024 * 1024, // they take about four times as much memory
+    unit: 'bytes',
+    what: 'size of all subscriptions, counted in the same way',
+    over: 'a further one is rejected with -32005',
+  },
+} as const satisfies LimitTable

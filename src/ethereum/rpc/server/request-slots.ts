@@ -1,0 +1,259 @@
+/**
+ * The requests that a gate has let in: a slot for each, by caller, and the bytes of large bodies. A request that
+ * finds no room waits for it until its deadline. Each caller has spare slots for light reads, so that these need not
+ * wait behind its slow calls.
+ *
+ * Every request acquires in the same order (slot, the caller's bytes, all bytes, memory), so waits cannot deadlock.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import { MEMORY_POLL_INTERVAL_MS } from '#base/io/memory-guard.ts'
+import { type CallerKey, toCallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import { readBody } from './envelope.ts'
+import { rpcLimits } from './limits.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+
+/** Size above which a body counts towards the limits for large bodies. */
+export const LARGE_BODY_BYTES = 64 * 1024
+/** Spare slots, as a share of `callerRequestsMax`. */
+const SPARE_SHARE = 1 / 8
+/** A longer body gets no spare slot. */
+const LIGHT_BODY_BYTES = 4 * 1024
+/** Large bodies that are read after their timeout, only for the ids of their calls, and the wait for that. */
+const LATE_BYTES_MAX = 16 * 1024 * 1024
+const LATE_WAIT_MS = 5_000
+
+export type WaitReason = 'memory' | 'caller_limit' | 'body_limit'
+
+export interface SlotDeps {
+  readonly clock: Clock
+  /** Returns true under memory pressure. */
+  readonly isShort: (wantedBytes?: number) => boolean
+  /** Called each time that a request starts to wait. */
+  readonly onWait: (reason: WaitReason) => void
+}
+
+export interface SlotOptions {
+  readonly callerRequestsMax: number
+  readonly requestTimeMaxMs: number
+}
+
+export interface SlotUse {
+  readonly held: number
+  /** The requests that hold a slot or wait for one. */
+  readonly wanted: number
+}
+
+interface Usage {
+  readonly requests: Semaphore
+  bodyBytes?: Semaphore
+  spare?: Semaphore
+  /** The caller's requests, whether they hold a slot or not. */
+  count: number
+}
+
+interface SharedState extends SlotDeps, SlotOptions {
+  readonly bodyBytes: Semaphore
+  readonly lateBytes: Semaphore
+  /** Held by the one request that polls the memory guard for all. */
+  readonly memoryPoll: Semaphore
+}
+
+export class RequestSlots {
+  readonly #shared: SharedState
+  readonly #callers = new Map<string, Usage>()
+  /** The caller that finished last. It stays in the map because it often sends the next request. */
+  #idle = ''
+
+  constructor({ callerRequestsMax, requestTimeMaxMs }: SlotOptions, deps: SlotDeps) {
+    this.#shared = {
+      ...deps,
+      callerRequestsMax,
+      requestTimeMaxMs,
+      bodyBytes: new Semaphore(rpcLimits.largeBodiesBytesMax.value),
+      lateBytes: new Semaphore(LATE_BYTES_MAX, { fairShare: true }),
+      memoryPoll: new Semaphore(1),
+    }
+  }
+
+  /** Fast path for a small body: takes a slot if that needs no wait. `leave` returns it. */
+  tryEnter(name: string): boolean {
+    if (this.#shared.isShort()) return false
+    const usage = this.#usageOf(name)
+    if (!usage.requests.tryAcquire()) return false
+    usage.count++
+    return true
+  }
+
+  leave(name: string): void {
+    const usage = this.#usageOf(name)
+    usage.requests.release()
+    this.#forget(name, usage)
+  }
+
+  /** Takes a spare slot if one is free and the body has only light reads. Returns the function that frees it. */
+  tryEnterLight(name: string, body: Uint8Array): (() => void) | undefined {
+    const { callerRequestsMax, isShort } = this.#shared
+    const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
+    const usage = this.#callers.get(name)
+    if (usage === undefined || spareMax === 0 || isShort()) return undefined
+    const spare = (usage.spare ??= new Semaphore(spareMax))
+    if (!spare.isAvailable() || !isLight(body)) return undefined
+    spare.forceAcquire()
+    usage.count++
+    return () => {
+      spare.release()
+      this.#forget(name, usage)
+    }
+  }
+
+  /** Starts the slow path for one request. */
+  reserve(name: string): Reservation {
+    const usage = this.#usageOf(name)
+    usage.count++
+    return new Reservation({ caller: toCallerKey(name), usage }, this.#shared, () =>
+      this.#forget(name, usage),
+    )
+  }
+
+  /**
+   * Sets the number of slots of each caller that has requests, and returns how many they use.
+   *
+   * @param capacities for the callers that do not get `callerRequestsMax`
+   */
+  resize(capacities: Pick<ReadonlyMap<string, number>, 'get'>): Map<string, SlotUse> {
+    const uses = new Map<string, SlotUse>()
+    for (const [name, { requests }] of this.#callers) {
+      requests.resize(capacities.get(name) ?? this.#shared.callerRequestsMax)
+      if (requests.held > 0) uses.set(name, { held: requests.held, wanted: requests.held + requests.waiting })
+    }
+    return uses
+  }
+
+  #usageOf(name: string): Usage {
+    let usage = this.#callers.get(name)
+    if (usage !== undefined) return usage
+    usage = { requests: new Semaphore(this.#shared.callerRequestsMax), count: 0 }
+    this.#callers.set(name, usage)
+    return usage
+  }
+
+  #forget(name: string, usage: Usage): void {
+    if (--usage.count > 0 || name === this.#idle) return
+    if (this.#callers.get(this.#idle)?.count === 0) this.#callers.delete(this.#idle)
+    this.#idle = name
+  }
+}
+
+function isLight(body: Uint8Array): boolean {
+  const read = body.length <= LIGHT_BODY_BYTES ? readBody(body) : undefined
+  return (
+    read?.kind === 'calls' &&
+    read.items.every((item) => {
+      const method = item.kind === 'call' ? methodOf(item.call.method) : undefined
+      return method?.costClass === 'light' && method.repeatable
+    })
+  )
+}
+
+/** The permits of one request that may have to wait. Each method resolves to false if the wait ends without them. */
+export class Reservation {
+  /** The bytes that the body counts for. */
+  bodyBytes = 0
+  hasTimedOut = false
+  /** True while the request waits for a slot of its caller. */
+  isQueued = false
+  readonly #caller: CallerKey
+  readonly #usage: Usage
+  readonly #shared: SharedState
+  readonly #startMs: number
+  readonly #ended = new AbortController()
+  readonly #releases: (() => void)[]
+
+  constructor(of: { caller: CallerKey; usage: Usage }, shared: SharedState, onEnd: () => void) {
+    this.#caller = of.caller
+    this.#usage = of.usage
+    this.#shared = shared
+    this.#startMs = shared.clock.nowMs()
+    this.#releases = [onEnd]
+  }
+
+  /** The part of the request timeout that is used up. */
+  get waitedMs(): number {
+    return this.hasTimedOut ? this.#shared.requestTimeMaxMs : this.#shared.clock.nowMs() - this.#startMs
+  }
+
+  async enter(bodyBytes: number): Promise<boolean> {
+    this.isQueued = !this.#usage.requests.isAvailable()
+    const hasSlot = await this.#acquire(this.#usage.requests, 1, 'caller_limit')
+    this.isQueued = false
+    return (
+      hasSlot &&
+      (bodyBytes <= LARGE_BODY_BYTES || (await this.acquireBytes(bodyBytes))) &&
+      this.#waitForMemory()
+    )
+  }
+
+  async acquireBytes(bytes: number): Promise<boolean> {
+    this.bodyBytes = bytes
+    const own = (this.#usage.bodyBytes ??= new Semaphore(rpcLimits.callerLargeBodiesBytesMax.value))
+    return (
+      (await this.#acquire(own, bytes, 'body_limit')) &&
+      this.#acquire(this.#shared.bodyBytes, bytes, 'body_limit')
+    )
+  }
+
+  /** After a timeout, waits briefly for room to read a large body that will only be rejected. */
+  async acquireLateBytes(bytes: number): Promise<boolean> {
+    const { clock, lateBytes } = this.#shared
+    const [caller, { signal }] = [this.#caller, this.#ended]
+    this.bodyBytes = bytes
+    const deadline = { clock, untilMs: clock.nowMs() + LATE_WAIT_MS }
+    const outcome = await lateBytes.acquire({ caller, weight: bytes, signal, deadline })
+    return outcome === 'acquired' && this.#keep(lateBytes, bytes)
+  }
+
+  /** Ends a wait, and releases all permits. It may be called more than once. */
+  end(): void {
+    this.isQueued = false
+    this.#ended.abort('the request has ended')
+    while (this.#releases.length > 0) this.#releases.pop()?.()
+  }
+
+  async #acquire(semaphore: Semaphore, weight: number, reason: WaitReason): Promise<boolean> {
+    if (!semaphore.isAvailable(this.#caller, weight)) this.#shared.onWait(reason)
+    return (await this.#wait(semaphore, weight)) && this.#keep(semaphore, weight)
+  }
+
+  #keep(semaphore: Semaphore, weight: number): boolean {
+    this.#releases.push(() => semaphore.release(this.#caller, weight))
+    if (this.#ended.signal.aborted) this.end()
+    return !this.#ended.signal.aborted
+  }
+
+  async #waitForMemory(): Promise<boolean> {
+    const { isShort, onWait, clock, memoryPoll, requestTimeMaxMs } = this.#shared
+    if (!isShort()) return true
+    onWait('memory')
+    if (!(await this.#wait(memoryPoll, 1))) return false
+    while (isShort() && !this.#ended.signal.aborted && !this.hasTimedOut) {
+      await clock.sleep(MEMORY_POLL_INTERVAL_MS)
+      this.hasTimedOut = this.waitedMs >= requestTimeMaxMs
+    }
+    memoryPoll.release(this.#caller)
+    return !this.#ended.signal.aborted && !this.hasTimedOut
+  }
+
+  async #wait(semaphore: Semaphore, weight: number): Promise<boolean> {
+    const { clock, requestTimeMaxMs } = this.#shared
+    const deadline = { clock, untilMs: this.#startMs + requestTimeMaxMs }
+    const outcome = await semaphore.acquire({
+      caller: this.#caller,
+      weight,
+      signal: this.#ended.signal,
+      deadline,
+    })
+    this.hasTimedOut = outcome === 'timeout'
+    return outcome === 'acquired'
+  }
+}

@@ -1,0 +1,427 @@
+/**
+ * Event system for subscriptions and filters: feeds moves of the served head into the state machine
+ * (machine/subscriptions.ts) and delivers its events to consumers. A block's events are sent only after its
+ * head is served.
+ *
+ * Heads and new subscriptions are processed in arrival order. If the path between two heads is unknown, its
+ * headers are read first and later inputs wait.
+ */
+import { LRUCache } from 'lru-cache'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { compareHeads, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+import { orAborted } from '#base/lib/abort.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { EventResult } from '#ethereum/rpc/subscriptions/machine/event-queue.ts'
+import {
+  type ServedMove,
+  type ServedPosition,
+  servedPositionOf,
+} from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import {
+  createSubscriptions,
+  type SubscriptionEffect,
+  type SubscriptionFilter,
+  type LossReason,
+  type SubscriptionInput,
+} from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
+import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
+import { type Cursor, cursorAt, isAheadOf, NO_EVENT } from './resume/cursor.ts'
+import { RESUME_RESPONSE_MS, subscriptionLimits } from './limits.ts'
+import { createMachine } from './machine.ts'
+import type { EventMetrics } from './metrics.ts'
+import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
+import { replay } from './resume/replay.ts'
+import { shareReads } from './resume/shared-reads.ts'
+import { createHeadPaths, type HeadPaths } from './head-paths.ts'
+import { StateStream } from './state-changes/stream.ts'
+
+const RESUMING_MAX = subscriptionLimits.resumingMax.value
+const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
+/** Blocks without an event after which a subscription receives a fresh cursor. */
+export const CURSOR_AGE_BLOCKS_MAX = 64
+
+/** A subscription or a polled filter. */
+export interface Consumer {
+  /** Receives one event as JSON. The bytes are shared among all consumers of the event. */
+  readonly notify: (result: Uint8Array, at: Cursor) => Backpressure
+  /** Called when the consumer is closed because it would miss an event. Its user must be notified. */
+  readonly onLost: (reason: LossReason) => void
+  /** The connection that the consumer shares with others. */
+  readonly owner?: object
+  readonly client?: CallerKey
+  /**
+   * If true, the consumer also receives `NO_EVENT` at the start and periodically, so that it always has a
+   * recent cursor.
+   */
+  readonly wantsCursors?: boolean
+}
+
+type ResumeOutcome = 'resumed' | 'later' | 'unknown'
+
+interface Resumption {
+  readonly filter: SubscriptionFilter
+  readonly cursor: Cursor
+  /** `onWait` reports the subscription as resumed, although its replay has not ended. */
+  readonly consumer: Consumer & { readonly onWait: () => void }
+}
+
+export interface ChainEvents {
+  /** Records a move of the cluster's head that a replica reported. */
+  addMove(move: HeadMove): void
+  /** Records a node's recent blocks, newest first, so that the path to its head takes no reads. */
+  addChain(blocks: readonly BlockRef[]): void
+  served(head: HeadContext): void
+  /** Returns the finalized block of the served head, or undefined before the first head. */
+  finalized(): BlockRef | undefined
+  /** Returns the number of the last served head, or 0. */
+  headNumber(): number
+  /**
+   * Returns the move from one served head to a later one, or undefined if it can no longer be reconstructed.
+   */
+  findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined>
+  /** Registers a consumer for the events of every head that is served from now on. */
+  open(id: string, filter: SubscriptionFilter, consumer: Consumer): void
+  /**
+   * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
+   * Resolves when the replay ends, takes long, or has to wait for the consumer. `onLost` reports later failures.
+   *
+   * @returns `later` if the cursor's head is not served here yet, or a
+   *   member that may have a block does not respond; `unknown` if the missed blocks are too many or no longer available. In both cases the
+   *   consumer is not registered.
+   */
+  resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome>
+  close(id: string): void
+  readonly stateChanges: Pick<StateStream, 'open' | 'resume' | 'close'>
+}
+
+export interface ChainEventsDeps {
+  readonly request: BodyRequester
+  /** Returns true while a member that is away may have a block that the others lack. */
+  readonly hasOutage?: () => boolean
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: EventMetrics
+}
+
+/**
+ * A consumer with its queue, as passed to the broadcast, so that a notification costs only one lookup of its
+ * id.
+ */
+interface Entry extends Pick<Consumer, 'notify' | 'onLost' | 'wantsCursors'> {
+  readonly id: string
+  /** Undefined once the consumer is closed. */
+  queue: OwnerQueue<Entry | undefined, Cursor> | undefined
+}
+
+type Input =
+  | ServedPosition
+  | (SubscriptionInput & { readonly kind: 'closed' })
+  /** `onStart` receives the last head that precedes the consumer's events. */
+  | (SubscriptionInput & { readonly kind: 'opened'; onStart?(at: ServedPosition | undefined): void })
+
+/**
+ * Creates the event system of a gateway or replica. It reads headers and receipts through `request`, and runs
+ * until `scope` closes.
+ */
+export function createChainEvents(deps: ChainEventsDeps, scope: Scope): ChainEvents {
+  const events = new EventSystem(deps, scope)
+  // A plain object, because wrappers copy the methods that they do not change.
+  return {
+    addMove: (move) => events.addMove(move),
+    addChain: (blocks) => events.addChain(blocks),
+    served: (head) => events.served(head),
+    finalized: () => events.finalized(),
+    headNumber: () => events.headNumber(),
+    findMove: (from, to) => events.findMove(from, to),
+    open: (id, filter, consumer) => events.open(id, filter, consumer),
+    resume: (id, filter, consumer, cursor) => events.resume(id, filter, consumer, cursor),
+    close: (id) => events.close(id),
+    stateChanges: events.stateChanges,
+  }
+}
+
+class EventSystem implements ChainEvents {
+  readonly stateChanges: StateStream
+  readonly #deps: ChainEventsDeps
+  readonly #scope: Scope
+  readonly #blocks: BlockReader
+  readonly #missedBlocks: Pick<BlockReader, 'part'>
+  readonly #paths: HeadPaths
+  readonly #consumers = new Map<string, Entry>()
+  #last: ServedPosition | undefined
+  /** The recent node heads by hash. Their cursors have no step, so only this orders them after a reorg to a shorter branch. */
+  readonly #nodeHeads = new LRUCache<string, ServedPosition>({
+    max: subscriptionLimits.replayBlocksMax.value,
+  })
+  #finalizedBlock: BlockRef | undefined
+  #inbox: Input[] = []
+  #isFinding = false
+  #renewedAtNumber = Number.NEGATIVE_INFINITY
+  readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
+  /** The owner of each replay that was reported as resumed before it ended. */
+  readonly #pausedReplays = new Map<string, Consumer['owner']>()
+  /** Ends the wait of each consumer that is queued for a replay. */
+  readonly #queuedResumes = new Map<string, AbortController>()
+  /** Encodes a result once for all the deliveries that share it. */
+  readonly #encoded = new WeakMap<EventResult, BroadcastEvent<Cursor>>()
+  readonly #broadcast: Broadcast<Entry | undefined, Cursor>
+  readonly #dispatch: (input: SubscriptionInput) => void
+
+  constructor(deps: ChainEventsDeps, scope: Scope) {
+    this.#deps = deps
+    this.#scope = scope
+    this.#blocks = createBlockReader(deps, scope.signal)
+    this.#missedBlocks = shareReads(this.#blocks, deps.clock)
+    this.#paths = createHeadPaths(this.#blocks)
+    const onCountChange = (): void => this.#countSubscriptions()
+    const request: BodyRequester = (body, signal, client) => deps.request(body, signal, client, 'state')
+    const blocks = createBlockReader({ ...deps, request }, scope.signal)
+    this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
+    this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
+      queueOf: (entry) => entry?.queue,
+      deliver: (entry, result, at) => entry?.notify(result, at),
+      onOverflow: (entry) => {
+        const { id, onLost } = entry as Entry
+        this.close(id)
+        onLost('slow')
+      },
+    })
+    this.#dispatch = createMachine(
+      createSubscriptions(),
+      { blocks: this.#blocks, scope },
+      {
+        notify: (effect) => this.#notify(effect),
+        lose: (effect) => this.#lose(effect),
+        idle: () => this.#renewCursors(),
+      },
+    )
+    scope.defer(() => {
+      this.#inbox = []
+    })
+  }
+
+  /** Registers a consumer, and resolves with the last head that precedes its events. */
+  #register(id: string, filter: SubscriptionFilter, consumer: Consumer): Promise<ServedPosition | undefined> {
+    const { promise, resolve } = Promise.withResolvers<ServedPosition | undefined>()
+    const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
+    this.#consumers.set(id, { id, notify, onLost, wantsCursors, queue: this.#broadcast.queueOf(owner) })
+    this.#countSubscriptions()
+    const onStart = (at: ServedPosition | undefined): void => {
+      if (at !== undefined && wantsCursors && this.#consumers.has(id)) void notify(NO_EVENT, cursorAt(at))
+      resolve(at)
+    }
+    this.#inbox.push({ kind: 'opened', id, filter, onStart })
+    this.#processInbox()
+    return promise
+  }
+
+  #remove(id: string): boolean {
+    const entry = this.#consumers.get(id)
+    if (entry !== undefined) entry.queue = undefined
+    const isOpen = this.#consumers.delete(id)
+    this.#countSubscriptions()
+    return isOpen
+  }
+
+  #countSubscriptions(): void {
+    this.#deps.metrics.subscriptions.set(this.#consumers.size + this.stateChanges.size)
+  }
+
+  #processInbox(): void {
+    while (!this.#isFinding) {
+      const next = this.#inbox.shift()
+      if (next === undefined) return
+      if ('kind' in next) {
+        this.#dispatch(next)
+        if (next.kind === 'opened') next.onStart?.(this.#last)
+        continue
+      }
+      const from = this.#last
+      this.#last = next
+      if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
+      if (from === undefined) this.#renewCursors()
+      if (from === undefined || this.#consumers.size === 0) continue
+      const known = this.#paths.findCached(from, next)
+      if (known !== undefined) this.#dispatch({ kind: 'moved', ...known })
+      else {
+        this.#isFinding = true
+        this.#scope.spawn('find the path between two heads', async () => {
+          const found = await this.#paths.find(from, next)
+          this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
+          this.#isFinding = false
+          this.#processInbox()
+        })
+      }
+    }
+  }
+
+  addMove(move: HeadMove): void {
+    this.#paths.addMove(move)
+  }
+
+  addChain(blocks: readonly BlockRef[]): void {
+    this.#paths.addChain(blocks)
+  }
+
+  served(head: HeadContext): void {
+    this.#finalizedBlock = head.finalized
+    this.stateChanges.served(servedPositionOf(head))
+    this.#inbox.push(servedPositionOf(head))
+    this.#processInbox()
+  }
+
+  headNumber(): number {
+    return this.#last?.head.number ?? 0
+  }
+
+  finalized(): BlockRef | undefined {
+    return this.#finalizedBlock
+  }
+
+  findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined> {
+    return this.#paths.find(from, to)
+  }
+
+  open(id: string, filter: SubscriptionFilter, consumer: Consumer): void {
+    void this.#register(id, filter, consumer)
+  }
+
+  resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome> {
+    const outcome = Promise.withResolvers<ResumeOutcome>()
+    const onWait = (): void => {
+      this.#pausedReplays.set(id, consumer.owner)
+      outcome.resolve('resumed')
+    }
+    // Start in this turn, so that a `close` right after it finds the consumer.
+    const ended = this.#resume(id, { filter, cursor, consumer: { ...consumer, onWait } }, this.#scope.signal)
+    this.#scope.spawn('replay missed events', () => ended.then(outcome.resolve))
+    return outcome.promise
+  }
+
+  async #resume(
+    id: string,
+    { filter, cursor, consumer }: Resumption,
+    signal: AbortSignal,
+  ): Promise<ResumeOutcome> {
+    if (!this.#resuming.tryAcquire(consumer.client)) {
+      const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
+      if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
+    }
+    const replayed = Promise.withResolvers<void>()
+    let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
+    const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
+    const now = await orAborted(registered, signal)
+    const isEarly = now === undefined || this.#isAhead(cursor, now)
+    const unanswered = this.#blocks.unanswered()
+    const isReplayed =
+      !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
+    this.#resuming.release(consumer.client)
+    const hasWaited = this.#pausedReplays.delete(id)
+    if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
+    if (!isReplayed) this.close(id)
+    live = this.#consumers.has(id) ? consumer.notify : () => undefined
+    replayed.resolve()
+    if (isReplayed) return 'resumed'
+    return isEarly || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
+  }
+
+  #isAhead(cursor: Cursor, served: ServedPosition): boolean {
+    const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
+    return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
+  }
+
+  /** Waits for a permit to replay. Returns false if the consumer is closed first. */
+  async #waitToResume(id: string, consumer: Resumption['consumer'], signal: AbortSignal): Promise<boolean> {
+    const { client, owner, onWait } = consumer
+    // A paused replay of the same connection may be in the same batch, and keeps its permit until the response.
+    if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
+    const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
+    const closed = new AbortController()
+    this.#queuedResumes.set(id, closed)
+    const outcome = await orAborted(this.#resuming.acquire({ caller: client, signal: closed.signal }), signal)
+    patience.cancel()
+    this.#queuedResumes.delete(id)
+    if (outcome === 'acquired' && !closed.signal.aborted) return true
+    if (outcome === 'acquired') this.#resuming.release(client)
+    this.#pausedReplays.delete(id)
+    return false
+  }
+
+  /** Replays missed events for as long as the consumer is open and keeps up. Returns whether it got all. */
+  #replay(
+    id: string,
+    missed: Parameters<typeof replay>[0],
+    { notify, onLost, onWait }: Resumption['consumer'],
+  ): Promise<boolean> {
+    const { clock } = this.#deps
+    const startMs = clock.nowMs()
+    const part: BlockReader['part'] = async (...of) =>
+      this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
+    const notifyOpen: Consumer['notify'] = (result, at) => {
+      if (!this.#consumers.has(id)) return undefined
+      const backpressure = notify(result, at)
+      const tookMs = clock.nowMs() - startMs
+      if (backpressure !== undefined || tookMs >= RESUME_RESPONSE_MS) onWait()
+      if (backpressure === undefined || tookMs < LAG_MS_MAX) return backpressure
+      // The consumer can resume again from its new cursor, and meanwhile others get its share of the quota.
+      this.close(id)
+      onLost('slow')
+      return undefined
+    }
+    return replay(missed, notifyOpen, { blocks: { part }, paths: this.#paths, scope: this.#scope })
+  }
+
+  close(id: string): void {
+    this.#queuedResumes.get(id)?.abort('the consumer was closed')
+    if (!this.#remove(id)) return
+    this.#inbox.push({ kind: 'closed', id })
+    this.#processInbox()
+  }
+
+  #notify({ ids, results, event }: SubscriptionEffect & { readonly kind: 'notify' }): void {
+    this.#deps.metrics.notifications.add(ids.length * results.length)
+    const events = results.map((one) => {
+      const encoded = this.#encoded.get(one) ?? {
+        result: utf8(one.json),
+        at: { ...event, logIndex: one.logIndex ?? 0 },
+      }
+      this.#encoded.set(one, encoded)
+      return encoded
+    })
+    this.#broadcast.publish(
+      ids.map((id) => this.#consumers.get(id)),
+      events,
+    )
+  }
+
+  #lose({ ids, reason }: SubscriptionEffect & { readonly kind: 'lose' }): void {
+    this.#deps.log.warn('closing subscriptions that would miss events', {
+      subscriptions: ids.length,
+      reason,
+    })
+    for (const id of ids) {
+      const consumer = this.#consumers.get(id)
+      this.#remove(id)
+      consumer?.onLost(reason)
+    }
+  }
+
+  /**
+   * Sends fresh cursors, but only while no event is waiting for its block: a cursor must not overtake an
+   * event.
+   */
+  #renewCursors(): void {
+    if (this.#last === undefined || this.#isFinding || this.#inbox.length > 0) return
+    if (this.#last.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+    this.#renewedAtNumber = this.#last.head.number
+    const recipients = [...this.#consumers.values()].filter(({ wantsCursors }) => wantsCursors)
+    this.#broadcast.publish(recipients, [{ result: NO_EVENT, at: cursorAt(this.#last) }])
+  }
+}

@@ -1,0 +1,64 @@
+/**
+ * Finds the path between two served heads from the moves of the cluster's head, reading block headers where
+ * moves are missing.
+ *
+ * A block on the path is listed as a head unless it is known not to have been one. Nothing is known about blocks that
+ * arrived while no master was listening, or whose moves this gateway has missed.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadChange, HeadMove } from '#ethereum/chain/block/head-move.ts'
+import { createLineage } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
+import type { ServedMove, ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import type { BlockReader } from './read-block.ts'
+
+/** Headers read to connect two heads; beyond it, subscribers are disconnected with code 1013. */
+const HEADER_READS_MAX = 1_024
+/** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
+const LINEAGE_BLOCKS_MAX = 8_192
+
+export interface HeadPaths {
+  addMove(move: HeadMove): void
+  /** Records consecutive blocks, newest first. */
+  addChain(blocks: readonly BlockRef[]): void
+  /** Returns the move if all parents are known, or undefined if headers must be read first. */
+  findCached(from: ServedPosition, to: ServedPosition): ServedMove | undefined
+  /**
+   * Returns the move, reading headers as needed, or undefined if the path is too long or no longer available.
+   */
+  find(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined>
+}
+
+export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): HeadPaths {
+  const lineage = createLineage(LINEAGE_BLOCKS_MAX)
+
+  const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
+    // Prefer the position at which the block became the head: `from.position` may be a later change of
+    // finality.
+    const since = Math.min(lineage.headAt(from.head.hash) ?? from.position, from.position)
+    const wasHead = ({ hash }: BlockRef): boolean =>
+      hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since
+    return { from, to, change, heads: change.added.filter(wasHead) }
+  }
+  const find: HeadPaths['find'] = async (from, to) => {
+    for (let read = 0; read <= HEADER_READS_MAX; read++) {
+      const change = lineage.between(from.head, to.head)
+      if (!('parentless' in change)) return moveOf(change, from, to)
+      const parent = await parentOf(change.parentless)
+      if (parent === undefined) return undefined
+      lineage.addParent(change.parentless.hash, parent)
+    }
+    return undefined
+  }
+  return {
+    find,
+    addMove: lineage.addMove,
+    addChain(blocks) {
+      for (const [i, parent] of blocks.slice(1).entries())
+        lineage.addParent((blocks[i] as BlockRef).hash, parent)
+    },
+    findCached(from, to) {
+      const change = lineage.between(from.head, to.head)
+      return 'parentless' in change ? undefined : moveOf(change, from, to)
+    },
+  }
+}

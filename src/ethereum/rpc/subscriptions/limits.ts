@@ -1,0 +1,47 @@
+/** Limits of subscriptions and their notifications. */
+import type { LimitTable } from '#base/lib/limit.ts'
+
+export const subscriptionLimits = {
+  traceChainsMax: {
+    value: 1,
+    unit: 'subscriptions',
+    what: 'concurrent traceChain subscriptions per WebSocket',
+    over: 'a further one is rejected with -32005',
+  },
+  notificationLagMaxMs: {
+    value: 120_000,
+    unit: 'ms',
+    what: 'time that a WebSocket may be behind its newest notification',
+    over: 'it is closed with code 1013',
+  },
+  queuedNotificationsBytesMax: {
+    value: 256 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes; shared bytes count once',
+    over: 'the WebSocket that is furthest behind is closed with code 1013',
+  },
+  resumingMax: {
+    value: 20,
+    unit: 'subscriptions',
+    what: 'subscriptions that replay missed notifications at the same time; one caller may use 80 %',
+    over: 'a further one waits',
+  },
+  stateBacklogBytesMax: {
+    value: 8 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'events of state changes that wait for one WebSocket, for at most a minute',
+    over: 'its subscriptions to them pause, and continue without a gap once it has read these',
+  },
+  replayBlocksMax: {
+    value: 1_024,
+    unit: 'blocks',
+    what: "blocks between a subscription's cursor and the served head, except for state changes",
+    over: 'rejected with -32000; fetch the logs by range instead',
+  },
+} as const satisfies LimitTable
+
+/** After this time in a replay or in the queue for one, a subscription gets its id before the replay has ended. */
+export const RESUME_RESPONSE_MS = 5_000
+
+/** Time to read a block for subscribers; the WebSockets waiting for it are then closed with code 1013. */
+export const BLOCK_READ_TIMEOUT_MS = 30_000

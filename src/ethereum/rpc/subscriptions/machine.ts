@@ -1,0 +1,62 @@
+/**
+ * Driver of the subscription state machine (machine/subscriptions.ts): feeds it inputs and performs its
+ * effects, including block reads.
+ */
+import { unreachable } from '#base/lib/assert.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import {
+  isWaiting,
+  step,
+  type SubscriptionEffect,
+  type SubscriptionInput,
+  type Subscriptions,
+} from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
+import type { BlockReader } from './read-block.ts'
+
+export interface MachineEvents {
+  readonly notify: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
+  readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
+  /** Called after an input if no event is waiting for its block. */
+  readonly idle?: () => void
+}
+
+export function createMachine(
+  state: Subscriptions,
+  { blocks, scope }: { readonly blocks: Pick<BlockReader, 'part'>; readonly scope: Scope },
+  events: MachineEvents,
+): (input: SubscriptionInput) => void {
+  const inputs: SubscriptionInput[] = []
+
+  const perform = (effect: SubscriptionEffect): void => {
+    switch (effect.kind) {
+      case 'read': {
+        const { block, part } = effect
+        return scope.spawn(`read the ${part} of a block`, async () => {
+          const json = await blocks.part(block.hash, part)
+          const of = { block: block.hash, part }
+          dispatch(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
+        })
+      }
+      case 'notify':
+        return events.notify(effect)
+      case 'lose':
+        return events.lose(effect)
+      default:
+        return unreachable(effect, 'subscription effect')
+    }
+  }
+  /**
+   * A consumer may close others during delivery. Such re-entrant inputs are queued, so that no event
+   * overtakes another.
+   */
+  const dispatch = (input: SubscriptionInput): void => {
+    inputs.push(input)
+    if (inputs.length > 1) return
+    for (let next: SubscriptionInput | undefined = input; next !== undefined; next = inputs[0]) {
+      for (const effect of step(state, next)) perform(effect)
+      inputs.shift()
+    }
+    if (!isWaiting(state)) events.idle?.()
+  }
+  return dispatch
+}

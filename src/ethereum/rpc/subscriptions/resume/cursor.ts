@@ -1,0 +1,110 @@
+/**
+ * Subscription cursors: the position of a notification among all events, encoded as a string for the caller.
+ * Any gateway of the cluster can resume after a cursor, because the events between two served heads follow
+ * from their blocks alone, in a fixed order.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockChange, ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import { invalidArgument } from '#ethereum/rpc/decode/geth-hex.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { failed, type RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
+
+export interface Cursor extends BlockChange {
+  /** The served heads between which the event lies. */
+  readonly from: ServedPosition
+  readonly to: ServedPosition
+  /** 0 for an event that concerns a whole block. */
+  readonly logIndex: number
+}
+
+/** Returns the cursor that follows all events up to and including this head. */
+export function cursorAt(served: ServedPosition): Cursor {
+  return { from: served, to: served, block: served.head, isRemoved: false, logIndex: AFTER_ALL_LOGS }
+}
+export const AFTER_ALL_LOGS = 999_999_999
+
+/** Returns the lowest block number in a cursor, from which resuming it may read. */
+export function oldestBlockOf({ from, to, block }: Cursor): number {
+  return Math.min(from.head.number, to.head.number, block.number)
+}
+
+/** Returns true if a cursor is from a later head than the served one. Node heads share a position. */
+export function isAheadOf(served: ServedPosition, { to }: Cursor): boolean {
+  const byPosition = isNodeHead(served) ? 0 : to.position - served.position
+  return (byPosition || to.head.number - served.head.number) > 0
+}
+
+/** The result of a notification that carries only a cursor. */
+export const NO_EVENT = new Uint8Array(0)
+
+/** Encodes a cursor as the string that callers receive. {@link parseCursor} is the inverse. */
+export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): string {
+  const blocks = [from.head, to.head, block].map(({ number, hash }) => `${number}${hash}`)
+  return [from.position, to.position, isRemoved ? 0 : 1, logIndex, ...blocks].join('-')
+}
+
+const BLOCK = '(\\d{1,15})(0x[0-9a-f]{64})'
+const TEXT = new RegExp(`^(\\d{1,16})-(\\d{1,16})-([01])-(\\d{1,9})-${BLOCK}-${BLOCK}-${BLOCK}$`)
+
+/** Parses the output of {@link cursorText}. Returns undefined for any other string. */
+export function parseCursor(text: string): Cursor | undefined {
+  const [, from, to, added, logIndex, ...blocks] = TEXT.exec(text) ?? []
+  if (blocks.length === 0) return undefined
+  const block = (at: number): BlockRef => ({
+    number: Number(blocks[2 * at]),
+    hash: blocks[2 * at + 1] as BlockHash,
+  })
+  return {
+    from: { position: Number(from), head: block(0) },
+    to: { position: Number(to), head: block(1) },
+    block: block(2),
+    isRemoved: added === '0',
+    logIndex: Number(logIndex),
+  }
+}
+
+/**
+ * Compares two events between the same heads. Removed blocks precede added ones, and each group is ordered
+ * oldest first.
+ */
+export function isAfter(event: Cursor, other: Cursor): boolean {
+  if (event.isRemoved !== other.isRemoved) return other.isRemoved
+  if (event.block.number !== other.block.number) return event.block.number > other.block.number
+  return event.logIndex > other.logIndex
+}
+
+/**
+ * Decodes parameter `index` as a cursor.
+ *
+ * @throws RpcFailure if it is not a valid cursor
+ */
+export function cursorParam(text: string, index: number): Cursor {
+  const cursor = parseCursor(text)
+  if (cursor === undefined) throw invalidArgument(index, 'not a valid subscription or page cursor')
+  return cursor
+}
+
+/**
+ * Decodes parameter `index` as a cursor of state changes, which always follows a whole block.
+ *
+ * @throws RpcFailure if it is not such a cursor
+ */
+export function stateCursorParam(text: string, index: number): Cursor {
+  const cursor = cursorParam(text, index)
+  if (cursorText(cursorAt(cursor.to)) !== text)
+    throw invalidArgument(
+      index,
+      'not a cursor of state changes: pass one from their subscription or their pages',
+    )
+  return cursor
+}
+
+/**
+ * Creates the error for a cursor that can no longer be resumed. It includes the finalized block, because logs
+ * up to that block never change and the caller can restart there. The caller may hold logs of a removed block below it.
+ */
+export function unknownCursor({ number, hash }: BlockRef): RpcFailure {
+  const message = `unknown or expired cursor: discard the logs above the last block that you knew to be finalized, fetch them again by range up to the finalized block ${number}, then resume from there`
+  return failed('server', message, { finalized: { number: quantityText(number), hash } })
+}

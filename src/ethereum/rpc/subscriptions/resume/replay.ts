@@ -1,0 +1,73 @@
+/**
+ * Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. A block
+ * is read only when the consumer has taken the events of the previous one.
+ */
+import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import { createMachine } from '#ethereum/rpc/subscriptions/machine.ts'
+import type { BlockReader } from '#ethereum/rpc/subscriptions/read-block.ts'
+import type { HeadPaths } from '#ethereum/rpc/subscriptions/head-paths.ts'
+import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import {
+  createSubscriptions,
+  type SubscriptionFilter,
+} from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
+import { type Cursor, isAfter } from './cursor.ts'
+
+export interface ReplayDeps {
+  readonly blocks: Pick<BlockReader, 'part'>
+  readonly paths: Pick<HeadPaths, 'find'>
+  readonly scope: Scope
+}
+
+/** Id of the only consumer of the replay's state machine. */
+const ID = ''
+
+/**
+ * Passes each missed event to `notify`, in order.
+ *
+ * @returns false if the path or one of its blocks is no longer available, or there are too many blocks
+ */
+export async function replay(
+  missed: { readonly filter: SubscriptionFilter; readonly cursor: Cursor; readonly until: ServedPosition },
+  notify: (result: Uint8Array, at: Cursor) => Backpressure,
+  { blocks, paths, scope }: ReplayDeps,
+): Promise<boolean> {
+  const { filter, cursor, until } = missed
+  const first = await paths.find(cursor.from, cursor.to)
+  const second = first && (await paths.find(cursor.to, until))
+  if (first === undefined || second === undefined) return false
+  const changed = [first, second].flatMap(({ change }) => [...change.removed, ...change.added])
+  if (changed.length > subscriptionLimits.replayBlocksMax.value) return false
+
+  const { promise, resolve } = Promise.withResolvers<boolean>()
+  let isQueued = false
+  let sending = Promise.resolve()
+  const part: BlockReader['part'] = async (...of) => {
+    await sending
+    return blocks.part(...of)
+  }
+  const dispatch = createMachine(
+    createSubscriptions(0),
+    { blocks: { part }, scope },
+    {
+      notify({ event, results }) {
+        sending = sending.then(async () => {
+          for (const { json, logIndex = 0 } of results) {
+            const at = { ...event, logIndex }
+            if (event.to !== first.to || isAfter(at, cursor)) await notify(utf8(json), at)
+          }
+        })
+      },
+      lose: () => resolve(false),
+      idle: () => isQueued && resolve(sending.then(() => true)),
+    },
+  )
+  dispatch({ kind: 'opened', id: ID, filter })
+  dispatch({ kind: 'moved', ...first })
+  isQueued = true
+  dispatch({ kind: 'moved', ...second })
+  return promise
+}

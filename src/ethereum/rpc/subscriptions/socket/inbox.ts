@@ -1,0 +1,162 @@
+/**
+ * Starts the messages of one WebSocket in order, as far as the gate and the connection's window allow. The others
+ * wait here, and the server stops reading when they pile up. A message's timeout starts when it is next in line.
+ * Light reads may overtake the others, on the caller's spare slots.
+ *
+ * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are large
+ * or slow, so that a burst neither fills the memory with responses nor times out in the queues behind the gateway.
+ */
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { ServedWebSocket } from '#base/io/net/web-socket.ts'
+import type { GateEntry, MessageGate } from '#ethereum/rpc/server/gate.ts'
+
+export const WINDOW_INITIAL = 64
+const WINDOW_MIN = 16
+/** Above any sensible `--max-in-flight-per-caller`, which is the real limit. */
+const WINDOW_MAX = 4_096
+/** The window is kept so small that its responses would have this size if all were like the last one. */
+const WINDOW_BYTES = 32 * 1024 * 1024
+/** A response that takes longer halves the window. */
+const SLOW_MS = 5_000
+/** After this long without a response the window doubles: its calls wait for something, such as a block. */
+const STALL_MS = 1_000
+/** After this long without a request the window starts over, because the next burst may be of other calls. */
+const IDLE_MS = 1_000
+/** A backlog yields to the event loop after this time slice, since a replica responds without waiting. */
+const SLICE_MS = 10
+/** The memory of a waiting message beyond its bytes. */
+const MESSAGE_BYTES = 128
+
+export interface InboxDeps {
+  readonly socket: Pick<ServedWebSocket, 'setBacklog' | 'unreadBytes'>
+  readonly gate: Pick<MessageGate, 'enter' | 'enterLight'>
+  readonly clock: Clock
+  /** Aborted when the connection is lost. */
+  readonly signal: AbortSignal
+  /**
+   * Handles a message, and resolves to the size of its response. It must not reject.
+   *
+   * @param entry undefined if the message has timed out at the gate
+   */
+  handle(message: Uint8Array, entry: GateEntry | undefined): Promise<number>
+  /** Called when the last message has been handled. */
+  onIdle(): void
+}
+
+export class Inbox {
+  readonly #deps: InboxDeps
+  /** The waiting messages are those of `#front`, which is reversed, and then those of `#back`. */
+  #front: Uint8Array[] = []
+  #back: Uint8Array[] = []
+  #waitingBytes = 0
+  #inFlight = 0
+  #window = WINDOW_INITIAL
+  /** True while the next message waits at the gate or for a new time slice. */
+  #isPaused = false
+  #isClosed = false
+  #respondedMs = 0
+  #sliceEndsMs = 0
+  #stallTimer: Timer | undefined
+
+  constructor(deps: InboxDeps) {
+    this.#deps = deps
+  }
+
+  get isIdle(): boolean {
+    return this.#inFlight === 0 && this.#waitingBytes === 0
+  }
+
+  add(message: Uint8Array): void {
+    if (this.#isClosed) return
+    if (this.#waitingBytes === 0) {
+      const nowMs = this.#deps.clock.nowMs()
+      if (this.#inFlight === 0 && nowMs - this.#respondedMs > IDLE_MS) this.#window = WINDOW_INITIAL
+      if (this.#inFlight < this.#window) return this.#admit(message, nowMs)
+      this.#sliceEndsMs = nowMs + SLICE_MS
+    }
+    if (this.#overtake(message)) return
+    this.#back.push(message)
+    this.#count(message, 1)
+    this.#watchForStall()
+  }
+
+  /** Discards the waiting messages. */
+  close(): void {
+    this.#isClosed = true
+    this.#front = []
+    this.#back = []
+    this.#stallTimer?.cancel()
+    this.#deps.socket.setBacklog?.((this.#waitingBytes = 0))
+  }
+
+  /** Starts a message of light reads out of turn. Returns false if it has to wait like any other. */
+  #overtake(message: Uint8Array): boolean {
+    const entry = this.#deps.gate.enterLight(message)
+    if (entry !== undefined) this.#start(message, entry, this.#deps.clock.nowMs())
+    return entry !== undefined
+  }
+
+  #pump(): void {
+    const { clock } = this.#deps
+    while (this.#waitingBytes > 0 && !this.#isPaused && this.#inFlight < this.#window) {
+      const nowMs = clock.nowMs()
+      if (nowMs > this.#sliceEndsMs) {
+        this.#isPaused = true
+        return void clock.after(0, () => this.#resume())
+      }
+      if (this.#front.length === 0) [this.#front, this.#back] = [this.#back.reverse(), this.#front]
+      const message = this.#front.pop() as Uint8Array
+      this.#count(message, -1)
+      this.#admit(message, nowMs)
+    }
+    this.#watchForStall()
+  }
+
+  #resume(): void {
+    this.#isPaused = false
+    this.#sliceEndsMs = this.#deps.clock.nowMs() + SLICE_MS
+    this.#pump()
+  }
+
+  #admit(message: Uint8Array, nowMs: number): void {
+    const entry = this.#deps.gate.enter(message, this.#deps.signal)
+    if (!(entry instanceof Promise)) return this.#start(message, entry, nowMs)
+    this.#isPaused = true
+    this.#count(message, 1)
+    void entry.then((late) => {
+      if (this.#isClosed) return late?.leave()
+      this.#count(message, -1)
+      this.#start(message, late, this.#deps.clock.nowMs())
+      this.#resume()
+    })
+  }
+
+  #start(message: Uint8Array, entry: GateEntry | undefined, startMs: number): void {
+    this.#inFlight++
+    void this.#deps.handle(message, entry).then((responseBytes) => {
+      entry?.leave()
+      this.#inFlight--
+      this.#respondedMs = this.#deps.clock.nowMs()
+      const next = this.#respondedMs - startMs > SLOW_MS ? this.#window / 2 : this.#window + 1
+      this.#window = Math.max(WINDOW_MIN, Math.min(next, WINDOW_BYTES / responseBytes, WINDOW_MAX))
+      if (this.#waitingBytes > 0) this.#pump()
+      else if (this.#inFlight === 0) this.#deps.onIdle()
+    })
+  }
+
+  #watchForStall(): void {
+    if (this.#waitingBytes === 0 || this.#inFlight < this.#window) return
+    const { clock, socket } = this.#deps
+    this.#stallTimer ??= clock.after(STALL_MS, () => {
+      this.#stallTimer = undefined
+      const isStalled = clock.nowMs() - this.#respondedMs >= STALL_MS && socket.unreadBytes() === 0
+      if (isStalled) this.#window = Math.min(2 * Math.max(this.#window, this.#inFlight), WINDOW_MAX)
+      this.#pump()
+    })
+  }
+
+  #count({ length }: Uint8Array, sign: 1 | -1): void {
+    this.#waitingBytes += sign * (MESSAGE_BYTES + length)
+    this.#deps.socket.setBacklog?.(this.#waitingBytes)
+  }
+}

@@ -1,0 +1,75 @@
+/**
+ * Runs the calls of one WebSocket message in order. The session serves its subscription calls, and the body handler
+ * all others.
+ *
+ * A subscription call waits for the side effects before it, so the other calls may reach the handler in several parts.
+ * It does not wait for the reads before it: if they ran first, a block could fall between them and the subscription.
+ */
+import type { BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import type { SocketResponse } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
+
+export interface MessageResponses {
+  /** For each item, the session's own response, or undefined if the call went to the handler. */
+  readonly own: readonly (SubscriptionResponse | undefined)[]
+  /** The calls that went to the handler, and its responses. */
+  readonly others: readonly Call[]
+  readonly response: SocketResponse
+}
+
+export async function runMessage(
+  items: readonly BodyItem[],
+  handlers: {
+    readonly subscription: (call: Call) => Promise<SubscriptionResponse>
+    readonly others: (calls: readonly Call[]) => Promise<SocketResponse> | SocketResponse
+  },
+): Promise<MessageResponses> {
+  const own: (SubscriptionResponse | undefined)[] = []
+  const parts: Part[] = []
+  let waiting: Call[] = []
+  let hasSideEffect = false
+  for (const item of items) {
+    if (item.kind === 'rejected') own.push({ json: item.json, newId: undefined })
+    else if (isSubscriptionCall(item.call)) {
+      if (hasSideEffect) {
+        parts.push({ calls: waiting, response: await handlers.others(waiting) })
+        waiting = []
+        hasSideEffect = false
+      }
+      own.push(await handlers.subscription(item.call))
+    } else {
+      own.push(undefined)
+      waiting.push(item.call)
+      hasSideEffect ||= methodOf(item.call.method)?.repeatable !== true
+    }
+  }
+  if (waiting.length > 0) parts.push({ calls: waiting, response: await handlers.others(waiting) })
+  const { calls, response } = parts.length === 1 ? (parts[0] as Part) : join(parts)
+  return { own, others: calls, response }
+}
+
+interface Part {
+  readonly calls: readonly Call[]
+  readonly response: SocketResponse
+}
+
+function join(parts: readonly Part[]): Part {
+  const responses = parts.map(({ calls, response }) => {
+    if (!('error' in response)) return response
+    return {
+      jsons: calls.flatMap(({ notification, idText }) =>
+        notification ? [] : errorText(idText, response.error),
+      ),
+    }
+  })
+  const all = (name: 'free' | 'sent') => {
+    const callbacks = responses.flatMap((response) => response[name] ?? [])
+    return callbacks.length === 0 ? undefined : () => callbacks.forEach((callback) => callback())
+  }
+  return {
+    calls: parts.flatMap(({ calls }) => calls),
+    response: { jsons: responses.flatMap(({ jsons }) => jsons), free: all('free'), sent: all('sent') },
+  }
+}

@@ -1,0 +1,326 @@
+/**
+ * JSON-RPC session on one WebSocket.
+ *
+ * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
+ * are processed concurrently, as far as `inbox.ts` allows. Notifications and long responses are produced at the caller's pace, so that
+ * little waits in the socket.
+ */
+import type { Burst } from '#ethereum/chain/block/head-context.ts'
+import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.ts'
+import type { Random } from '#base/io/random.ts'
+import { type Body, type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import type { GateEntry, MessageGate, RpcGate } from '#ethereum/rpc/server/gate.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import type { WatchSyncStatus } from '#ethereum/rpc/methods/sync-status.ts'
+import {
+  type BodyHandler,
+  asMessage,
+  bodyOf,
+  type MessageText,
+  rejectionTexts,
+  textsOf,
+} from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import type { ChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
+import type { CloseReason, EventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
+import type { ClientSubscriptions, PendingEvents } from '#ethereum/rpc/subscriptions/pending-events.ts'
+import { Inbox } from './inbox.ts'
+import { runMessage } from './message-order.ts'
+import { SocketSubscriptions } from './socket-subscriptions.ts'
+import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
+
+/** The buffered starts of long responses, across all WebSockets; above it they are streamed without a buffer. */
+const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
+/** Notifications that are written before the caller has to accept them. */
+const NOTIFIED_BYTES_MAX = 32 * 1024
+/** While more than this waits for the caller, a request stays in flight until its response is written. */
+const UNREAD_BYTES_MAX = 4 * 1024 * 1024
+const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
+
+/**
+ * WebSocket close codes and reasons. The codes are from RFC 6455 §7.4.1, except 1013 (try again later) from
+ * the IANA registry.
+ */
+const CLOSE_FRAMES = {
+  slow: [1013, 'notifications are not read fast enough'],
+  missed: [1013, 'notifications were missed, subscribe again'],
+  failed: [1011, 'a request failed'],
+  draining: [1001, 'server is shutting down'],
+  malformed: [1000, ''], // as in geth: the next message may be the remainder of a malformed one
+} as const satisfies Record<CloseReason, readonly [code: number, text: string]>
+
+export interface SocketDeps {
+  readonly handle: BodyHandler
+  readonly settings: () => Pick<RpcSettings, 'batchRequestLimit' | 'logQueryLimit'>
+  /** Rewrites each message before it is read. */
+  readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
+  /**
+   * Charges the caller for a call that a subscription makes on its behalf. Returns an error to reject the
+   * call.
+   */
+  readonly charge?: (body: Uint8Array) => Promise<RpcError | undefined>
+  readonly events: ChainEvents
+  /** Undefined on a replica, which receives no pending transactions. */
+  readonly pending?: PendingEvents | undefined
+  /** Undefined on a replica. */
+  readonly clientSubscriptions?: ClientSubscriptions | undefined
+  /** The lists of the caller's API key. */
+  readonly forwardLists?: ForwardLists | undefined
+  /** The most old blocks whose logs or traces one subscription may read, from the caller's API key. */
+  readonly rangeBlocks?: () => number | undefined
+  /** Returns the error for a subscription that the gateway's lists, or these, deny. */
+  readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
+  /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
+  readonly watchSyncStatus?: WatchSyncStatus | undefined
+  /**
+   * Set on a gateway that shares its head with a group. Resolves with whether it obtains a read lease in
+   * time.
+   */
+  readonly isCurrent?: ((signal: AbortSignal) => Promise<boolean>) | undefined
+  readonly gate: RpcGate
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: EventMetrics
+}
+
+interface SessionDeps extends SocketDeps {
+  readonly bufferQuota: Semaphore
+  readonly together: WebSocketServer['batchWrites']
+  /** Sessions that queued notifications in this event loop turn. */
+  readonly notified: SocketSession[]
+}
+
+/** Extends `deps` with the state that all sessions of a server share. */
+export function sessionDeps(
+  deps: SocketDeps,
+  together: SessionDeps['together'] = (run) => run(),
+): SessionDeps {
+  return {
+    ...deps,
+    together,
+    bufferQuota: new Semaphore(BUFFERED_BYTES_MAX, { fairShare: true }),
+    notified: [],
+  }
+}
+
+type Calls = Extract<Body, { kind: 'calls' }>
+
+export class SocketSession {
+  readonly #socket: ServedWebSocket
+  readonly #gate: MessageGate
+  readonly #deps: SessionDeps
+  readonly #subscriptions: SocketSubscriptions
+  readonly #inbox: Inbox
+  readonly #disconnected = new AbortController()
+  /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
+  #sent: (() => void)[] = []
+  /** Shared by the messages that arrive in this turn. */
+  #burst: Burst | undefined
+  #isDraining = false
+  #isClosed = false
+  /** Bytes of notifications since the caller last accepted everything. */
+  #notifiedBytes = 0
+  #backpressure: Backpressure
+  /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
+  #unsent: ByteParts[] | undefined
+
+  /** @param onClose called once, when the connection is closed */
+  constructor(socket: ServedWebSocket, gate: MessageGate, deps: SessionDeps, onClose: () => void) {
+    this.#socket = socket
+    this.#gate = gate
+    this.#deps = deps
+    this.#subscriptions = new SocketSubscriptions({
+      ...deps,
+      gate,
+      send: this.#notify.bind(this),
+      canStart: deps.isCurrent && (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true),
+      onLost: (reason) => this.#close(reason === 'slow' ? 'slow' : 'missed'),
+      traces: {
+        clock: deps.clock,
+        request: (call, signal) => this.#requestFor(call, signal),
+        isReady: () => socket.unreadBytes() === 0 && socket.flushed() === undefined,
+        notify: (notification) => this.#send(notification),
+      },
+    })
+    this.#inbox = new Inbox({
+      socket,
+      gate,
+      clock: deps.clock,
+      signal: this.#disconnected.signal,
+      handle: (message, entry) => this.#onMessage(message, entry ?? TIMED_OUT),
+      onIdle: () => this.#endIfDrained(),
+    })
+    socket.onMessage((bytes) => {
+      if (!this.#isDraining) this.#inbox.add(bytes)
+      else if (!this.#isClosed) void this.#onMessage(bytes, retryError('shutting_down'))
+    })
+    socket.onDraining(() => {
+      this.#isDraining = true
+      this.#endIfDrained()
+    })
+    socket.onLost(() => {
+      this.#isClosed = true
+      this.#inbox.close()
+      this.#disconnected.abort('connection lost')
+      this.#subscriptions.closeAll()
+      onClose()
+    })
+  }
+
+  /** Handles a message, or fails its calls with an error. Returns the size of the response. */
+  async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<number> {
+    try {
+      this.#confirm()
+      const bytes = this.#deps.rewrite?.(message) ?? message
+      const body = readBody(bytes, this.#deps.settings().batchRequestLimit)
+      if (body.kind === 'rejected') {
+        this.#send([body.json])
+        if (body.json === PARSE_ERROR) this.#close('malformed')
+      } else if ('code' in entry) this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
+      else return await this.#handle(body, bytes, entry)
+    } catch (error) {
+      this.#deps.log.error('a request over a WebSocket failed', {
+        error: messageOf(error),
+        code: faultCode(error),
+      })
+      this.#close('failed') // otherwise the caller would wait for a response forever
+    }
+    return 0
+  }
+
+  async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<number> {
+    const caller = {
+      waitedMs,
+      signal: this.#disconnected.signal,
+      client: this.#gate.client,
+      burst: this.#currentBurst(),
+    }
+    const { own, others, response } = await runMessage(items, {
+      subscription: (call) => this.#subscriptions.handle(call),
+      others: (calls) =>
+        this.#deps.handle(calls.length === items.length ? bytes : bodyOf(calls, batch), caller),
+    })
+    const newIds = own.flatMap((response) => response?.newId ?? [])
+    const { texts, sent, release } = await textsOf(response, others, {
+      ...caller,
+      quota: this.#deps.bufferQuota,
+    })
+    const joined = items.flatMap((item, i): readonly MessageText[] => {
+      const mine = own[i]
+      if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
+      return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
+    })
+    for (const text of joined) this.#deps.metrics.countRetry(text)
+    const message = asMessage(joined, batch)
+    this.#send(message)
+    const flushed = this.#socket.flushed()
+    for (const notification of this.#subscriptions.release(newIds)) void this.#notify(notification)
+    if (sent !== undefined) this.#sent.push(sent)
+    this.#confirm()
+    if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
+      await flushed
+    release?.()
+    return 'next' in message ? Number.POSITIVE_INFINITY : sizeOf(message)
+  }
+
+  /**
+   * Executes a call on behalf of a subscription. It counts towards the caller's limits until its response is
+   * complete or streamed.
+   */
+  async #requestFor(call: Call, signal: AbortSignal): Promise<MessageText> {
+    const body = bodyOf([call], false)
+    const error = this.#deps.charge && (await this.#deps.charge(body))
+    if (error !== undefined) return [errorText(call.idText, error)]
+    const entry = await this.#gate.enter(body, signal)
+    if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]
+    try {
+      const caller = { signal, client: this.#gate.client, waitedMs: entry.waitedMs }
+      const response = await this.#deps.handle(body, caller)
+      const context = { ...caller, quota: this.#deps.bufferQuota }
+      const { texts, release } = await textsOf(response, [call], context)
+      release?.()
+      return asMessage(texts, false)
+    } finally {
+      entry.leave()
+    }
+  }
+
+  /**
+   * Returns the burst of this turn. A later message must not join it, because its caller may have seen a
+   * newer head elsewhere.
+   */
+  #currentBurst(): Burst {
+    if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
+    return (this.#burst ??= { head: undefined })
+  }
+
+  #confirm(): void {
+    if (this.#isClosed || this.#sent.length === 0 || this.#socket.unreadBytes() > 0) return
+    for (const sent of this.#sent.splice(0)) sent()
+  }
+
+  #send(message: MessageText): void {
+    this.#writeUnsent()
+    if (!('next' in message)) {
+      if (message.length > 0 && !this.#isClosed) this.#socket.send(message)
+    } else if (this.#isClosed) message.cancel()
+    else this.#socket.sendStream(message)
+  }
+
+  #notify(notification: ByteParts): Backpressure {
+    if (this.#isClosed) return undefined
+    this.#notifiedBytes += sizeOf(notification)
+    if (this.#unsent !== undefined) this.#unsent.push(notification)
+    else {
+      this.#unsent = [notification]
+      if (this.#deps.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+    }
+    if (this.#notifiedBytes > NOTIFIED_BYTES_MAX) this.#backpressure ??= this.#whenAccepted()
+    return this.#backpressure
+  }
+
+  async #whenAccepted(): Promise<void> {
+    await Promise.resolve() // `flushAll` runs first
+    this.#writeUnsent()
+    await this.#socket.flushed()
+    this.#notifiedBytes = 0
+    this.#backpressure = undefined
+  }
+
+  #flushAll(): void {
+    const sessions = this.#deps.notified.splice(0)
+    this.#deps.together(() => {
+      for (const session of sessions) session.#writeUnsent()
+    })
+    for (const session of sessions) if (session.#socket.flushed() === undefined) session.#notifiedBytes = 0
+  }
+
+  #writeUnsent(): void {
+    const unsent = this.#unsent
+    this.#unsent = undefined
+    if (unsent !== undefined) this.#socket.send(...unsent)
+  }
+
+  #endIfDrained(): void {
+    if (this.#isDraining && this.#inbox.isIdle) this.#close('draining')
+  }
+
+  #close(reason: CloseReason): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#inbox.close()
+    this.#writeUnsent()
+    this.#deps.metrics.disconnects.add(1, { reason })
+    this.#subscriptions.closeAll()
+    const [code, text] = CLOSE_FRAMES[reason]
+    this.#socket.close(code, text)
+  }
+}

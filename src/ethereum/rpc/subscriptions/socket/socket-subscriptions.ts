@@ -1,0 +1,373 @@
+/**
+ * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
+ * notification, so notifications are held back until that response has been sent.
+ */
+import { type ByteParts, sizeOf, toHex, utf8 } from '#base/lib/bytes.ts'
+import type { Random } from '#base/io/random.ts'
+import type { SubscriptionFilter } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
+import { splitCursorOption } from '#ethereum/rpc/decode/cursor-option.ts'
+import {
+  type SubscriptionRequest,
+  decodeSubscribe,
+  type TraceChainRequest,
+  decodeUnsubscribe,
+} from '#ethereum/rpc/decode/subscription.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import type { MessageGate } from '#ethereum/rpc/server/gate.ts'
+import { errorText, failed, resultText, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import { encodeSyncingEvent, type WatchSyncStatus } from '#ethereum/rpc/methods/sync-status.ts'
+import type { ChainEvents, Consumer } from '#ethereum/rpc/subscriptions/chain-events.ts'
+import {
+  type Cursor,
+  cursorParam,
+  cursorText,
+  NO_EVENT,
+  oldestBlockOf,
+  stateCursorParam,
+  unknownCursor,
+} from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import type { StateConsumer } from '#ethereum/rpc/subscriptions/state-changes/stream.ts'
+import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
+import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
+import type { ClientSubscriptions, PendingEvents } from '#ethereum/rpc/subscriptions/pending-events.ts'
+import {
+  openTraceChain,
+  type TraceChainDeps,
+  type TraceReader,
+} from '#ethereum/rpc/subscriptions/trace/trace-chain.ts'
+import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
+import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
+import { exceeds } from '#ethereum/chain/client-settings.ts'
+import { tooManyBlocks } from '#ethereum/rpc/server/size-errors.ts'
+import { asMessage } from '#ethereum/rpc/subscriptions/response-texts.ts'
+
+/** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
+export const HELD_BYTES_MAX = 1024 * 1024
+const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
+const ID_BYTES = 16
+const START = utf8(startOf('eth_subscription', '').slice(0, -1))
+const END = utf8('}}')
+
+export function isSubscriptionCall({ method }: Pick<Call, 'method'>): boolean {
+  return method.endsWith('_subscribe') || method.endsWith('_unsubscribe')
+}
+
+export interface SubscriptionResponse {
+  /** The response object, or undefined if the call was a notification. */
+  readonly json: string | undefined
+  /** The id of a new subscription. */
+  readonly newId: string | undefined
+}
+
+interface SubscriptionResult {
+  /** JSON text. */
+  readonly result: string
+  readonly newId: string | undefined
+}
+
+/** Also accepts pending transactions, which have no cursor. */
+type SocketConsumer = Consumer & StateConsumer & { notify(result: Uint8Array): Backpressure }
+
+export interface SocketSubscriptionsDeps {
+  readonly settings: () => Pick<RpcSettings, 'logQueryLimit'>
+  readonly events: ChainEvents
+  readonly pending?: PendingEvents | undefined
+  readonly clientSubscriptions?: ClientSubscriptions | undefined
+  readonly forwardLists?: ForwardLists | undefined
+  readonly rangeBlocks?: () => number | undefined
+  readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
+  readonly watchSyncStatus?: WatchSyncStatus | undefined
+  /**
+   * Resolves with false if other gateways may have served later heads, in which case the first events would
+   * go backwards.
+   */
+  readonly canStart?: (() => Promise<boolean>) | undefined
+  readonly random: Random
+  readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
+  readonly send: (notification: ByteParts) => Backpressure
+  readonly onLost: Consumer['onLost']
+  /** Used by `traceChain`, whose notifications are as large as responses. */
+  readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
+}
+
+/** The open subscriptions of one WebSocket. */
+export class SocketSubscriptions {
+  readonly #deps: SocketSubscriptionsDeps
+  /** The function that ends each subscription, by id. */
+  readonly #open = new Map<string, () => void>()
+  readonly #held = new HeldNotifications()
+  /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
+  readonly #tracing = new Set<string>()
+  #isClosed = false
+
+  constructor(deps: SocketSubscriptionsDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Handles a call for which `isSubscriptionCall` is true. A subscription starts immediately, but its
+   * response may be delayed.
+   */
+  async handle(call: Call): Promise<SubscriptionResponse> {
+    try {
+      const isNew = call.method.endsWith('_subscribe')
+      const { result, newId } = isNew ? await this.#subscribe(call) : this.#unsubscribe(call)
+      return { json: call.notification ? undefined : resultText(call.idText, result), newId }
+    } catch (error) {
+      if (!(error instanceof RpcFailure)) throw error
+      const json = call.notification ? undefined : errorText(call.idText, error.error)
+      return { json, newId: undefined }
+    }
+  }
+
+  /**
+   * Marks the response with these new subscription ids as sent, and returns the notifications that were held
+   * back for them.
+   */
+  release(newIds: readonly string[]): readonly ByteParts[] {
+    return newIds.flatMap((id) => this.#held.take(id))
+  }
+
+  /** Ends all subscriptions, and rejects those that a running batch has yet to start. */
+  closeAll(): void {
+    this.#isClosed = true
+    for (const id of [...this.#open.keys()]) this.#end(id)
+  }
+
+  async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
+    const { pending, clientSubscriptions, forwardLists, canStart, gate, events } = this.#deps
+    let callBytes = requestText.length // retaining the text itself would keep its whole message in memory
+    const [name]: unknown[] = method === 'eth_subscribe' && Array.isArray(given) ? given : []
+    if (typeof name === 'string' && clientSubscriptions?.has(name, forwardLists))
+      return this.#relay(clientSubscriptions, given as readonly unknown[], callBytes)
+    const { params, cursor } = splitCursorOption(given)
+    const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
+    const denial = this.#deps.denialOf?.({ method, params }, forwardLists ?? {})
+    if (denial !== undefined) throw new RpcFailure(denial)
+    const readCursor = request.kind === 'stateChanges' ? stateCursorParam : cursorParam
+    const resumeAfter = typeof cursor === 'string' ? readCursor(cursor, 1) : undefined
+    if (request.kind === 'newPendingTransactions' && pending === undefined)
+      throw failed(
+        'methodNotFound',
+        'pending transactions are not available on a replica: subscribe at a gateway',
+      )
+    const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
+    if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
+    this.#checkLimits(request, resumeAfter)
+    // A slot may be written in three characters, but is retained with 32 bytes.
+    if (request.kind === 'stateChanges')
+      callBytes = Math.max(callBytes, JSON.stringify(request.filter).length)
+    const id = this.#admit(callBytes)
+    if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
+    const wantsWaiting = request.kind === 'stateChanges' && request.wantsWaiting
+    const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined, wantsWaiting })
+    const source = request.kind === 'stateChanges' ? events.stateChanges : events
+    const stop = resumeAfter !== undefined ? () => source.close(id) : this.#start(id, request, consumer)
+    this.#open.set(id, () => {
+      stop()
+      gate.ended(callBytes)
+    })
+    if (resumeAfter !== undefined) await this.#resume(id, request as ResumableRequest, consumer, resumeAfter)
+    // Wait, so that the caller is notified of the next transaction that it sends.
+    if (request.kind === 'newPendingTransactions') await pending?.whenActive()
+    return { result: JSON.stringify(id), newId: id }
+  }
+
+  /** Counts a new subscription towards the caller's limits, and returns its id. */
+  #admit(callBytes: number): string {
+    if (this.#isClosed) throw failed('server', 'the connection is closed')
+    const rejection = this.#deps.gate.subscribe(callBytes)
+    if (rejection !== undefined) throw new RpcFailure(rejection)
+    const id = randomId(this.#deps.random)
+    this.#held.begin(id)
+    return id
+  }
+
+  async #relay(
+    source: ClientSubscriptions,
+    params: readonly unknown[],
+    callBytes: number,
+  ): Promise<SubscriptionResult> {
+    const id = this.#admit(callBytes)
+    let opened: ReturnType<ClientSubscriptions['open']> | undefined
+    this.#open.set(id, () => {
+      opened?.stop()
+      this.#deps.gate.ended(callBytes)
+    })
+    try {
+      opened = source.open(params, this.#createConsumer(id))
+      await opened.started
+    } catch (error) {
+      this.#end(id)
+      throw error
+    }
+    return { result: JSON.stringify(id), newId: id }
+  }
+
+  #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
+    const blocksMax = this.#deps.rangeBlocks?.() ?? 0
+    const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
+    if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
+      throw tooManyBlocks(blocksMax, from + 1)
+    if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
+      throw retryFailure(
+        'subscription_limit',
+        'a traceChain subscription is already running on this connection',
+      )
+  }
+
+  /** Creates the consumer that turns a subscription's events into notifications, and sends or holds them. */
+  #createConsumer(id: string, { wantsCursors = false, wantsWaiting = false } = {}): SocketConsumer {
+    const { gate, send, onLost } = this.#deps
+    // A copy this short lives on V8's heap, which halves its memory use.
+    const own = utf8(`${id}","result":`).slice()
+    let mayBeHeld = true
+    const notify = (result: Uint8Array, at?: Cursor): Backpressure => {
+      const after = !wantsCursors || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
+      const notification =
+        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
+      mayBeHeld &&= this.#held.has(id)
+      return mayBeHeld ? this.#held.add(id, notification) : send(notification)
+    }
+    // As in jsonrpsee, an error takes the place of the result. The connection's other subscriptions go on.
+    const onError = (error: RpcError): void => {
+      const notification = [startOf('eth_subscription', id), `,"error":${JSON.stringify(error)}}}`]
+      void (this.#held.has(id) ? this.#held.add(id, notification) : send(notification))
+      this.#open.get(id)?.()
+      this.#open.delete(id)
+    }
+    const waiting = wantsWaiting && { notifyWaiting: notify }
+    return { notify, ...waiting, onError, onLost, owner: this.#open, client: gate.client, wantsCursors }
+  }
+
+  async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {
+    const { gate, traces, onLost } = this.#deps
+    const ended = new AbortController()
+    this.#tracing.add(id)
+    this.#open.set(id, () => {
+      ended.abort()
+      this.#tracing.delete(id)
+      gate.ended(callBytes)
+    })
+    const sendAll = await openTraceChain(
+      request,
+      { ...traces, signal: ended.signal },
+      this.#deps.rangeBlocks?.(),
+    ).catch((error: unknown) => {
+      this.#end(id)
+      throw error
+    })
+    sendAll({
+      isReady: () => !this.#held.has(id) && traces.isReady(),
+      notify: (result) =>
+        traces.notify(asMessage([[startOf('debug_subscription', id), ',"result":'], result, [END]], false)),
+    }).then(
+      () => this.#tracing.delete(id),
+      () => ended.signal.aborted || onLost('unreadable'),
+    )
+    return { result: JSON.stringify(id), newId: id }
+  }
+
+  #start(id: string, request: SubscriptionRequest, consumer: SocketConsumer): () => void {
+    const { pending, events, watchSyncStatus } = this.#deps
+    if (request.kind === 'syncing')
+      return (
+        watchSyncStatus?.(
+          (status) => void consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status)))),
+        ) ?? (() => {})
+      )
+    if (request.kind === 'newPendingTransactions')
+      return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
+    if (request.kind === 'stateChanges') {
+      events.stateChanges.open(id, request.filter, consumer)
+      return () => events.stateChanges.close(id)
+    }
+    events.open(id, filterOf(request), consumer)
+    return () => events.close(id)
+  }
+
+  async #resume(
+    id: string,
+    request: ResumableRequest,
+    consumer: SocketConsumer,
+    cursor: Cursor,
+  ): Promise<void> {
+    if (request.kind === 'stateChanges') {
+      const error = await this.#deps.events.stateChanges.resume(id, request.filter, consumer, cursor)
+      if (error === undefined) return
+      this.#end(id)
+      throw new RpcFailure(error)
+    }
+    const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
+    if (outcome === 'resumed') return
+    this.#end(id)
+    const finalized = this.#deps.events.finalized()
+    if (outcome === 'later' || finalized === undefined) throw retryFailure('cursor_ahead')
+    throw unknownCursor(finalized)
+  }
+
+  #end(id: string): boolean {
+    this.#open.get(id)?.()
+    this.#held.take(id)
+    return this.#open.delete(id)
+  }
+
+  #unsubscribe({ params }: Call): SubscriptionResult {
+    if (!this.#end(decodeUnsubscribe(params))) throw failed('server', 'subscription not found')
+    return { result: 'true', newId: undefined }
+  }
+}
+
+/** Buffers the notifications of subscriptions whose ids have not been sent to the caller yet. */
+class HeldNotifications {
+  readonly #byId = new Map<string, { readonly waiting: ByteParts[]; taken?: PromiseWithResolvers<void> }>()
+  #bytes = 0
+
+  /** Starts holding a subscription's notifications, until `take` is called. */
+  begin(id: string): void {
+    this.#byId.set(id, { waiting: [] })
+  }
+
+  has(id: string): boolean {
+    return this.#byId.has(id)
+  }
+
+  add(id: string, notification: ByteParts): Backpressure {
+    const held = this.#byId.get(id)
+    if (held === undefined) return undefined
+    held.waiting.push(notification)
+    this.#bytes += sizeOf(notification)
+    return this.#bytes <= HELD_BYTES_MAX ? undefined : (held.taken ??= Promise.withResolvers()).promise
+  }
+
+  take(id: string): readonly ByteParts[] {
+    const { waiting = [], taken } = this.#byId.get(id) ?? {}
+    this.#byId.delete(id)
+    this.#bytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)
+    taken?.resolve()
+    return waiting
+  }
+}
+
+function startOf(method: string, id: string): string {
+  return `{"jsonrpc":"2.0","method":"${method}","params":{"subscription":"${id}"`
+}
+
+function filterOf(request: Exclude<ResumableRequest, { kind: 'stateChanges' }>): SubscriptionFilter {
+  switch (request.kind) {
+    case 'newHeads':
+      return { kind: 'headers' }
+    case 'logs':
+      return request
+    case 'transactionReceipts':
+      return { kind: 'receipts', transactions: request.transactions }
+  }
+}
+
+type ResumableRequest = Exclude<SubscriptionRequest, { kind: 'syncing' | 'newPendingTransactions' }>
+
+/** Generates a subscription or filter id as geth does: 128 random bits in hex, without leading zeros. */
+export function randomId(random: Random): string {
+  return toHex(random.bytes(ID_BYTES)).replace(/^0x0+/, '0x')
+}

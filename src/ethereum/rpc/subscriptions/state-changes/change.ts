@@ -1,0 +1,112 @@
+/**
+ * The event of state changes, and how a filter narrows it (docs/develop/state-changes.md). A replica narrows the
+ * events of a page, and a gateway narrows one unfiltered event for each of its subscribers, with the same result.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
+import type { Json } from '#ethereum/rpc/encode/encode.ts'
+import { transientKeccak256 } from '#ethereum/revm/keccak.ts'
+
+type Storage = Record<string, Record<string, string>>
+
+/** Changed keys with their values. A key whose preimage is unknown is in the fields that begin with `hashed`. */
+export type StateDelta = {
+  /** A deleted account is null. */
+  readonly accounts: Record<string, Json>
+  readonly storage: Storage
+  /** Accounts that have lost all their slots. */
+  readonly clearedStorage?: string[]
+  /** Accounts whose cleared storage a reorg has restored. Their slots are not listed. */
+  readonly invalidatedStorage?: string[]
+  readonly hashedAccounts?: Record<string, Json>
+  readonly hashedStorage?: Storage
+  readonly hashedClearedStorage?: string[]
+  readonly hashedInvalidatedStorage?: string[]
+}
+
+/** What turns the state of the previous event into that of this block. */
+export type StateChange = StateDelta & {
+  readonly number: string
+  readonly hash: BlockHash
+  readonly parentHash: BlockHash
+  /** If true, the block is the common ancestor of the old branch and the new one. */
+  readonly reorg: boolean
+}
+
+/** The result of `drover_getStateChanges`. */
+export type StatePage = { readonly changes: StateChange[]; readonly cursor: string; readonly more: boolean }
+
+/** Maps each wanted key, in the form in which an event may have it, to its plain form. */
+type Keys = ReadonlyMap<string, string>
+
+/** A filter's lists, for plain and for hashed keys. An absent list matches every key. */
+export type StateMatcher = Readonly<
+  Record<'plain' | 'hashed', { readonly addresses: Keys | undefined; readonly slots: Keys | undefined }>
+>
+
+/** Looking up this many keys costs less than listing those of an event. */
+const LOOKUPS_MAX = 16
+
+/** Hashes the keys of a filter. */
+export function matcherOf({ address, slots }: StateFilter): StateMatcher {
+  const index = (formOf: (key: Hex) => Hex): StateMatcher['plain'] => ({
+    addresses: address && new Map(address.map((key) => [formOf(key), key])),
+    slots: slots && new Map(slots.map((key) => [formOf(key), key])),
+  })
+  return { plain: index((key) => key), hashed: index((key) => toHex(transientKeccak256(fromHex(key)))) }
+}
+
+/** Returns a delta that has all fields, for the caller to fill. */
+export function emptyDelta(): Required<StateDelta> {
+  const lists = { clearedStorage: [], invalidatedStorage: [] }
+  const hashedLists = { hashedClearedStorage: [], hashedInvalidatedStorage: [] }
+  return { accounts: {}, storage: {}, ...lists, hashedAccounts: {}, hashedStorage: {}, ...hashedLists }
+}
+
+/**
+ * Returns the part of an event that a filter selects. Hashed keys that the filter names become plain, and optional
+ * fields that are empty are left out.
+ */
+export function narrow(change: StateChange, { plain, hashed }: StateMatcher): StateChange {
+  const out = emptyDelta()
+  const isNamed = hashed.addresses !== undefined
+  for (const [address, fields] of select(change.accounts, plain.addresses)) out.accounts[address] = fields
+  for (const [hash, fields] of select(change.hashedAccounts, hashed.addresses))
+    out[isNamed ? 'accounts' : 'hashedAccounts'][hashed.addresses?.get(hash) ?? hash] = fields
+  if (plain.slots?.size !== 0) {
+    for (const [address, slots] of select(change.storage, plain.addresses))
+      for (const [slot, value] of select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
+    for (const [account, slots] of select(change.hashedStorage, hashed.addresses))
+      for (const [hash, value] of select(slots, hashed.slots)) {
+        const [address, slot] = [hashed.addresses?.get(account), hashed.slots?.get(hash)]
+        if (address !== undefined && slot !== undefined) (out.storage[address] ??= {})[slot] = value
+        else (out.hashedStorage[account] ??= {})[hash] = value
+      }
+    for (const [list, hashedList] of LISTS) {
+      out[list].push(...named(change[list], plain.addresses))
+      out[isNamed ? list : hashedList].push(...named(change[hashedList], hashed.addresses))
+    }
+  }
+  const { number, hash, parentHash, reorg } = change
+  const { accounts, storage, ...optional } = out
+  const present = Object.entries(optional).filter(([, field]) => Object.keys(field).length > 0)
+  return { number, hash, parentHash, reorg, accounts, storage, ...Object.fromEntries(present) }
+}
+
+const LISTS = [
+  ['clearedStorage', 'hashedClearedStorage'],
+  ['invalidatedStorage', 'hashedInvalidatedStorage'],
+] as const
+
+/** Lists the entries of a record whose keys are wanted. */
+function select<T>(record: Record<string, T> = {}, wanted: Keys | undefined): [key: string, value: T][] {
+  const keys = wanted !== undefined && wanted.size <= LOOKUPS_MAX ? [...wanted.keys()] : Object.keys(record)
+  return keys
+    .filter((key) => key in record && wanted?.has(key) !== false)
+    .map((key) => [key, record[key] as T])
+}
+
+function named(accounts: readonly string[] = [], wanted: Keys | undefined): readonly string[] {
+  return wanted === undefined ? accounts : accounts.flatMap((account) => wanted.get(account) ?? [])
+}

@@ -1,0 +1,394 @@
+/**
+ * The `stateChanges` subscriptions of a process (docs/decisions/0100-state-changes-are-read-in-pages.md).
+ *
+ * Each subscriber is at one block, and the subscribers at the same block form a batch. Whenever the served head is
+ * another block, the batch reads one page of `drover_getStateChanges` from there, and each subscriber gets the part that
+ * its filter selects. Following the head, resuming, and waiting for the replicas are therefore the same procedure.
+ *
+ * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last event.
+ */
+import { textKey } from '#ethereum/chain/codec/map-key.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { equalBytes, utf8 } from '#base/lib/bytes.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { type Backpressure, Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcast.ts'
+import {
+  BLOCK_READ_TIMEOUT_MS,
+  RESUME_RESPONSE_MS,
+  subscriptionLimits,
+} from '#ethereum/rpc/subscriptions/limits.ts'
+import type { ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import type { EventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'
+import { type BlockReader, type BodyRequester, responseOf } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
+
+const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
+/** A connection pauses well before the broadcast would close it. */
+const BACKLOG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value / 2
+/** Each filter's events are encoded in one step, however little they contain. */
+const PAGE_EVENTS_MAX = quantityText(256)
+const RETRY_MS = 200
+/** Time after which the delivery of a page yields to the event loop. */
+const SLICE_MS = 5
+/** Time after which a caller that has got a page goes on without those that have more filters. */
+const HOLD_MS = 100
+const [WAITING, CURRENT] = [utf8('{"waiting":true}'), utf8('{"waiting":false}')]
+
+export interface StateConsumer {
+  /** Receives one event as JSON. The bytes are shared among all consumers with the same filter. */
+  readonly notify: (result: Uint8Array, at: Cursor) => Backpressure
+  /** Receives `{ waiting }` as JSON, in order with the events, when they wait for replicas or have reached the head. */
+  readonly notifyWaiting?: (result: Uint8Array) => Backpressure
+  /** Receives the error that ends the subscription, after its last event. */
+  readonly onError: (error: RpcError) => void
+  /** Called when the subscription is closed for a reason that passes, so that it can be resumed. */
+  readonly onLost: (reason: 'unreadable' | 'slow') => void
+  /** The connection that the consumer shares with others. */
+  readonly owner?: object
+  readonly client?: CallerKey
+}
+
+export interface StateStreamDeps {
+  readonly request: BodyRequester
+  readonly blocks: Pick<BlockReader, 'parentOf'>
+  readonly clock: Clock
+  readonly metrics: Pick<EventMetrics, 'notifications'>
+  /** Called when `size` has changed. */
+  readonly onCountChange: () => void
+}
+
+interface Subscriber extends StateConsumer {
+  readonly id: string
+  readonly filter: StateFilter
+  /** Equal filters have the same key. */
+  readonly filterKey: string
+  /** Undefined once the subscriber is closed. */
+  queue: OwnerQueue<Subscriber, Cursor | RpcError | undefined> | undefined
+  reported?: Uint8Array
+  matcher?: StateMatcher
+  /** The batch in which it waits for a read to begin. */
+  batch?: Batch | undefined
+  /** Present until its first read has shown whether its cursor can be resumed. */
+  onResumed?: ((error?: RpcError) => void) | undefined
+}
+
+/** Where subscribers are, and how they read on. */
+interface Place {
+  /** Undefined before their first event. */
+  readonly cursor: Cursor | undefined
+  /** They have kept up with the head. Others wait for a permit to read. */
+  readonly isLive?: boolean
+  /** They read with this filter, because an unfiltered page has failed. */
+  readonly filterKey?: string | undefined
+  /** Present while their read keeps failing. A retry with the same `body` object prefers another replica. */
+  failure?: { readonly sinceMs: number; readonly body: Uint8Array | undefined } | undefined
+}
+
+interface Batch extends Place {
+  readonly key: string
+  readonly subscribers: Set<Subscriber>
+  /** Each of its callers waits for a permit, and the first to get one reads for all. Empty until it is started. */
+  readonly waits: Map<CallerKey, AbortController>
+}
+
+/** Serves state changes to subscribers until `scope` closes. */
+export class StateStream {
+  readonly #deps: StateStreamDeps
+  readonly #scope: Scope
+  readonly #subscribers = new Map<string, Subscriber>()
+  readonly #batches = new Map<string, Batch>()
+  readonly #permits = new Semaphore(subscriptionLimits.resumingMax.value, { fairShare: true })
+  readonly #broadcast: Broadcast<Subscriber, Cursor | RpcError | undefined>
+  /** The served head, unless replicas lack it because it follows a node. */
+  #head: ServedPosition | undefined
+  /** The newest head at which a subscription began, and the read of its parent, which all of those share. */
+  #begun: { readonly hash: BlockHash; readonly parent: Promise<BlockRef | undefined> } | undefined
+
+  constructor(deps: StateStreamDeps, scope: Scope) {
+    this.#deps = deps
+    this.#scope = scope
+    this.#broadcast = new Broadcast(deps.clock, {
+      queueOf: ({ queue }) => queue,
+      deliver: (subscriber, result, at) => {
+        if (at === undefined) return subscriber.notifyWaiting?.(result)
+        if (!('code' in at)) return subscriber.notify(result, at)
+        this.close(subscriber.id)
+        subscriber.onError(at)
+        return undefined
+      },
+      onOverflow: (subscriber) => this.#lose(subscriber, 'slow'),
+    })
+  }
+
+  /** The number of open subscriptions. */
+  get size(): number {
+    return this.#subscribers.size
+  }
+
+  served(head: ServedPosition): void {
+    this.#head = isNodeHead(head) ? undefined : head
+    if (this.#head === undefined) return this.#report(this.#subscribers.values(), WAITING)
+    for (const batch of this.#batches.values()) this.#start(batch, batch.subscribers)
+  }
+
+  /** Registers a consumer. Its first event is an empty one for the served head. */
+  open(id: string, filter: StateFilter, consumer: StateConsumer): void {
+    this.#join([this.#register(id, filter, consumer)], { cursor: undefined, isLive: true })
+  }
+
+  /**
+   * Registers a consumer for the events after `cursor`, which may come from another gateway or from a page.
+   *
+   * @returns the error if the first page fails, in which case the consumer is closed. If that page takes long or must
+   *   wait for the replicas, it resolves without one, and `onError` reports a later failure.
+   */
+  async resume(
+    id: string,
+    filter: StateFilter,
+    consumer: StateConsumer,
+    cursor: Cursor,
+  ): Promise<RpcError | undefined> {
+    const subscriber = this.#register(id, filter, consumer)
+    this.#join([subscriber], { cursor })
+    if (this.#head === undefined) return undefined
+    const { promise, resolve } = Promise.withResolvers<RpcError | undefined>()
+    const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, () => subscriber.onResumed?.())
+    subscriber.onResumed = (error) => {
+      subscriber.onResumed = undefined
+      patience.cancel()
+      if (error !== undefined) this.close(id)
+      resolve(error)
+    }
+    return promise
+  }
+
+  close(id: string): void {
+    const subscriber = this.#subscribers.get(id)
+    if (subscriber === undefined) return
+    this.#subscribers.delete(id)
+    this.#deps.onCountChange()
+    subscriber.queue = undefined
+    subscriber.onResumed?.()
+    const { batch } = subscriber
+    if (batch?.subscribers.delete(subscriber) && batch.subscribers.size === 0) this.#remove(batch)
+  }
+
+  #register(id: string, filter: StateFilter, consumer: StateConsumer): Subscriber {
+    const queue = this.#broadcast.queueOf(consumer.owner ?? consumer)
+    const filterKey = textKey(JSON.stringify(filter))
+    const subscriber = { ...consumer, id, filter, filterKey, queue }
+    this.#subscribers.set(id, subscriber)
+    this.#deps.onCountChange()
+    return subscriber
+  }
+
+  /** Adds subscribers to the batch at a place, and starts its read unless they are known to be at the served head. */
+  #join(subscribers: readonly Subscriber[], place: Place, when: 'now' | 'at the next head' = 'now'): void {
+    const open = subscribers.filter(({ queue }) => queue !== undefined)
+    if (open.length === 0) return
+    // A caller's cursor may pair a real hash with a wrong number, so all of it counts.
+    const key = `${place.cursor && cursorText(place.cursor)} ${place.isLive === true} ${place.filterKey}`
+    const batch = this.#batches.get(key) ?? { ...place, key, subscribers: new Set(), waits: new Map() }
+    this.#batches.set(key, batch)
+    for (const subscriber of open) {
+      batch.subscribers.add(subscriber)
+      subscriber.batch = batch
+    }
+    if (when === 'now') this.#start(batch, open)
+    else this.#report(open, CURRENT)
+  }
+
+  /** Queues `WAITING` or `CURRENT` for the subscribers that want it, unless it was their last. */
+  #report(subscribers: Iterable<Subscriber>, result: Uint8Array): void {
+    const due = [...subscribers].filter(({ notifyWaiting, reported }) => notifyWaiting && reported !== result)
+    for (const subscriber of due) subscriber.reported = result
+    if (due.length > 0) this.#broadcast.publish(due, [{ result, at: undefined }])
+  }
+
+  /** Queues the read of a batch on behalf of these subscribers. */
+  #start(batch: Batch, subscribers: Iterable<Subscriber>): void {
+    const { cursor, isLive, waits } = batch
+    if (this.#head === undefined) return this.#report(subscribers, WAITING)
+    if (isLive && cursor?.block.hash === this.#head.head.hash) {
+      batch.failure = undefined
+      return this.#report(subscribers, CURRENT)
+    }
+    for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ client }) => client)) {
+      if (waits.has(caller)) continue
+      const wait = new AbortController()
+      waits.set(caller, wait)
+      this.#scope.spawn('read state changes', async () => {
+        // Subscribers that arrive during this wait share the read.
+        if (!isLive && (await this.#permits.acquire({ caller, signal: wait.signal })) !== 'acquired') return
+        try {
+          if (!wait.signal.aborted) await this.#advance(batch, caller)
+        } finally {
+          if (!isLive) this.#permits.release(caller)
+        }
+      })
+    }
+  }
+
+  #remove(batch: Batch): void {
+    this.#batches.delete(batch.key)
+    for (const subscriber of batch.subscribers) subscriber.batch = undefined
+    for (const wait of batch.waits.values()) wait.abort('the batch no longer waits')
+  }
+
+  async #advance(batch: Batch, caller: CallerKey): Promise<void> {
+    this.#remove(batch)
+    const subscribers = [...batch.subscribers]
+    const { cursor, isLive = false, failure } = batch
+    const head = this.#head
+    if (head === undefined) return this.#join(subscribers, { cursor, isLive })
+    const groups = [...Map.groupBy(subscribers, ({ filterKey }) => filterKey).values()]
+    const filter = groups.length === 1 ? subscribers[0]?.filter : undefined
+    const body = cursor && pageRequest(filter ?? {}, cursor, failure?.body)
+    const page = await (body ? this.#readPage(body, caller) : this.#readFirstEvent(head))
+    if ('code' in page) return this.#onFailure(batch, { groups, body }, page)
+    for (const subscriber of subscribers) subscriber.onResumed?.()
+    const { to } = parseCursor(page.cursor) as Cursor
+    // This process has served the block, so its position need not be checked, and would only keep batches apart.
+    const next = { cursor: cursorAt({ position: 0, head: to.head }), isLive: !page.more }
+    for await (const served of this.#deliver(page.changes, { groups, from: cursor, position: to.position }))
+      this.#join(
+        this.#readyAmong(served, next.cursor),
+        next,
+        page.more || this.#head !== head ? 'now' : 'at the next head',
+      )
+  }
+
+  async #readFirstEvent({ position, head }: ServedPosition): Promise<StatePage | RpcError> {
+    const { number, hash } = head
+    if (this.#begun?.hash !== hash) this.#begun = { hash, parent: this.#deps.blocks.parentOf(head) }
+    const parentHash = (await this.#begun.parent)?.hash
+    if (parentHash === undefined) {
+      this.#begun = undefined
+      return retryError('no_replica')
+    }
+    const first = { number: quantityText(number), hash, parentHash, reorg: false, accounts: {}, storage: {} }
+    return { changes: [first], cursor: cursorText(cursorAt({ position, head })), more: false }
+  }
+
+  async #readPage(body: Uint8Array, caller: CallerKey): Promise<StatePage | RpcError> {
+    const text = await responseOf(await this.#deps.request(body, this.#scope.signal, caller))
+    const { result, error } = JSON.parse(text ?? '{}') as { result?: StatePage; error?: RpcError }
+    return result ?? error ?? retryError('no_replica')
+  }
+
+  /**
+   * Queues the events for each group of subscribers with the same filter, and yields those that got them. The callers
+   * with the fewest filters come first, and do not wait long for the others.
+   */
+  async *#deliver(
+    changes: readonly StateChange[],
+    { groups, from, position }: { groups: Subscriber[][]; from: Cursor | undefined; position: number },
+  ): AsyncGenerator<Subscriber[]> {
+    const { clock, metrics } = this.#deps
+    const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }))
+    let [sliceEndsMs, holdEndsMs] = [clock.nowMs() + SLICE_MS, clock.nowMs() + HOLD_MS]
+    const served: Subscriber[][] = []
+    for (const tier of byFiltersOfCaller(groups)) {
+      const inTier: Subscriber[][] = []
+      for (const group of tier) {
+        if (clock.nowMs() >= sliceEndsMs) {
+          if (clock.nowMs() >= holdEndsMs && served.length > 0) {
+            yield served.splice(0).flat()
+            holdEndsMs = clock.nowMs() + HOLD_MS
+          }
+          await clock.sleep(0, this.#scope.signal)
+          sliceEndsMs = clock.nowMs() + SLICE_MS
+        }
+        const ready = this.#readyAmong(group, from)
+        const [first] = ready
+        if (first === undefined) continue
+        const matcher = (first.matcher ??= matcherOf(first.filter))
+        const events = changes.map((change, i) => ({
+          result: utf8(JSON.stringify(narrow(change, matcher))),
+          at: cursors[i] as Cursor,
+        }))
+        metrics.notifications.add(ready.length * events.length)
+        this.#broadcast.publish(ready, events)
+        inTier.push(ready)
+      }
+      served.push(inTier.flat())
+    }
+    yield served.flat()
+  }
+
+  /** Returns the subscribers that can take more events. The others read on from `cursor` once their connection has drained. */
+  #readyAmong(subscribers: readonly Subscriber[], cursor: Cursor | undefined): Subscriber[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return [...Map.groupBy(subscribers, ({ queue }) => queue)].flatMap(([queue, sharing]) => {
+      if (queue === undefined) return []
+      const lagMs = nowMs - (queue.first?.batch.publishedMs ?? nowMs)
+      if (queue.bytes <= BACKLOG_BYTES_MAX && lagMs <= BACKLOG_MS_MAX) return sharing
+      this.#broadcast.whenDrained(queue, () => this.#join(sharing, { cursor }))
+      return []
+    })
+  }
+
+  #onFailure(
+    { cursor, isLive = false, filterKey, failure }: Batch,
+    { groups, body }: { groups: readonly Subscriber[][]; body: Uint8Array | undefined },
+    error: RpcError,
+  ): void {
+    const subscribers = groups.flat()
+    const isFinal = error.code === CODE.server
+    // An error about the cursor names the oldest block. These others may be due to keys that only some filters select.
+    if ((isFinal ? error.data === undefined : error.code === CODE.timeout) && groups.length > 1) {
+      for (const group of groups) this.#join(group, { cursor, filterKey: (group[0] as Subscriber).filterKey })
+      return
+    }
+    if (!isFinal && this.#head === undefined) return this.#join(subscribers, { cursor, isLive })
+    for (const { onResumed } of subscribers) onResumed?.(isFinal ? error : retryError('cursor_ahead'))
+    if (isFinal) return this.#broadcast.publish(subscribers, [{ result: new Uint8Array(0), at: error }])
+    this.#report(subscribers, WAITING)
+    const { clock } = this.#deps
+    const { sinceMs = clock.nowMs() } = failure ?? {}
+    if (clock.nowMs() - sinceMs >= BLOCK_READ_TIMEOUT_MS)
+      return subscribers.forEach((subscriber) => this.#lose(subscriber, 'unreadable'))
+    this.#scope.spawn('retry a read of state changes', async (signal) => {
+      await clock.sleep(RETRY_MS, signal)
+      this.#join(subscribers, { cursor, isLive, filterKey, failure: this.#head && { sinceMs, body } })
+    })
+  }
+
+  #lose(subscriber: Subscriber, reason: 'unreadable' | 'slow'): void {
+    if (subscriber.queue === undefined) return
+    this.close(subscriber.id)
+    subscriber.onLost(reason)
+  }
+}
+
+/** Encodes the call for a page. Returns `previous` if that is the same call. */
+function pageRequest(filter: StateFilter, cursor: Cursor, previous: Uint8Array | undefined): Uint8Array {
+  const params = [filter, cursorText(cursor), PAGE_EVENTS_MAX]
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_getStateChanges', params }))
+  return previous !== undefined && equalBytes(previous, body) ? previous : body
+}
+
+/** Sorts groups into tiers by how many groups their caller has, fewest first. A shared group counts for its lightest caller. */
+function byFiltersOfCaller(groups: readonly Subscriber[][]): Subscriber[][][] {
+  const counts = new Map<CallerKey, number>()
+  for (const group of groups)
+    for (const caller of new Set(group.map(({ client }) => client)))
+      counts.set(caller, (counts.get(caller) ?? 0) + 1)
+  const tiers = Map.groupBy(groups, (group) =>
+    group.reduce((least, { client }) => Math.min(least, counts.get(client) as number), Infinity),
+  )
+  return [...tiers].sort(([a], [b]) => a - b).map(([, tier]) => tier)
+}
+
+function refOf({ number, hash }: StateChange): BlockRef {
+  return { number: Number(number), hash }
+}

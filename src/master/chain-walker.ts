@@ -1,0 +1,460 @@
+/**
+ * The chain walker advances the master's local chain to the node's head, which may be many blocks
+ * ahead, on another branch, or an ancestor.
+ *
+ * It follows parent hashes back to a local block, undoes the local blocks above it, and executes the new
+ * branch in order. When far behind, it looks up hashes by number, one window at a time. Each block is still
+ * fetched by hash and executed only on its parent, so a concurrent reorg shows up as a parent mismatch.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { describeBlock, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.ts'
+import type { ExecutionClient } from './client/client.ts'
+import { type ClientHead, fetchHeader, fetchRef } from './client/fetch.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
+import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
+import type { MasterMetrics } from './metrics.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from './limits.ts'
+
+/** When further behind than this, hashes are looked up by number. */
+const FAR_BEHIND_BLOCKS = 256
+/**
+ * Block numbers requested at once when far behind. The newest are left out, because they may still change.
+ */
+const WINDOW_BLOCKS = 128
+/** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
+const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
+/** Full blocks that are prefetched while one executes. */
+const PREFETCH_BLOCKS_MAX = 8
+/** When further behind than this, or at a gap, blocks are applied from the feed as far as it has them. */
+const FROM_FEED_BLOCKS = 32
+/** A head event is published at least this often while a long branch is executed. */
+const HEAD_EVENT_EVERY_BLOCKS = 32
+/**
+ * And after blocks with this many rows, about two of mainnet's. A replica does not serve while it applies a head
+ * change of more than `ROWS_PER_COMMIT_MAX`, and all replicas would do so at the same time.
+ */
+const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
+/** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
+const REJECTED_BLOCKS_MAX = 64
+/**
+ * Delays before a rejected block is retried. The cause may have been a single bad response from the node, and a
+ * node of a fast chain keeps the block's state for less than half a minute.
+ */
+const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
+
+/**
+ * The result of advancing to a head:
+ * - `reached`: the head is on the local chain.
+ * - `left`: the node no longer has that branch, or is far behind. Its next head shows where it went.
+ * - `rejected`: a block is invalid, or no source proves it.
+ * - `tooDeep`: the branch forks below the oldest block that can be undone.
+ * - `gap`: the node no longer has the next block, or its parent state.
+ */
+export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap'
+
+/** The frame of a proven block, or why there is none. */
+export type ProofOutcome = EncodedFrame | 'gap' | 'rejected'
+
+/** What the walker reads of a fetched block. */
+interface WithHeader {
+  readonly header: Header
+}
+
+export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
+  readonly client: ExecutionClient
+  readonly executor: ExecutorClient
+  /** Fetches a block with everything needed to execute it. Resolves with undefined if the node does not have it. */
+  readonly fetch: (hash: BlockHash) => Promise<Fetched | 'gap' | undefined>
+  readonly execute: (fetched: Fetched) => Promise<ProofOutcome>
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: MasterMetrics
+  /**
+   * Called for each executed block, which is either a new head or an intermediate block (`passed`). Resolves
+   * when there is capacity for the next one.
+   */
+  readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
+  /** Called before the node's head is fetched, if it is the only block to execute. */
+  readonly onProving?: (head: BlockRef) => void
+  /** True if the feed can skip blocks, which one that starts at the genesis cannot. */
+  readonly canSkip?: boolean
+  /** Heads that the node announced while this master was busy. */
+  readonly announced?: { consume(hash: BlockHash): boolean }
+  /** Called with the former local head, when the node turns out to have left it. */
+  readonly onReorg?: (dropped: BlockHash) => Promise<void>
+  /** Returns whether a source proves the changes of this block, whatever the local head. */
+  readonly hasSource?: (hash: BlockHash) => Promise<boolean>
+  /** Moves the local head along the cluster's chain, up to `upTo`, and returns it. */
+  readonly fromFeed?: (own: BlockRef, upTo: number) => Promise<BlockRef>
+  /**
+   * Called for a new head whose frame was already passed to `onFrame`. Resolves when there is capacity for
+   * the next one.
+   */
+  readonly onHead: (head: BlockRef) => Promise<void>
+}
+
+/** The methods that a wrapper of the walker provides. */
+export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
+
+/** Owns the master's local head, and moves it by executing the branches that lead to the node's heads. */
+export class ChainWalker<Fetched extends WithHeader = WithHeader> {
+  readonly #deps: ChainWalkerDeps<Fetched>
+  readonly #finder: BranchFinder
+  /** The time at which each rejected block may be retried. */
+  readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
+  #own: BlockRef
+  /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
+  #sinceHead = { blocks: 0, rows: 0 }
+  /** Since when the node has failed to serve what the child of `above` needs. */
+  #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
+  /** Since when the node has said that it lacks the blocks after `above`. */
+  #pruned: { readonly above: BlockHash; readonly sinceMs: number } | undefined
+
+  constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
+    this.#deps = deps
+    this.#finder = new BranchFinder(() => this.#own, deps)
+    this.#own = start
+  }
+
+  head(): BlockRef {
+    return this.#own
+  }
+
+  /** Resets the local head after the executor was reopened at this block. */
+  restart(at: BlockRef): void {
+    this.#own = at
+    this.#sinceHead = { blocks: 0, rows: 0 }
+  }
+
+  /**
+   * Advances the local chain to `target`.
+   *
+   * @throws Fault master/foreign-chain, replica/reorg-too-deep, and the errors of ExecutionClient.call
+   */
+  async advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
+    try {
+      const outcome = await this.#advance(target, signal)
+      if (outcome !== 'left' || !(await this.#isPruned(target))) return outcome
+    } catch (error) {
+      if (faultCode(error) !== 'master/client-error' || !(await this.#isPruned(target, error as Fault)))
+        throw error
+    }
+    await this.#applyFromFeed(target)
+    return 'gap'
+  }
+
+  /**
+   * Returns whether the node has pruned the history that follows the local head, so that retrying is pointless.
+   * A gap costs every replica its state, so the node must keep saying so.
+   */
+  async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
+    const { client, clock, canSkip } = this.#deps
+    const { number, hash } = this.#own
+    if (!canSkip || target.number <= number + 1) return false
+    const lacks = async (wanted: number): Promise<boolean> => {
+      const outcome = await client.request('eth_getBlockByNumber', [`0x${wanted.toString(16)}`, false])
+      if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
+      // Some execution clients return null for a pruned block. Near the head, a reorg is the likelier cause.
+      return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
+    }
+    // A search by numbers also needs the local head itself.
+    const isMissing =
+      refusal?.detail['kind'] === 'prunedHistory' ||
+      (await lacks(number + 1)) ||
+      (refusal === undefined && (await lacks(number)))
+    const sinceMs = this.#pruned?.above === hash ? this.#pruned.sinceMs : clock.nowMs()
+    this.#pruned = isMissing ? { above: hash, sinceMs } : undefined
+    return isMissing && clock.nowMs() - sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
+  }
+
+  async #advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
+    let hasPublishedHead = false
+    // Only once: the feed may be on another branch, which the next round undoes.
+    let hasUsedFeed = false
+    const take = async () => !hasUsedFeed && (hasUsedFeed = await this.#applyFromFeed(target))
+    if (await this.#finder.isBelowRetained(target)) return 'left'
+    while (!(await this.#finder.isLocal(target))) {
+      if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
+      if (await this.#finder.isLocal(target)) break
+      const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
+      const branch = far ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
+      if (typeof branch !== 'string' && branch.hashes.length === 1) this.#deps.onProving?.(target)
+      const outcome = typeof branch === 'string' ? branch : await this.#executeOrApply(branch, take, signal)
+      if (outcome === 'appliedFromFeed') continue
+      if (outcome !== 'reached') return outcome
+      hasPublishedHead = true
+      if (far) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
+    }
+    this.#finder.onHeadReached()
+    // If the target is an ancestor (the node lost its newest blocks), the master keeps its state. Fork
+    // choice decides whether this head counts.
+    if (!hasPublishedHead) await this.#deps.onHead(target)
+    return 'reached'
+  }
+
+  /**
+   * Executes a branch, and falls back to the feed at a gap. A restarted node may lack even recent states,
+   * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
+   * persistent errors count as a gap too. A single error is no reason to trust another master.
+   */
+  async #executeOrApply(
+    branch: Branch,
+    take: () => Promise<boolean>,
+    signal: AbortSignal,
+  ): Promise<AdvanceResult | 'appliedFromFeed'> {
+    try {
+      const outcome = await this.#executeValidPrefix(branch, signal)
+      return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
+    } catch (error) {
+      const code = faultCode(error)
+      const lacksState = code === 'master/store-not-ready' || code === 'master/no-replica'
+      if (lacksState && (await take())) return 'appliedFromFeed'
+      if (code !== 'master/client-error' || signal.aborted) throw error
+      if (this.#failing?.above !== this.#own.hash)
+        this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }
+      if (this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))
+        return 'appliedFromFeed'
+      throw error
+    }
+  }
+
+  /**
+   * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
+   * them.
+   */
+  async #executeValidPrefix(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const publishLocalHead = async (): Promise<void> => {
+      if (this.#sinceHead.blocks === 0) return
+      this.#sinceHead = { blocks: 0, rows: 0 }
+      await this.#deps.onHead(this.#own)
+    }
+    const before = this.#own.number
+    try {
+      const outcome = await this.#executeUnlessRejected(branch, signal)
+      if (outcome !== 'left') await publishLocalHead()
+      return outcome
+    } catch (error) {
+      // The error may be transient, so a partly applied reorg must not lower the head.
+      if (error instanceof Fault && !signal.aborted && this.#own.number > before) await publishLocalHead()
+      throw error
+    }
+  }
+
+  /**
+   * A rejected block whose state has been pruned since becomes a gap only when a source proves the newest block.
+   * Otherwise the feed would skip ahead again and again, and hide that nothing can be proven.
+   */
+  async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
+    if (suspect === undefined) return this.#execute(branch, signal)
+    if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect)?.dueMs ?? 0)) return 'rejected'
+    const outcome = await this.#execute(branch, signal)
+    if (outcome !== 'gap' || !this.#rejected.has(suspect)) return outcome
+    if (!(await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash))) return this.#reject(suspect)
+    this.#rejected.delete(suspect)
+    return 'gap'
+  }
+
+  async #execute(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const before = this.#own.number
+    await this.#undoTo(branch.ancestor)
+    const last = branch.hashes.at(-1)
+    for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
+      signal.throwIfAborted()
+      if (fetched === 'gap') return 'gap'
+      if (fetched?.header.parentHash !== this.#own.hash) return 'left'
+      const outcome = await this.#deps.execute(fetched)
+      if (outcome === 'gap') return 'gap'
+      if (outcome === 'rejected') return this.#reject(fetched.header.hash)
+      this.#own = outcome.block
+      this.#rejected.delete(this.#own.hash)
+      const blocks = ++this.#sinceHead.blocks
+      const rows = (this.#sinceHead.rows += outcome.rows)
+      const wasHead = this.#deps.announced?.consume(this.#own.hash) === true
+      // A partly applied reorg must not lower the head.
+      const isDue = (wasHead || rows >= HEAD_EVENT_EVERY_ROWS) && this.#own.number >= before
+      const isHead = blocks === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || isDue
+      if (isHead) this.#sinceHead = { blocks: 0, rows: 0 }
+      await this.#deps.onFrame(outcome, isHead ? 'head' : 'passed')
+    }
+    return 'reached'
+  }
+
+  async #undoTo(ancestor: BlockRef): Promise<void> {
+    const { log, metrics, executor } = this.#deps
+    if (sameBlock(ancestor, this.#own)) return
+    log.info('chain reorg on node', {
+      from: describeBlock(this.#own),
+      ancestor: describeBlock(ancestor),
+    })
+    metrics.reorgs.add(1)
+    const [own] = await Promise.all([
+      executor.request('undoTo', { number: ancestor.number }),
+      this.#deps.onReorg?.(this.#own.hash),
+    ])
+    this.#own = own
+  }
+
+  #reject(hash: BlockHash): 'rejected' {
+    if (this.#rejected.size >= REJECTED_BLOCKS_MAX) this.#rejected.clear()
+    const backoff = this.#rejected.get(hash)?.backoff ?? new Backoff(REJECTED_RETRY)
+    this.#rejected.set(hash, { dueMs: this.#deps.clock.nowMs() + backoff.nextMs(), backoff })
+    return 'rejected'
+  }
+
+  /**
+   * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
+   * master that cannot execute the head must not serve.
+   */
+  async #applyFromFeed(target: BlockRef): Promise<boolean> {
+    const before = this.#own
+    this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1)) ?? this.#own
+    return this.#own.number > before.number
+  }
+}
+
+type BranchSearchResult = Branch | 'left' | 'tooDeep'
+
+interface Branch {
+  readonly ancestor: BlockRef
+  readonly hashes: readonly BlockHash[]
+}
+
+/** Finds the branch that connects the local chain to a block of the node. */
+class BranchFinder {
+  readonly #head: () => BlockRef
+  readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor'>
+  readonly #missingBlock: ProblemLog
+  readonly #deepFork: ProblemLog
+
+  /** @param head returns the local head */
+  constructor(head: () => BlockRef, deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'log'>) {
+    this.#head = head
+    this.#deps = deps
+    this.#missingBlock = createProblemLog(deps.log, {
+      message: 'node is missing a block between its head and the local chain; retrying at the next poll',
+      resolved: "node's head connects to the local chain again",
+    })
+    this.#deepFork = createProblemLog(deps.log, {
+      message:
+        "node's branch forks below the oldest block that this master can undo; waiting for another head",
+      resolved: 'node is back on a branch that this master can follow',
+    })
+  }
+
+  async isLocal(ref: BlockRef): Promise<boolean> {
+    return (
+      ref.number <= this.#head().number &&
+      (await this.#deps.executor.request('hashAt', { number: ref.number })) === ref.hash
+    )
+  }
+
+  /**
+   * Returns whether a block is below the retained chain. A crashed node may rewind thousands of blocks
+   * before it catches up again, and the executor does not remember that many.
+   */
+  async isBelowRetained({ number }: BlockRef): Promise<boolean> {
+    return (
+      number <= this.#head().number && (await this.#deps.executor.request('hashAt', { number })) === undefined
+    )
+  }
+
+  /**
+   * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
+   */
+  async byParents(target: BlockRef & Pick<ClientHead, 'parentHash'>): Promise<BranchSearchResult> {
+    const own = this.#head()
+    // The usual case needs no call. The claim is checked when the block has been fetched.
+    if (target.parentHash === own.hash) {
+      this.#missingBlock.resolved()
+      return { ancestor: own, hashes: [target.hash] }
+    }
+    const hashes: BlockHash[] = []
+    let cursor = target
+    while (!(await this.isLocal(cursor))) {
+      // A restarted node may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
+      if (await this.isBelowRetained(cursor)) {
+        this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
+        return 'tooDeep'
+      }
+      if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
+      const header = await fetchHeader(this.#deps.client, cursor.hash)
+      if (header === undefined) {
+        this.#missingBlock.report({
+          head: describeBlock(target),
+          missing: describeBlock(cursor),
+          own: describeBlock(this.#head()),
+        })
+        return 'left'
+      }
+      hashes.push(cursor.hash)
+      cursor = { number: header.number - 1, hash: header.parentHash }
+    }
+    this.#missingBlock.resolved()
+    return { ancestor: cursor, hashes: hashes.reverse() }
+  }
+
+  /** Finds the common ancestor by number, and returns it with the next window of hashes above it. */
+  async byNumbers(target: BlockRef): Promise<BranchSearchResult> {
+    const { client, executor } = this.#deps
+    let ancestor = this.#head().number
+    for (;;) {
+      const theirs = await fetchRef(client, ancestor)
+      // An error or a missing block is no evidence of another branch.
+      if (theirs === undefined) {
+        this.#missingBlock.report({
+          head: describeBlock(target),
+          missing: ancestor,
+          own: describeBlock(this.#head()),
+        })
+        return 'left'
+      }
+      if (await this.isLocal(theirs)) break
+      if (ancestor === 0 || this.#head().number - ancestor >= WALK_BLOCKS_MAX)
+        throw foreignChain(target, this.#head())
+      ancestor--
+    }
+    const hash = await executor.request('hashAt', { number: ancestor })
+    const numbers = Array.from({ length: WINDOW_BLOCKS }, (_, i) => ancestor + 1 + i)
+    const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
+    const hashes = refs.flatMap((ref) => ref?.hash ?? [])
+    if (hash === undefined || hashes.length < refs.length) return 'left'
+    return { ancestor: { number: ancestor, hash }, hashes }
+  }
+
+  /** Logs that a fork below the retained chain is over, if one was reported. */
+  onHeadReached(): void {
+    this.#deepFork.resolved()
+  }
+}
+
+/** Yields blocks in order, prefetching the next few while the caller executes the current one. */
+async function* fetchAhead<T>(
+  fetch: (hash: BlockHash) => Promise<T>,
+  hashes: readonly BlockHash[],
+): AsyncGenerator<T | undefined, void, undefined> {
+  const fetching: Promise<T>[] = []
+  let requested = 0
+  for (let i = 0; i < hashes.length; i++) {
+    for (; requested < hashes.length && requested < i + PREFETCH_BLOCKS_MAX; requested++) {
+      const fetched = fetch(hashes[requested] as BlockHash)
+      fetched.catch(() => {}) // rethrown when awaited, or dropped if the branch is abandoned
+      fetching.push(fetched)
+    }
+    yield await fetching.shift()
+  }
+}
+
+function foreignChain(target: BlockRef, own: BlockRef): Fault {
+  return new Fault(
+    'master/foreign-chain',
+    `the node's block ${describeBlock(target)} has no common ancestor with the local head ${describeBlock(own)} within ${WALK_BLOCKS_MAX} blocks`,
+    { target: target.hash, own: own.hash },
+  )
+}

@@ -1,0 +1,222 @@
+/**
+ * Binds a master to its node's chain: identifies the chain, creates or accepts a feed for it, tracks its rules, and
+ * creates its provers. A master keeps no chain of its own, and always resumes at the end of the feed.
+ */
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Generation } from '#cluster/feed/records/records.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { identify } from '#master/client/identify.ts'
+import { fetchChainId, fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
+import { fetchRules, requireAgreement, type RulesTracker, trackRules } from '#master/rules/chain-config.ts'
+import { probeChangeSources } from '#master/prove/change-sources.ts'
+import type { Candidate, ClientChain } from '#master/rules/choose-rules.ts'
+import { acceptGenesisFeed, genesisFeed } from './genesis-feed.ts'
+import { LocalStore, type LocalStoreHost } from '#master/prove/local-store.ts'
+import type { ProvingChain } from '#master/prove/block-prover.ts'
+import type { Prover } from '#master/prove/prover.ts'
+import { createProvers, noStateFault, type ProverDeps } from '#master/prove/provers.ts'
+import { canStart, lacksOnlyExecutionState, lacksRecentBlocks } from '#master/profile/profile.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
+import { StateRetention } from '#master/prove/state-retention.ts'
+import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
+import { newAttachedFeed } from './start-block.ts'
+import { withNetworkId } from './network-id.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { FeedRules } from '#ethereum/chain/fork/announced-forks.ts'
+import { configText, configUpTo } from '#ethereum/chain/fork/later-forks.ts'
+import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
+import { initialConfig } from '#store/stored-config.ts'
+import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
+import { ClientPeer } from '#master/client/client-peer.ts'
+import type { ReadReplicaTrie } from '#master/prove/proofs/replica-state.ts'
+
+/** A node whose head has jumped this far from block 0 has synced an existing chain. */
+const INITIAL_SYNC_BLOCKS_MIN = 100_000
+/** Some archive nodes build the witness of an old block by reverting every newer one. */
+const OLD_BLOCK_DEPTH = 1_024
+
+export interface ChainSource extends ProvingChain {
+  readonly chainId: bigint
+  /** The connection to the node's P2P port. */
+  readonly peer: Pick<ClientPeer, 'request'>
+  readonly readReplicaTrie: ReadReplicaTrie | undefined
+  /**
+   * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
+   *
+   * @param occasion `gap` if it is for a rebase
+   * @throws the errors of ExecutionClient.call
+   */
+  newFeed(occasion?: 'gap'): Promise<Generation>
+  /**
+   * Checks that this master can continue a feed that another master or an earlier run created.
+   *
+   * @throws Fault master/foreign-generation, and the errors of ExecutionClient.call
+   */
+  accept(feed: Generation): Promise<void>
+  /**
+   * Opens or reopens the executor at the newest block of the cluster's chain, at most at `upTo`, and returns it.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
+  open(readBack: ReadBack, executor: ExecutorClient, upTo?: number): Promise<BlockRef>
+}
+
+export interface ChainDeps extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'isFarBehind'> {
+  /** `waitMs` is how long a gap waits for the store. */
+  readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
+  readonly readReplicaTrie?: ReadReplicaTrie | undefined
+  readonly expected?: ExpectedChain | undefined
+  readonly trustRulesAt?: number | undefined
+  /** Set if this master has joined a feed before. It then starts without a source of state too, and forwards calls. */
+  readonly isMember?: boolean
+}
+
+/**
+ * Identifies a node's chain, and checks that this master can follow it.
+ *
+ * @param signal closes the connection to the node's P2P port
+ * @throws Fault master/foreign-client, master/no-state, master/no-chain-config, and the errors of ExecutionClient.call
+ */
+export async function identifyChain(
+  connection: ExecutionClient,
+  given: ChainDeps,
+  signal: AbortSignal,
+): Promise<ChainSource> {
+  const { clock, log, local, genesis, trustRulesAt } = given
+  const client = retryingClient(connection, clock)
+  const { chain, deps } = await examine(client, given)
+  const { profile, retention, store } = deps
+  const fromGenesis = genesis && genesisFeed(genesis, chain.genesis, chain.isDev)
+  let feed: ReadBack | undefined
+  let tracker: RulesTracker | undefined
+  const feedHead = (): number => feed?.heads()?.head.number ?? 0
+  const lag = async (): Promise<number> => ((await fetchRef(client, 'latest'))?.number ?? 0) - feedHead()
+  const startsOnStore = genesis !== undefined && store !== undefined && !chain.isDev
+  const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
+  const sharedPeer = new ClientPeer(client, deps, signal)
+  const provers = await createProvers(client, { ...deps, isFarBehind, sharedPeer }, signal)
+  const maySkip = genesis === undefined && !chain.isDev
+  return {
+    chainId: chain.chainId,
+    profile,
+    store,
+    isFarBehind,
+    prefetcher: given.prefetcher,
+    peer: sharedPeer,
+    readReplicaTrie: given.readReplicaTrie,
+    storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
+    retention: maySkip ? retention : undefined,
+    provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],
+    async newFeed(occasion) {
+      if (fromGenesis !== undefined) return withNetworkId(fromGenesis, client)
+      // No store has the state of a new start block.
+      if (!profile.servesState() && !profile.servesChanges() && !profile.now().notReadyReason)
+        throw noStateFault(profile.now())
+      const first = { ...chain, ...(await firstRules(client, chain, tracker)) }
+      return withNetworkId(await newAttachedFeed(client, first, deps, occasion), client)
+    },
+    accept: (found) => (fromGenesis ? acceptGenesisFeed(found, fromGenesis) : accept(found, chain, client)),
+    async open(readBack, executor, upTo = Number.POSITIVE_INFINITY) {
+      feed = readBack
+      const records = () => readBack.rulesRecords()
+      tracker ??= trackRules(client, { chain, feed: feedRules(readBack, chain), trustRulesAt, records }, log)
+      // The node's current config, because the one on the feed is as old as the feed and may lack a later fork.
+      const { text: chainConfig } = await tracker.refresh()
+      const blocks = readBack.canonical().filter(({ number }) => number <= upTo)
+      return executor.request('open', { chainConfig, chain: blocks })
+    },
+    rules() {
+      assert(tracker !== undefined, 'the feed is opened before the rules are tracked')
+      return tracker
+    },
+    wasCreatedTooEarly: async () => maySkip && feedHead() === 0 && (await lag()) >= INITIAL_SYNC_BLOCKS_MIN,
+  }
+}
+
+/** Probes a node, and returns its chain with the dependencies of its provers. Throws like `identifyChain`. */
+async function examine(client: ExecutionClient, given: ChainDeps) {
+  const { clock, local, expected, genesis: file } = given
+  const heavy = retryingClient(given.heavy, clock)
+  const [chainId, reported] = [await fetchChainId(client), await fetchGenesisHeader(client)]
+  checkExpectedChain(expected, { chainId, genesis: reported })
+  const nodeServesState = (): boolean => profile.servesState()
+  const store =
+    local && new LocalStore(local.host, { ...given, nodeServesState, isFromGenesis: file !== undefined })
+  const hasProvenStore = (): boolean => store?.isExpected() === true
+  const profile = await ProfileTracker.open(client, { ...given, heavy, hasProvenStore })
+  const { isDev } = profile.now()
+  const genesis = file ? await identify(client, file, { isDev }) : reported
+  const retention = new StateRetention(client, profile, clock)
+  // Nothing but a genesis file can fill a store with a dev node's state.
+  const deps = { ...given, heavy, profile, retention, store: isDev && !file ? undefined : store }
+  if (lacksOnlyExecutionState(profile.now()) && !hasProvenStore()) {
+    const found = await probeChangeSources(client, deps)
+    if (found !== undefined && found.proving.length > 0) profile.observeChanges()
+  }
+  if (!mayStart(profile, given)) throw noStateFault(profile.now())
+  const config = (file ?? expected)?.config
+  const candidate = config && ({ source: file ? '--genesis' : '--chain', config } as const)
+  const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given: candidate }
+  if (isDev) await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
+  return { chain, deps }
+}
+
+/** Returns whether the node offers a way to prove blocks, or the master can do without one. */
+function mayStart(tracker: ProfileTracker, { genesis, local, isMember = false }: ChainDeps): boolean {
+  const profile = tracker.now()
+  if (profile.isDev || canStart(profile) || tracker.servesChanges() || (genesis && local)) return true
+  const mayHaveStore = local?.host.mayBeFilled === true && !lacksRecentBlocks(profile)
+  return profile.notReadyReason === undefined && (isMember || mayHaveStore)
+}
+
+/**
+ * Returns the rules for the first record of a feed, or for a rebase if the master has a tracker.
+ *
+ * @throws Fault master/rules-mismatch
+ */
+async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: RulesTracker | undefined) {
+  const verdict = await (tracker?.refresh() ?? fetchRules(client, chain))
+  const head = await fetchHead(client)
+  if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
+  if (tracker === undefined) requireAgreement(verdict)
+  const { config } = verdict
+  return { chainConfig: configText(configUpTo(config.json, head)), rulesSince: reportedSince(config) }
+}
+
+/** Returns the rules that the replicas of a feed start with. */
+function feedRules(readBack: ReadBack, { genesis, given }: ClientChain): FeedRules & Candidate {
+  const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
+  const base = headerFromRlp(baseHeader)
+  if (startBlock === undefined) return { ...(given as Candidate), base }
+  const config = initialConfig({ genesisHash: genesis.hash, chainConfig: startBlock.chainConfig })
+  return { source: 'feed', config, base }
+}
+
+/**
+ * Checks that the feed is attached, and that its start block is on the node's chain.
+ *
+ * @throws Fault master/foreign-generation, and the errors of ExecutionClient.request
+ */
+async function accept(
+  feed: Generation,
+  chain: Pick<Generation, 'chainId' | 'genesisHash'>,
+  client: ExecutionClient,
+): Promise<void> {
+  checkSameChain(feed, chain)
+  const { base, startBlock } = feed
+  if (startBlock === undefined)
+    throw foreignFeedFault(
+      "the feed starts at genesis: pass the chain's genesis file to this master (--genesis FILE)",
+      {},
+    )
+  const own = await fetchRef(client, base.number)
+  if (own === undefined || own.hash === base.hash) return
+  throw foreignFeedFault(
+    `the feed starts at block ${describeBlock(base)}, but the node has ${own.hash} at that height: it is on another branch`,
+    { base: base.hash, own: own.hash },
+  )
+}

@@ -1,0 +1,207 @@
+/**
+ * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
+ * Masters need its state once, to execute its child. Nodes retain only recent states, so the start block is
+ * the finalized block or a newer one.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Generation } from '#cluster/feed/records/records.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
+import { devStartBlock } from './dev-node.ts'
+import { fetchWitness } from '#master/client/fetch-witness.ts'
+import { isTimeout } from '#master/client/calls.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { oldestAt } from '#master/profile/profile.ts'
+import { describeSync } from '#master/profile/probe.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { StateRetention } from '#master/prove/state-retention.ts'
+
+/** BLOCKHASH reads this far back. */
+const HASHES_BELOW = 256
+/** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
+const REORG_DEPTH_BLOCKS = 64
+/**
+ * Margin for blocks that the node may import before the start block's state is read. It is smaller if the
+ * node retains few states.
+ */
+const SPARE_BLOCKS = 16
+const SPARE_SHARE = 1 / 8
+/** geth serves the tries of this many blocks over snap/1, even if it keeps older values. */
+export const TRIE_DEPTH_BLOCKS = 128
+
+export interface AttachedChain {
+  readonly chainId: bigint
+  readonly genesisHash: BlockHash
+  readonly chainConfig: string
+  /** The timestamp from which `chainConfig` is right, if it lacks the chain's earlier forks. */
+  readonly rulesSince?: number | undefined
+  /** True for a dev node (dev-node.ts). */
+  readonly isDev: boolean
+}
+
+interface StartDeps {
+  /** The connection for witnesses. */
+  readonly heavy: ExecutionClient
+  readonly profile: ProfileTracker
+  readonly retention: StateRetention
+  readonly log: Logger
+}
+
+/**
+ * Chooses a start block and builds the generation record of an attached feed.
+ *
+ * @throws Fault master/client-error if the node is still syncing or its chain changes meanwhile,
+ *   and the errors of ExecutionClient.call
+ */
+export async function newAttachedFeed(
+  client: ExecutionClient,
+  { chainId, genesisHash, chainConfig, rulesSince = 0, isDev }: AttachedChain,
+  deps: StartDeps,
+  occasion?: 'gap',
+): Promise<Generation> {
+  const { log, profile } = deps
+  const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
+  const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
+  if (head === undefined) throw changed('it has no latest block')
+  // A sync may take days, and a probe costs a witness, so the node is probed again only afterwards.
+  const notReadyReason =
+    (await describeSync(client, head.number)) ??
+    (profile.now().notReadyReason && (await profile.refresh()).notReadyReason)
+  if (notReadyReason !== undefined)
+    throw new Fault('master/client-error', `the node is not ready: ${notReadyReason}`)
+  const { number, reason } = isDev
+    ? { number: await devStartBlock(client, head.number), reason: 'this is a dev node' }
+    : await chooseExecutableStart(client, deps, {
+        head: head.number,
+        finalized: finalized?.number,
+      })
+  const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
+  // A node refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
+  const known = base.number + 1 - oldestAt(profile.now().blocks, head.number + SPARE_BLOCKS)
+  const hashesBelow = await fetchHashesBelow(
+    client,
+    base,
+    isDev ? 1 : Math.max(1, Math.min(known, HASHES_BELOW)),
+  )
+  // At a gap this is only a candidate, and crossGaps logs the outcome.
+  log[occasion === 'gap' ? 'debug' : 'info']('chose start block for the feed', {
+    block: base.number,
+    hash: base.hash,
+    reason: base.number === number ? reason : 'the rules of earlier blocks are not known',
+  })
+  return {
+    kind: 'generation',
+    chainId,
+    genesisHash,
+    generation: 1,
+    settings: isDev ? { allowRewind: true } : {},
+    base: refOf(base),
+    baseHeader: base.rlp,
+    baseStateRoot: toHex(base.stateRoot),
+    startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
+  }
+}
+
+/**
+ * Picks a start block whose child can be executed. Below the reach of proofs only a witness can show that,
+ * because no node reports how far back its witnesses go. Each refusal halves the depth.
+ */
+async function chooseExecutableStart(
+  client: ExecutionClient,
+  { heavy, profile, retention }: StartDeps,
+  numbers: Omit<Parameters<typeof chooseStartBlock>[0], 'oldest'>,
+): Promise<ReturnType<typeof chooseStartBlock>> {
+  const { head } = numbers
+  const { witness, blocks } = profile.now()
+  const states = await retention.oldest()
+  const withValues = Math.max(states.withValues, oldestAt(blocks, head))
+  const withProofs = Math.max(states.withProofs, oldestAt(blocks, head))
+  // Without witnesses and proofs, only a change source proves blocks.
+  if (!profile.servesState() && profile.servesChanges())
+    return chooseStartBlock({
+      ...numbers,
+      oldest: Math.min(Math.max(withValues, head - TRIE_DEPTH_BLOCKS), head),
+    })
+  if (witness.kind === 'refused') return chooseStartBlock({ ...numbers, oldest: Math.min(withProofs, head) })
+  for (let oldest = Math.min(withValues, head); ; ) {
+    const chosen = chooseStartBlock({ ...numbers, oldest })
+    if (chosen.number >= Math.min(withProofs, head)) return chosen
+    const child = await fetchRef(client, chosen.number + 1)
+    if (child === undefined) throw changed(`it has no block ${chosen.number + 1}`)
+    const outcome = await fetchWitness(heavy, child.hash, witness.method).catch((error: unknown) => {
+      if (!isTimeout(error)) throw error
+      return { error: { code: CODE.server, message: 'the request timed out' } }
+    })
+    if ('witness' in outcome) return chosen
+    if (child.number === head)
+      throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
+    oldest = Math.min(withProofs, Math.floor((chosen.number + head) / 2))
+  }
+}
+
+/** Finds the first block in a range whose timestamp is at least `since`, or else the last one. */
+async function firstHeaderSince(
+  client: ExecutionClient,
+  since: number,
+  { from, to }: { readonly from: number; readonly to: number },
+): Promise<Header> {
+  const headerAt = async (number: number): Promise<Header> => {
+    const header = await fetchHeaderAt(client, number)
+    if (header === undefined) throw changed(`it has no block ${number}`)
+    return header
+  }
+  const first = await headerAt(from)
+  if (first.timestamp >= since) return first
+  let [before, found] = [from, await headerAt(to)]
+  while (found.number - before > 1) {
+    const middle = await headerAt(Math.floor((before + found.number) / 2))
+    if (middle.timestamp >= since) found = middle
+    else before = middle.number
+  }
+  return found
+}
+
+/**
+ * Picks the number of the start block.
+ *
+ * @param numbers.oldest the oldest state that the node retains
+ */
+export function chooseStartBlock(numbers: {
+  readonly head: number
+  readonly finalized: number | undefined
+  readonly oldest: number
+}): { readonly number: number; readonly reason: string } {
+  const { head, finalized, oldest } = numbers
+  const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
+  const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
+  if (finalized !== undefined && finalized >= lowest) return { number: finalized, reason: 'it is finalized' }
+  const reason =
+    finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
+  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), reason }
+}
+
+/**
+ * Fetches up to `max` ancestor hashes of `base` in ascending order, each verified by its child's parent hash.
+ */
+async function fetchHashesBelow(client: ExecutionClient, base: Header, max: number): Promise<Uint8Array> {
+  const count = Math.min(base.number, max)
+  const numbers = Array.from({ length: Math.max(0, count - 1) }, (_, i) => base.number - 1 - i)
+  const older = await Promise.all(numbers.map((number) => fetchHeaderAt(client, number)))
+  const hashes: BlockHash[] = count === 0 ? [] : [base.parentHash]
+  for (const header of older) {
+    if (header === undefined) break // the node may have pruned old blocks
+    if (header.hash !== hashes.at(-1)) throw changed(`block ${header.number} is not the parent of the next`)
+    hashes.push(header.parentHash)
+  }
+  return concatBytes(...hashes.reverse().map(fromHex))
+}
+
+/** Creates a fault that makes the caller retry. */
+function changed(what: string): Fault {
+  return new Fault('master/client-error', `the node's chain is temporarily inconsistent: ${what}`)
+}

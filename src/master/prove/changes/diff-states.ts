@@ -1,0 +1,304 @@
+/**
+ * Derives a block's changes by comparing its state trie and storage tries with those of its parent.
+ *
+ * The comparison runs in rounds. Each round descends as far as the known nodes allow, in all tries at once, and then
+ * asks a `NodeSource` for the nodes at which it stopped. It ends when every subtree that differs has been followed
+ * to its leaves, so the changes are complete by construction. Nodes and code are found only by their hashes, so a
+ * source can fail the comparison but cannot change its result.
+ */
+import { LRUCache } from 'lru-cache'
+import { wordKey } from '#ethereum/chain/codec/map-key.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { rlpBigint, rlpBytes } from '#ethereum/chain/codec/rlp-fields.ts'
+import { type AccountDiff, hasNewCode, type SlotDiff } from '#ethereum/chain/delta/state-diff.ts'
+import { type AccountLeaf, accountLeaf } from '#ethereum/chain/proof/account-leaf.ts'
+import {
+  descend,
+  type LeafDifference,
+  neededHash,
+  rootPair,
+  type SubtreePair,
+} from '#ethereum/chain/proof/trie-diff.ts'
+import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { fromHex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { TimeSlices } from './time-slices.ts'
+
+export interface DiffLimits {
+  /** Pairs of subtrees that are compared. Few nodes can form a vast trie, if they refer to each other repeatedly. */
+  readonly pairsMax: number
+  /** Memory for the nodes and the code that are received. */
+  readonly bytesMax: number
+  readonly roundsMax: number
+}
+
+/**
+ * A block of Ethereum's mainnet takes about 8,000 pairs, 10 MB and 20 rounds. An account and its slot are at most
+ * 65 nodes deep each.
+ */
+const LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, roundsMax: 140 }
+/** Holds the nodes that several blocks of mainnet have written. */
+const CACHE_BYTES_MAX = 32 * 2 ** 20
+/** Memory for a map entry, its key and its array, beyond the bytes themselves. */
+const ENTRY_BYTES = 250
+const PROGRESS_NODES = 10_000
+const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+const ZERO = new Uint8Array(0)
+
+/** The state of the parent, or that of the block. */
+export type Side = 'before' | 'after'
+
+export interface MissingNode extends Pick<SubtreePair, 'path' | 'depth'> {
+  readonly hash: Uint8Array
+  readonly side: Side
+  /** The hashed address of the account whose storage trie has the node. Undefined for the state trie. */
+  readonly owner: Uint8Array | undefined
+}
+
+export interface MissingCode {
+  readonly hash: Uint8Array
+  /** The hashed address of an account that has this code after the block. */
+  readonly owner: Uint8Array
+}
+
+/** Fetches trie nodes and code into `received`. It may add more than it was asked for, and need not verify any. */
+export interface NodeSource {
+  nodes(missing: readonly MissingNode[], received: Received): Promise<void>
+  codes(missing: readonly MissingCode[], received: Received): Promise<void>
+}
+
+/** The nodes of recent blocks, by hash. The next block needs many of them for its parent's side. */
+export type NodeCache = LRUCache<string, Uint8Array>
+
+export function createNodeCache(): NodeCache {
+  return new LRUCache({ maxSize: CACHE_BYTES_MAX, sizeCalculation: (node) => node.length + ENTRY_BYTES })
+}
+
+interface DiffDeps {
+  readonly source: NodeSource
+  readonly cache: NodeCache
+  readonly slices: TimeSlices
+  readonly limits?: DiffLimits
+  /** Called whenever another `PROGRESS_NODES` nodes have arrived. */
+  readonly onProgress?: () => void
+}
+
+/**
+ * Returns every account whose leaf differs between two states, with its new code and the slots that differ. The
+ * storage of a deleted account is not read.
+ *
+ * @throws Fault master/changes-incomplete, master/changes-too-large, chain/malformed, chain/rlp, and the errors of
+ *   the source and of `slices`
+ */
+export async function diffStates(
+  roots: Readonly<Record<Side, Uint8Array>>,
+  deps: DiffDeps,
+): Promise<readonly AccountDiff[]> {
+  return new StateDiff(deps).run(roots)
+}
+
+/**
+ * Works like {@link diffStates}, but stops after about `leavesMax` accounts and slots. Applying the result to the
+ * earlier state always brings it closer to the later one.
+ */
+export async function diffStatesUpTo(
+  roots: Readonly<Record<Side, Uint8Array>>,
+  leavesMax: number,
+  deps: DiffDeps,
+): Promise<{ readonly accounts: readonly AccountDiff[]; readonly isComplete: boolean }> {
+  const diff = new StateDiff(deps, leavesMax)
+  return { accounts: await diff.run(roots), isComplete: diff.isComplete }
+}
+
+/** The trie nodes and the code that have been received for one block, by their own hashes. */
+export class Received {
+  readonly #byHash = new Map<string, Uint8Array>()
+  readonly #slices: TimeSlices
+  readonly #bytesMax: number
+  readonly #onProgress: (() => void) | undefined
+  #bytes = 0
+  #count = 0
+
+  constructor(slices: TimeSlices, bytesMax: number, onProgress?: () => void) {
+    this.#onProgress = onProgress
+    this.#slices = slices
+    this.#bytesMax = bytesMax
+  }
+
+  /** @throws Fault master/changes-too-large, and the errors of TimeSlices.pause */
+  async add(all: readonly Uint8Array[]): Promise<void> {
+    for (const bytes of all) {
+      if (this.#slices.isOver()) await this.#slices.pause()
+      this.#bytes += bytes.length + ENTRY_BYTES
+      if (this.#bytes > this.#bytesMax) throw tooLarge(`${this.#bytesMax} bytes of trie nodes and code`)
+      // A view would keep the whole response in memory for as long as the node is cached.
+      this.#byHash.set(wordKey(keccak256(bytes)), new Uint8Array(bytes))
+      if (++this.#count % PROGRESS_NODES === 0) this.#onProgress?.()
+    }
+  }
+
+  get(hash: Uint8Array): Uint8Array | undefined {
+    return this.#byHash.get(wordKey(hash))
+  }
+
+  /** Returns the items that have not been received. */
+  lacking<T extends { readonly hash: Uint8Array }>(wanted: readonly T[]): T[] {
+    return wanted.filter(({ hash }) => this.get(hash) === undefined)
+  }
+}
+
+interface Account extends AccountDiff {
+  readonly slots: SlotDiff[]
+}
+
+interface Task {
+  readonly pair: SubtreePair
+  /** The account whose storage is compared. Undefined for the state trie. */
+  readonly account: Account | undefined
+  /** The nodes that were found in an earlier round. The cache may have evicted them since. */
+  before?: Uint8Array | undefined
+  after?: Uint8Array | undefined
+}
+
+class StateDiff {
+  readonly #deps: DiffDeps
+  readonly #limits: DiffLimits
+  readonly #received: Received
+  readonly #accounts: Account[] = []
+  #pairs = 0
+  #leavesLeft: number
+  isComplete = true
+
+  constructor(deps: DiffDeps, leavesMax = Number.POSITIVE_INFINITY) {
+    this.#leavesLeft = leavesMax
+    this.#deps = deps
+    this.#limits = deps.limits ?? LIMITS
+    this.#received = new Received(deps.slices, this.#limits.bytesMax, deps.onProgress)
+  }
+
+  async run(roots: Readonly<Record<Side, Uint8Array>>): Promise<readonly AccountDiff[]> {
+    let tasks = this.#tasksOf(rootPair(roots.before, roots.after), undefined)
+    for (let round = 1; ; round++) {
+      const { blocked, missing } = await this.#advance(tasks)
+      if (blocked.length === 0) return this.#withCodes()
+      if (round > this.#limits.roundsMax) throw tooLarge(`${this.#limits.roundsMax} rounds of requests`)
+      await this.#deps.source.nodes(missing, this.#received)
+      const [lacking] = this.#received.lacking(missing)
+      if (lacking !== undefined) throw incomplete(`the node did not return ${describeNode(lacking)}`)
+      tasks = blocked
+    }
+  }
+
+  /** Descends as far as the known trie nodes allow. It keeps the tasks in key order, which a node serves fastest. */
+  async #advance(tasks: readonly Task[]): Promise<{ blocked: Task[]; missing: MissingNode[] }> {
+    const { slices, cache } = this.#deps
+    const blocked: Task[] = []
+    const missing = new Map<string, MissingNode>()
+    /** Looks up one side's node, and returns false if it is missing. */
+    const resolve = (task: Task, side: Side): boolean => {
+      const { path, depth, ours, theirs } = task.pair
+      const hash = neededHash(side === 'before' ? ours : theirs)
+      if (hash === undefined || task[side] !== undefined) return true
+      const key = wordKey(hash)
+      const node = (task[side] = this.#received.get(hash) ?? cache.peek(key))
+      if (node === undefined) missing.set(key, { hash, side, owner: task.account?.hash, path, depth })
+      else if (side === 'after') cache.set(key, node)
+      return node !== undefined
+    }
+    const stack = tasks.toReversed()
+    for (let task = stack.pop(); task !== undefined; task = stack.pop()) {
+      // Each blocked task leads to at least one leaf.
+      if (blocked.length >= this.#leavesLeft) {
+        this.isComplete = false
+        break
+      }
+      if (slices.isOver()) await slices.pause()
+      const [hasBefore, hasAfter] = [resolve(task, 'before'), resolve(task, 'after')]
+      if (!hasBefore || !hasAfter) blocked.push(task)
+      else
+        for (const found of descend(task.pair, task.before, task.after).reverse())
+          stack.push(
+            ...('key' in found ? this.#addLeaf(found, task.account) : this.#tasksOf(found, task.account)),
+          )
+    }
+    return { blocked, missing: [...missing.values()] }
+  }
+
+  #tasksOf(pair: SubtreePair | undefined, account: Account | undefined): Task[] {
+    if (pair === undefined) return []
+    if (++this.#pairs > this.#limits.pairsMax) throw tooLarge(`${this.#limits.pairsMax} trie nodes`)
+    return [{ pair, account }]
+  }
+
+  /** Records a leaf that differs. For an account, it returns the comparison of its storage. */
+  #addLeaf({ key: hash, ours, theirs }: LeafDifference, owner: Account | undefined): Task[] {
+    if (owner !== undefined) {
+      this.#leavesLeft--
+      owner.slots.push({ hash, before: slotOf(ours), after: slotOf(theirs) })
+      return []
+    }
+    const [before, after] = [ours && accountOf(ours), theirs && accountOf(theirs)]
+    const account = { hash, before, after, slots: [] }
+    this.#accounts.push(account)
+    const storage = after && rootPair(before?.storageRoot ?? EMPTY_ROOT, after.storageRoot)
+    if (storage === undefined) this.#leavesLeft--
+    return this.#tasksOf(storage, account)
+  }
+
+  async #withCodes(): Promise<AccountDiff[]> {
+    const wanted = new Map<string, MissingCode>()
+    const codeHashOf = (account: Account) => (hasNewCode(account) ? account.after?.codeHash : undefined)
+    for (const account of this.#accounts) {
+      const hash = codeHashOf(account)
+      if (hash !== undefined) wanted.set(wordKey(hash), { hash, owner: account.hash })
+    }
+    const missing = [...wanted.values()]
+    if (missing.length > 0) await this.#deps.source.codes(missing, this.#received)
+    const [lacking] = this.#received.lacking(missing)
+    if (lacking !== undefined)
+      throw incomplete(`the node did not return the code with hash ${toHex(lacking.hash)}`)
+    return this.#accounts.map((account) => {
+      const hash = codeHashOf(account)
+      return hash === undefined ? account : { ...account, code: this.#received.get(hash) }
+    })
+  }
+}
+
+/** Accepts only a leaf that a delta can reproduce. */
+function accountOf(rlp: Uint8Array): AccountLeaf {
+  const leaf = accountLeaf(rlp)
+  rlpBigint(leaf.nonce, 'the nonce of an account', 8)
+  rlpBigint(leaf.balance, 'the balance of an account')
+  return leaf
+}
+
+function slotOf(rlp: Uint8Array | undefined): Uint8Array {
+  if (rlp === undefined) return ZERO
+  const value = rlpBytes(decodeRlp(rlp), 'a slot')
+  if (rlpBigint(value, 'a slot') === 0n)
+    throw new Fault('chain/malformed', 'storage trie has a leaf for zero')
+  return value
+}
+
+/** Returns a node's path as hex digits, with the prefix `0x`. Every hashed key below the node starts with them. */
+export function pathOf({ path, depth }: MissingNode): string {
+  return toHex(path).slice(0, 2 + depth)
+}
+
+export function describeNode(node: MissingNode): string {
+  const trie =
+    node.owner === undefined ? 'state trie' : `storage trie of the account with hash ${toHex(node.owner)}`
+  return `the ${node.depth === 0 ? 'root' : `trie node at ${pathOf(node)}`} of the ${trie} ${node.side} the block`
+}
+
+export function incomplete(message: string): Fault<'master/changes-incomplete'> {
+  return new Fault('master/changes-incomplete', message)
+}
+
+function tooLarge(limit: string): Fault<'master/changes-too-large'> {
+  return new Fault(
+    'master/changes-too-large',
+    `comparing the tries of the block and its parent takes more than ${limit}`,
+  )
+}

@@ -1,0 +1,135 @@
+/**
+ * Asks the node which keys a block may have changed. The answers are only hints: a wrong key costs a
+ * proof, and a missing one is noticed when the tries are compared. So responses are read leniently, and a call that
+ * the node refuses yields no keys.
+ */
+import { KeySet, type StateKeys } from '#ethereum/chain/proof/state-keys.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { isResponseTooLarge, isTimeout } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { WITNESS_METHODS } from '#master/client/fetch-witness.ts'
+import { systemKeys } from '#master/prove/proofs/static-keys.ts'
+import type { BlockWithParent } from './change-source.ts'
+
+/** Keys that are taken from one response. A gigagas of storage writes has fewer. */
+const KEYS_MAX = 250_000
+const INNER_CALLS_MAX = 1_000
+const ADDRESS = /^0x[\da-f]{40}$/i
+const SLOT = /^0x[\da-f]{1,64}$/i
+/** A JSON string with an address or a 32-byte word. Configs omit the `0x`. */
+const QUOTED_KEY = /"(?:0x)?([\da-f]{40}|[\da-f]{64})"/gi
+const ADDRESS_PADDING = '0'.repeat(24)
+
+export interface LikelyKeys {
+  readonly keys: StateKeys
+  /** False if the node has no tracer, or could not trace the block. */
+  readonly isTraced: boolean
+}
+
+/**
+ * Returns the keys that the block's transactions wrote, and those that Ethereum's protocol writes around them.
+ *
+ * @throws Fault master/client-lost, master/client-busy
+ */
+export async function fetchLikelyKeys(
+  client: ExecutionClient,
+  { header, body }: BlockWithParent,
+): Promise<LikelyKeys> {
+  const keys = systemKeys(header)
+  for (const { address } of body.withdrawals ?? []) keys.add(toHex(address))
+  for (const { beneficiary } of body.ommers) keys.add(toHex(beneficiary))
+  if (body.transactions.length === 0) return { keys, isTraced: true }
+  // geth's trace_* takes no hash. The keys of another block would only be a poor hint.
+  const traces =
+    (await trace(client, header.hash, { diffMode: true })) ??
+    (await ask(client, 'trace_replayBlockTransactions', `0x${header.number.toString(16)}`, ['stateDiff']))
+  if (!Array.isArray(traces)) return { keys, isTraced: false }
+  addTracedKeys(keys, traces)
+  return { keys, isTraced: true }
+}
+
+function addTracedKeys(keys: KeySet, traces: readonly unknown[]): void {
+  let count = 0
+  for (const traced of traces) {
+    const { result, stateDiff } = fieldsOf(traced)
+    for (const state of [fieldsOf(result)['pre'], fieldsOf(result)['post'], stateDiff])
+      for (const [address, account] of Object.entries(fieldsOf(state))) {
+        const slots = Object.keys(fieldsOf(fieldsOf(account)['storage'])).filter((slot) => SLOT.test(slot))
+        if ((count += 1 + slots.length) > KEYS_MAX) return
+        if (!ADDRESS.test(address)) continue
+        keys.add(
+          address.toLowerCase() as Hex,
+          slots.map((slot): Hex => `0x${slot.slice(2).toLowerCase().padStart(64, '0')}`),
+        )
+      }
+  }
+}
+
+/**
+ * Yields further lists of addresses and storage keys, cheapest first. Each list costs a call, which is made only
+ * when the list is requested.
+ *
+ * @throws Fault master/client-lost, master/client-busy
+ */
+export async function* fetchFurtherKeys(
+  client: ExecutionClient,
+  { header, parent, body }: BlockWithParent,
+): AsyncGenerator<Iterable<Hex>, undefined> {
+  const { hash } = header
+  // Senders, and the addresses in logs, such as those of system transactions.
+  yield keysIn(await ask(client, 'eth_getBlockReceipts', hash))
+  // Accounts that the chain's rules name: recipients of fees, and contracts that a fork replaces.
+  yield keysIn((await ask(client, 'debug_chainConfig')) ?? (await ask(client, 'admin_nodeInfo')))
+  // The calls of system transactions, which a node may leave out of a block's trace.
+  const calls = body.transactions.flatMap(({ type, raw }) => systemTypeOf(type)?.innerCalls?.(raw) ?? [])
+  for (const call of calls.slice(0, INNER_CALLS_MAX)) {
+    const options = { tracer: 'prestateTracer', tracerConfig: { disableCode: true } }
+    yield keysIn(await ask(client, 'debug_traceCall', call, parent.hash, options))
+  }
+  // The recipients of withdrawals that have an unknown layout or root.
+  if (body.withdrawals === undefined && header.withdrawalsRoot !== undefined)
+    yield keysIn(fieldsOf(await ask(client, 'eth_getBlockByHash', hash, false))['withdrawals'])
+  // In diff mode, geth omits an account that was empty and that the tracer wrongly takes for destroyed.
+  yield keysIn(await trace(client, hash, { includeEmpty: true }))
+  yield keysIn(await ask(client, 'debug_getModifiedAccountsByHash', parent.hash, hash))
+  // Unlike a trace, a witness covers system calls. reth lists its keys, whereas geth does not.
+  const witness =
+    (await ask(client, WITNESS_METHODS[0], hash)) ?? (await ask(client, WITNESS_METHODS[1], hash))
+  yield keysIn(fieldsOf(witness)['keys'])
+}
+
+/** Yields every address and 32-byte word in a JSON value, and the address in each word that holds one. */
+function* keysIn(json: unknown): Generator<Hex> {
+  let count = 0
+  for (const [, found = ''] of JSON.stringify(json ?? null).matchAll(QUOTED_KEY)) {
+    if (++count > KEYS_MAX) return
+    const digits = found.toLowerCase()
+    yield `0x${digits}`
+    if (digits.length === 64 && digits.startsWith(ADDRESS_PADDING)) yield `0x${digits.slice(24)}`
+  }
+}
+
+function trace(
+  client: ExecutionClient,
+  hash: Hex,
+  config: Readonly<Record<string, boolean>>,
+): Promise<unknown> {
+  const tracerConfig = { ...config, disableCode: true }
+  return ask(client, 'debug_traceBlockByHash', hash, { tracer: 'prestateTracer', tracerConfig })
+}
+
+/** Returns a call's result, or undefined if the node refuses the call or the call is too heavy. */
+async function ask(client: ExecutionClient, method: string, ...params: unknown[]): Promise<unknown> {
+  try {
+    const outcome = await client.request(method, params)
+    return 'result' in outcome ? outcome.result : undefined
+  } catch (error) {
+    if (isTimeout(error) || isResponseTooLarge(error)) return undefined
+    throw error
+  }
+}
+
+function fieldsOf(json: unknown): Readonly<Record<string, unknown>> {
+  return typeof json === 'object' && json !== null ? (json as Record<string, unknown>) : {}
+}

@@ -1,0 +1,96 @@
+/**
+ * The change sources that compare a block's tries with its parent's (diff-states.ts). They differ in how they fetch
+ * trie nodes: `walk` by path from the node's P2P port, and `hints` as the proofs of keys that the node suggests.
+ * Neither knows a rule of the chain.
+ */
+import type { Source } from '#ethereum/chain/block/frame.ts'
+import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
+import { anySignal, orAborted } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { ClientPeer, type ClientPeerOptions } from '#master/client/client-peer.ts'
+import { type BlockWithParent, type ChangeSource, reasonOf } from './change-source.ts'
+import { createNodeCache, diffStates, incomplete, type NodeSource } from './diff-states.ts'
+import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
+import { snapNodes } from './snap-nodes.ts'
+import { TimeSlices } from './time-slices.ts'
+
+/**
+ * Time for one source to prove one block. It restarts while trie nodes keep arriving, or a large block would
+ * never prove.
+ */
+const TIMEOUT_MS = 60_000
+
+export interface TrieSourceDeps {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Without it, only JSON-RPC is used. */
+  readonly peer?: ClientPeerOptions | undefined
+  /** A connection to share, because a node accepts only one from each peer. */
+  readonly sharedPeer?: ClientPeer
+}
+
+interface Attempt {
+  readonly block: BlockWithParent
+  readonly overSnap: NodeSource
+  readonly slices: TimeSlices
+  diff(source: NodeSource): Promise<readonly AccountDiff[]>
+}
+
+/**
+ * Creates the sources `hints` and `walk`, which share a cache of trie nodes and a connection to the node's P2P
+ * port. They never report a gap, because snap/1 does not say why it returns nothing.
+ *
+ * @param lifetime closes that connection
+ */
+export function createTrieSources(
+  client: ExecutionClient,
+  deps: TrieSourceDeps,
+  lifetime: AbortSignal,
+): { readonly hints: ChangeSource; readonly walk: ChangeSource } {
+  const { clock } = deps
+  const peer = deps.sharedPeer ?? new ClientPeer(client, deps, lifetime)
+  const cache = createNodeCache()
+  const known = new KnownKeys()
+
+  const sourceOf = (
+    name: Source,
+    derive: (attempt: Attempt) => Promise<readonly AccountDiff[]>,
+  ): ChangeSource => ({
+    name,
+    async fetch(block, cancelled) {
+      const ended = new AbortController()
+      const signal = anySignal(cancelled, ended.signal)
+      const onTimeout = () => ended.abort(incomplete(`the trie nodes did not arrive within ${TIMEOUT_MS} ms`))
+      let timer = clock.after(TIMEOUT_MS, onTimeout)
+      const onProgress = () => {
+        timer.cancel()
+        if (!signal.aborted) timer = clock.after(TIMEOUT_MS, onTimeout)
+      }
+      try {
+        const roots = { before: block.parent.stateRoot, after: block.header.stateRoot }
+        const slices = new TimeSlices(clock, signal)
+        const overSnap = snapNodes((what, fields) => peer.request(block.parent, what, fields), roots, signal)
+        const diff = (source: NodeSource) => diffStates(roots, { source, cache, slices, onProgress })
+        const accounts = await orAborted(derive({ block, overSnap, slices, diff }), signal)
+        if (accounts === undefined) throw signal.reason
+        return deltaFromDiffs(accounts)
+      } catch (error) {
+        if (cancelled.aborted) throw error
+        return { unavailable: reasonOf(error) }
+      } finally {
+        timer.cancel()
+        ended.abort()
+      }
+    },
+  })
+
+  return {
+    hints: sourceOf('hints', async ({ block, overSnap, slices, diff }) => {
+      const hinted = new HintedNodes(block, { client, known, fallback: overSnap, slices })
+      return hinted.withPlainKeys(await diff(hinted))
+    }),
+    walk: sourceOf('walk', ({ overSnap, diff }) => diff(overSnap)),
+  }
+}

@@ -1,0 +1,339 @@
+/**
+ * Looks after a master's local store: starts it when there is a source and room on the disk, tracks
+ * whether the next block can be proven on it, and restarts or replaces it when it fails or hangs.
+ *
+ * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
+ *
+ * Invariants: no failure of the store stops a master that can do without it, and the store is not written while
+ * the disk, which the node may share, is nearly full.
+ */
+import type { DiskWriter } from '#base/io/storage/disk-floor.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
+import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
+import type { StoreIdentity } from '#store/identity.ts'
+import { RestartPolicy } from '#base/lib/restart-policy.ts'
+import { Ticker } from '#base/io/ticks.ts'
+
+const POLL_INTERVAL_MS = 250
+/** A store that is ready needs only routine checks, because the executor reports what it finds. */
+const IDLE_INTERVAL_MS = 1_000
+/** A store that has run for an hour before it fails counts as having failed for the first time. */
+const RESTART = { minMs: 1_000, maxMs: 600_000, stableMs: 3_600_000 }
+/** A store that lags for less than this is not reported. */
+const BEHIND_MS_MAX = 30_000
+/** How long a store may stay at a bad frame after the cluster has left it behind. */
+const HALTED_MS_MAX = 600_000
+/** A store that is behind and neither reads nor commits anything for this long is restarted. */
+export const STALLED_MS_MAX = 300_000
+/** Time for a store to rejoin a feed that has lost its tail, if the feed has regained those blocks. */
+const REJOIN_MS_MAX = 3_000
+/** Time for the store's threads to stop, which includes a sync of the store. */
+const STOP_MS_MAX = 60_000
+
+const DEV_STATE_CHANGED =
+  'dev node changed its state without a block; executing further blocks on the state that it reports'
+
+/** Faults after which a store can never follow this feed again. */
+const UNUSABLE: ReadonlySet<string | undefined> = new Set([
+  'store/damaged',
+  'store/foreign',
+  'store/schema',
+  'store/part',
+  'store/state-root',
+  'state-sync/format',
+  'feed/foreign',
+  'feed/replaced',
+  'feed/too-old',
+  'replica/reorg-too-deep',
+])
+
+/** Runs the code that writes the store: a replica's, in threads of this process or in the simulator. */
+export interface LocalStoreHost {
+  /** Returns whether there is a store. A genesis file counts as one, at block 0. */
+  exists(): boolean
+  /** Returns whether one of its files is known to be damaged. The next start replaces that file, and keeps the others. */
+  isMarkedDamaged?(): boolean
+  /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
+  hasSource(): boolean
+  /** True if there is a store or a named source, or if the master has joined others that may have one. */
+  readonly mayBeFilled: boolean
+  /** Returns the free disk space in bytes above a writer's floor, which is negative below it. */
+  spareBytes(writer: DiskWriter): number
+  /** Returns the free disk space that a new store and the copies that are running are known to need. */
+  requiredBytes(identity: StoreIdentity): number
+  /** Creates the store if needed, and starts to follow the feed. */
+  start(identity: StoreIdentity): RunningStore
+  /** Deletes the store, which is not running. Returns the bytes freed. */
+  remove(): Promise<number>
+}
+
+export interface RunningStore {
+  /** @throws the error with which the store has stopped */
+  poll(): {
+    /** True once the executor can open the store. */
+    readonly isOpen: boolean
+    /** True once it has reached the end that the feed had at its start. */
+    readonly isCaughtUp: boolean
+    /** True while it cannot apply a frame. */
+    readonly isHalted: boolean
+    /** True while it waits for records that the feed has lost. */
+    readonly isAheadOfFeed?: boolean
+    /** Why it is not being filled or proven now, if there is a reason. */
+    readonly problem?: string | undefined
+    /** The fraction of the state from before the feed that it has. */
+    readonly filled: number
+    /** Rises with each feed record that it has processed, and with each commit. */
+    readonly progress: number
+  }
+  stop(): Promise<void>
+}
+
+/**
+ * - `off`: no store is running.
+ * - `starting`: a store from an earlier run is catching up with the feed.
+ * - `filling`: the store lacks some of the state, or its trie.
+ * - `behind`: the store is proven, but does not reach the master's head.
+ * - `ready`: the next block can be proven on it.
+ */
+export type LocalStorePhase = 'off' | 'starting' | 'filling' | 'behind' | 'ready'
+
+export interface LocalStoreDeps {
+  readonly identity: StoreIdentity
+  readonly executor: ExecutorClient
+  readonly conditions: MasterConditions
+  readonly metrics: MasterMetrics
+  readonly isDevNode: boolean
+  /** Called when the master switches between the store and its node's state. */
+  readonly onSwitch: () => void
+}
+
+interface StoreSetup {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Such a feed cannot skip a gap, and no replica can refill the store, so it is deleted only if it is unusable. */
+  readonly isFromGenesis: boolean
+  nodeServesState(): boolean
+}
+
+export class LocalStore {
+  /** Returns whether the master may be unable to prove blocks without the store. */
+  readonly isRequired: () => boolean
+  readonly #isFromGenesis: boolean
+  readonly #host: LocalStoreHost
+  readonly #clock: Clock
+  readonly #log: Logger
+  readonly #ticker: Ticker
+  #deps: LocalStoreDeps | undefined
+  #phase: LocalStorePhase
+  #reason = 'the store is starting'
+  #sinceMs: number
+  #isProgressing = false
+  /** A failure that the executor has found, for the polling loop. */
+  #failure: Fault | undefined
+  /** What the last store that was deleted for lack of space suggests that the next one needs. */
+  #requiredBytes = 0
+  #hasLackedRoom = false
+  /** How often a store has stopped with a wrong state since one was last ready. */
+  #wrongStates = 0
+
+  constructor(host: LocalStoreHost, { clock, log, isFromGenesis, nodeServesState }: StoreSetup) {
+    this.#isFromGenesis = isFromGenesis
+    this.isRequired = () => isFromGenesis || !nodeServesState()
+    this.#host = host
+    this.#clock = clock
+    this.#log = log
+    this.#ticker = new Ticker(clock)
+    this.#phase = host.exists() ? 'starting' : 'off'
+    this.#sinceMs = clock.nowMs()
+  }
+
+  phase(): LocalStorePhase {
+    return this.#phase
+  }
+
+  /** Returns why the phase is not `ready`. */
+  reason(): string {
+    return this.#reason
+  }
+
+  /** Returns whether the store is probably proven, so that it is ready or soon will be. */
+  isExpected(): boolean {
+    return this.#phase !== 'off' && this.#phase !== 'filling'
+  }
+
+  /** Returns whether the store may still become ready: it is being filled, or waits to be restarted. */
+  mayBecomeReady(): boolean {
+    return this.#phase === 'off' ? this.#host.exists() : this.#phase === 'filling' && this.#isProgressing
+  }
+
+  /** Takes note that the executor could not use the store for a block. A damaged store is replaced. */
+  reportObstacle({ obstacle, reason }: StoreObstacle): void {
+    const wasReady = this.#phase === 'ready'
+    if (wasReady) this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
+    if (obstacle === 'error') this.#failure ??= new Fault('thread/failed', reason)
+    if (obstacle === 'damaged') this.#failure = new Fault('store/damaged', reason)
+    if (wasReady) this.#ticker.wake()
+  }
+
+  /** Keeps the store running whenever that is possible, until the signal is aborted. @throws Fault thread/failed */
+  async run(deps: LocalStoreDeps, signal: AbortSignal): Promise<void> {
+    this.#deps = deps
+    deps.metrics.localProving.set(0)
+    const restarts = new RestartPolicy(RESTART)
+    try {
+      for (;;) {
+        restarts.started(this.#clock.nowMs())
+        const error = await this.#runUntilFailure(deps, signal)
+        const { pauseMs } = restarts.failed(this.#clock.nowMs())
+        if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
+        if (this.#needsReplacing(faultCode(error))) await this.#remove(messageOf(error))
+        await this.#clock.sleep(pauseMs, signal)
+      }
+    } finally {
+      this.#phase = 'off'
+    }
+  }
+
+  /** Counts a failure, and returns whether deleting the whole store can help. */
+  #needsReplacing(code: string | undefined): boolean {
+    if (this.#host.isMarkedDamaged?.()) return false
+    // If a new store is wrong too, so are its sources.
+    if (code === 'replica/wrong-state') return ++this.#wrongStates === 1
+    // Only a snapshot can help, and that replaces the store by itself.
+    if (code === 'feed/too-old' && this.#isFromGenesis) return false
+    return UNUSABLE.has(code)
+  }
+
+  /** Starts the store as soon as possible, and returns the error with which it has stopped. */
+  async #runUntilFailure(deps: LocalStoreDeps, signal: AbortSignal): Promise<unknown> {
+    let running: RunningStore | undefined
+    try {
+      while (!(await this.#mayStart(deps))) await this.#ticker.wait(IDLE_INTERVAL_MS, signal)
+      this.#failure = undefined
+      this.#isProgressing = true
+      if (this.#host.exists()) this.#setPhase('starting', 'the store is starting')
+      else {
+        this.#log.info('filling a local store, to prove blocks without witnesses')
+        this.#setPhase('filling', 'the store is empty')
+      }
+      running = this.#host.start(deps.identity)
+      return await this.#watch(running, deps, signal)
+    } catch (error) {
+      signal.throwIfAborted()
+      if (hasDiverged(error, deps)) this.#setPhase('off', DEV_STATE_CHANGED)
+      else this.#turnOff(messageOf(error))
+      await deps.executor.request('closeStore', undefined)
+      return error
+    } finally {
+      if (running !== undefined) await this.#stop(running)
+    }
+  }
+
+  /**
+   * Waits for the store to stop. A thread that is blocked cannot be terminated safely, because it may hold LMDB's
+   * locks, so only a new process can write the store again.
+   *
+   * @throws Fault thread/failed if it does not stop, and the master could publish nothing without it
+   */
+  async #stop(running: RunningStore): Promise<void> {
+    const { promise: failed, reject } = Promise.withResolvers<never>()
+    const check = (): void => {
+      const reason = "the local store's thread is blocked, and only a restart of the master can replace it"
+      this.#turnOff(reason)
+      if (!this.isRequired()) timer = this.#clock.after(STOP_MS_MAX, check)
+      else reject(new Fault('thread/failed', reason))
+    }
+    let timer = this.#clock.after(STOP_MS_MAX, check)
+    await Promise.race([running.stop(), failed]).finally(() => timer.cancel())
+  }
+
+  async #mayStart({ identity }: LocalStoreDeps): Promise<boolean> {
+    const exists = this.#host.exists()
+    if (!exists && !this.#host.hasSource()) return false
+    const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
+    const writer = this.isRequired() ? 'blocks' : 'localStore'
+    const lacking = required - this.#host.spareBytes(exists ? writer : 'stateCopy')
+    if (lacking <= 0) return true
+    const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
+    if (exists) this.#turnOff(reason)
+    else if (!this.#hasLackedRoom) this.#log.info('not filling a local store; using witnesses', { reason })
+    this.#hasLackedRoom = true
+    // The node's need for space comes first. A master that depends on its store only stops writing to it.
+    if (exists && !this.isRequired()) this.#requiredBytes = 2 * (await this.#remove(reason))
+    return false
+  }
+
+  /** Updates the phase until the store fails. */
+  async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
+    let last = { progress: -1, atMs: 0 }
+    const intervalMs = () => (this.#phase === 'ready' ? IDLE_INTERVAL_MS : POLL_INTERVAL_MS)
+    for (; ; await this.#ticker.wait(intervalMs(), signal)) {
+      const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, problem, filled, progress } = running.poll()
+      if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
+      if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)
+        throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
+      deps.metrics.localStoreFilled.set(filled)
+      if (!isOpen) continue
+      // Such a store is not filled until the lost blocks are published, so they must not wait for it.
+      const awaitsMaster = isAheadOfFeed && this.#clock.nowMs() - last.atMs > REJOIN_MS_MAX
+      this.#isProgressing = !awaitsMaster && (filled > 0 || !isCaughtUp)
+      const found = await deps.executor.request('checkStore', undefined)
+      if (this.#failure !== undefined) throw this.#failure
+      if (found === undefined) this.#setPhase('ready', '')
+      else if (found.obstacle === 'error') throw new Fault('thread/failed', found.reason)
+      else if (found.obstacle === 'unproven') this.#setPhase('filling', found.reason)
+      else if (isCaughtUp || this.#phase !== 'starting') this.#setPhase('behind', found.reason)
+      const behindMs = this.#phase === 'behind' ? this.#clock.nowMs() - this.#sinceMs : 0
+      if (isHalted && behindMs > HALTED_MS_MAX && !this.#isFromGenesis)
+        throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
+      // Not a reason to delete the store: an outage of the feed looks the same.
+      if (!isHalted && Math.min(behindMs, this.#clock.nowMs() - last.atMs) > STALLED_MS_MAX)
+        throw new Fault('master/local-store', 'the store has stopped following the feed')
+      const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
+      const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
+      // The replicas report that themselves, with the remedy, and it may last for months.
+      const isAwaited = reason === 'state-sync/no-source' && !this.isRequired()
+      deps.conditions.set('master/local-store', reason !== undefined && !isAwaited, reason ? { reason } : {})
+    }
+  }
+
+  async #remove(reason: string): Promise<number> {
+    try {
+      const bytes = await this.#host.remove()
+      this.#log.warn('deleted the local store; a new one is filled when there is a source and room', {
+        reason,
+      })
+      return bytes
+    } catch (error) {
+      this.#log.debug('cannot delete the local store', { reason: messageOf(error) })
+      return 0 // the condition stays active, and the next failure tries again
+    }
+  }
+
+  #turnOff(reason: string): void {
+    this.#setPhase('off', reason)
+    this.#deps?.conditions.set('master/local-store', true, { reason })
+  }
+
+  #setPhase(phase: LocalStorePhase, reason: string): void {
+    const before = this.#phase
+    this.#reason = reason
+    if (phase === before) return
+    this.#phase = phase
+    this.#sinceMs = this.#clock.nowMs()
+    if (phase === 'ready') this.#wrongStates = 0
+    if (phase !== 'ready' && before !== 'ready') return
+    if (phase === 'ready') this.#log.info('proving blocks on the local store')
+    else this.#log.info('not proving blocks on the local store', { reason })
+    this.#deps?.metrics.localProving.set(phase === 'ready' ? 1 : 0)
+    this.#deps?.onSwitch()
+  }
+}
+
+/** Returns whether a dev node's state roots no longer follow from its blocks, so that no new store would help. */
+function hasDiverged(error: unknown, { isDevNode }: LocalStoreDeps): boolean {
+  return isDevNode && faultCode(error) === 'store/state-root'
+}

@@ -1,0 +1,112 @@
+/**
+ * The prover for dev nodes: fetches the state that a block reads without proofs. A dev node can change
+ * its state without a block, and one that forks another chain has no state root, so there is nothing to
+ * verify against. These frames have the level `receipts`.
+ */
+import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
+import { fetchUnprovenState } from './fetch-unproven.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { UnprovenState } from '#ethereum/evm/stateless/derive-unproven.ts'
+import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { Prover } from '#master/prove/prover.ts'
+import { BEACON_ROOTS, staticKeys } from './static-keys.ts'
+import { executeInRounds, type RoundDeps } from './rounds.ts'
+import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
+
+/**
+ * Dev nodes never make the EIP-4788 system call. Marking the contract as absent makes that call a no-op here
+ * too.
+ */
+const INITIAL_STATE: UnprovenState = {
+  accounts: new Map([[BEACON_ROOTS, undefined]]),
+  slots: new Map(),
+  codes: [],
+  blockHashes: new Map(),
+}
+
+/** @param deps.genesis set if the feed starts at genesis, so that its replicas fetch no missing code */
+export function devProver(
+  client: ExecutionClient,
+  deps: Omit<RoundDeps, 'executor'> & { readonly genesis?: GenesisBlock | undefined },
+): Prover {
+  const initial = { ...INITIAL_STATE, publishesCodes: deps.genesis !== undefined }
+  const serialClient = serializeCalls(client)
+  return {
+    source: 'trace',
+    basis: 'node',
+    async fetch(hash, contents) {
+      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      if (block === undefined) return undefined
+      const keys = staticKeys(block)
+      keys.delete(BEACON_ROOTS)
+      const first = { keys, codes: [], removed: new KeySet() }
+      return {
+        block,
+        unprovenState: await fetchMissing(initial, first, block, serialClient),
+        source: 'trace',
+      }
+    },
+    prove: (fetched, executor) =>
+      executeInRounds(
+        fetched,
+        { ...deps, executor },
+        async ({ block, unprovenState, ...requested }, missing) => {
+          assert(unprovenState !== undefined, 'a block comes with the first values')
+          return {
+            ...requested,
+            block,
+            unprovenState: await fetchMissing(unprovenState, missing, block, serialClient),
+          }
+        },
+      ),
+  }
+}
+
+/** Serializes calls, because a dev node has few threads and may have to fetch the state from a remote node. */
+function serializeCalls(client: ExecutionClient): ExecutionClient {
+  let last: Promise<unknown> = Promise.resolve()
+  return {
+    ...client,
+    call(method, params) {
+      const result = last.then(() => client.call(method, params))
+      last = result.catch(() => {}) // the caller gets the error
+      return result
+    },
+  }
+}
+
+async function fetchMissing(
+  known: UnprovenState,
+  { keys, blockHash }: MissingState,
+  { header }: Pick<Block, 'header'>,
+  client: ExecutionClient,
+): Promise<UnprovenState> {
+  const [fetched, blockHashes] = await Promise.all([
+    fetchUnprovenState(client, { keys, known: known.accounts }, header.parentHash),
+    blockHash === undefined ? [] : fetchHashes(client, blockHash, header.number),
+  ])
+  const slots = new Map(known.slots)
+  for (const [address, words] of fetched.slots)
+    slots.set(address, new Map([...(slots.get(address) ?? []), ...words]))
+  return {
+    ...known,
+    slots,
+    accounts: fetched.accounts,
+    codes: [...known.codes, ...fetched.codes],
+    blockHashes: new Map([[header.number - 1, header.parentHash], ...known.blockHashes, ...blockHashes]),
+  }
+}
+
+async function fetchHashes(
+  client: ExecutionClient,
+  oldest: number,
+  before: number,
+): Promise<[number, BlockHash][]> {
+  const numbers = Array.from({ length: before - oldest }, (_, i) => oldest + i)
+  const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
+  return refs.flatMap((ref) => (ref === undefined ? [] : [[ref.number, ref.hash]]))
+}

@@ -1,0 +1,195 @@
+/**
+ * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a
+ * replica's full state. A replica has no trie, so these frames have the level `receipts`. Otherwise the feed
+ * would skip the gap and every replica would lose its synced state, so a master waits some time for an
+ * unreachable replica. If the blocks cannot be executed, a replica's trie serves to heal the gap (gaps/healer.ts).
+ */
+import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
+import { type Exchange, openExchange } from '#cluster/net/exchange.ts'
+import type { UnprovenState } from '#ethereum/evm/stateless/derive-unproven.ts'
+import { decodePrestate } from '#ethereum/evm/stateless/prestate.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Transport } from '#base/io/net/transport.ts'
+import type { Random } from '#base/io/random.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchBlock } from '#master/client/fetch.ts'
+import type { DecodedInput } from '#master/execute/messages.ts'
+import { createStateRequester, type StateRequester } from '#cluster/link/codec/state-sync.ts'
+import { attemptOf, PRUNED, type Prover } from '#master/prove/prover.ts'
+import type { TrieNodes, TrieNodesRequest } from '#store/trie/read-nodes.ts'
+
+const FILLING_GAP = "node has pruned the state for the next blocks; executing them on a replica's state"
+
+/**
+ * Fetches the state that a block reads from a replica. Resolves with undefined if no replica has the full
+ * state.
+ *
+ * @throws Fault master/no-replica while an unreachable replica may still come back
+ */
+export type FetchReplicaState = (input: DecodedInput) => Promise<UnprovenState | undefined>
+
+interface ReplicaProverDeps {
+  readonly fetchReplicaState: FetchReplicaState
+  readonly log: Logger
+}
+
+export function replicaProver(
+  client: ExecutionClient,
+  { fetchReplicaState, log }: ReplicaProverDeps,
+): Prover {
+  let lastNumber = Number.NEGATIVE_INFINITY
+  return {
+    source: 'execute',
+    basis: 'replica',
+    async fetch(hash, contents) {
+      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      return block && { block, source: 'execute' }
+    },
+    async prove(input, executor) {
+      const block = withRecoveredSenders(input.block as Block)
+      const unprovenState = await fetchReplicaState({ ...input, block })
+      if (unprovenState === undefined) return PRUNED
+      const { number } = block.header
+      if (number > lastNumber + 1) log.warn(FILLING_GAP, { block: number })
+      lastNumber = number
+      const outcome = await executor.request('execute', { ...input, block, unprovenState })
+      if (!('missing' in outcome)) return attemptOf(outcome)
+      throw new Fault(
+        'master/no-replica',
+        'a replica returned incomplete state for a block: check that it runs the same release as this master',
+      )
+    },
+  }
+}
+
+/**
+ * Recovers the senders from the signatures, because no state root will verify the ones that the node reports.
+ *
+ * @throws Fault master/client-bad-response
+ */
+function withRecoveredSenders(block: Block): Block {
+  const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
+  if (senders.length === block.transactions.length) return { ...block, senders }
+  throw new Fault(
+    'master/client-bad-response',
+    `a transaction of block ${block.header.number} has no valid signature`,
+  )
+}
+
+interface CallDeps {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+}
+
+export interface ReplicasOptions {
+  readonly id: string
+  readonly secret: string | undefined
+  readonly stateFrom: readonly string[]
+  /** Discovers the link addresses of replicas through gossip. Used if `stateFrom` is empty. */
+  readonly findStateServers?: (() => Promise<readonly string[]>) | undefined
+  readonly stateWaitMs: number
+}
+
+/**
+ * Creates a function that fetches a block's prestate from the first replica that has it. Returns undefined if
+ * there is no source of replica addresses. Aborting the signal cancels requests in flight.
+ */
+export function createReplicaStateFetcher(
+  options: ReplicasOptions,
+  deps: CallDeps,
+  signal: AbortSignal,
+): FetchReplicaState | undefined {
+  if (options.stateFrom.length === 0 && options.findStateServers === undefined) return undefined
+  const call = createReplicaCaller(options, deps, signal)
+  let waiting: { readonly number: number; readonly untilMs: number } | undefined
+  return async ({ block, chainConfig = '' }) => {
+    const { found, reasons } = await call(async (request) => {
+      const { senders } = block
+      const { rows } = await request('prestate', { rlp: encodeBlock(block), senders, chainConfig })
+      return rows.length === 0 ? undefined : decodePrestate(rows)
+    })
+    if (found !== undefined) return found
+    const { number } = block.header
+    if (waiting?.number !== number) waiting = { number, untilMs: deps.clock.nowMs() + options.stateWaitMs }
+    if (reasons.length === 0 || deps.clock.nowMs() >= waiting.untilMs) return undefined
+    throw new Fault(
+      'master/no-replica',
+      `block ${number} is waiting for state from a replica (--state-timeout): ${reasons.join('; ')}`,
+    )
+  }
+}
+
+/**
+ * Reads trie nodes from a replica. Resolves with undefined if none has a trie.
+ *
+ * @throws Fault master/no-replica if one that may have a trie is not ready
+ */
+export type ReadReplicaTrie = (request: TrieNodesRequest) => Promise<TrieNodes | undefined>
+
+/** Creates a function that reads from the first replica with a trie. Aborting the signal cancels requests in flight. */
+export function createReplicaTrieReader(
+  options: ReplicasOptions,
+  deps: CallDeps,
+  signal: AbortSignal,
+): ReadReplicaTrie {
+  const call = createReplicaCaller(options, deps, signal)
+  return async (wanted) => {
+    const { found, reasons } = await call(async (request) => {
+      const response = await request('trieNodes', wanted)
+      return response.root.length === 0 ? undefined : response
+    })
+    if (found !== undefined || reasons.length === 0) return found
+    throw new Fault('master/no-replica', `no replica has served its trie: ${reasons.join('; ')}`)
+  }
+}
+
+/** Creates a function that tries the replicas in turn until `read` has a result, and lists why any have failed. */
+function createReplicaCaller(
+  { id: name, secret, stateFrom, findStateServers }: ReplicasOptions,
+  deps: CallDeps,
+  signal: AbortSignal,
+) {
+  /** The replica that responded last is tried first, because it has the preceding blocks. */
+  let last: string | undefined
+  /** A healer makes dozens of calls in a row, which must not each wait for the same dial to time out. */
+  const unreachable = new Map<string, { readonly error: unknown; readonly untilMs: number }>()
+  const connect = async (address: string, replicas: number, done: AbortSignal): Promise<Exchange> => {
+    const startedMs = deps.clock.nowMs()
+    for (const [other, { untilMs }] of unreachable) if (untilMs <= startedMs) unreachable.delete(other)
+    const failure = unreachable.get(address)
+    if (failure !== undefined) throw failure.error
+    try {
+      return await openExchange({ address, role: 'master', name, secret }, deps, anySignal(signal, done))
+    } catch (error) {
+      const nowMs = deps.clock.nowMs()
+      // The backoff outlasts the dials of all other replicas, if they fail as slowly.
+      unreachable.set(address, { error, untilMs: nowMs + replicas * (nowMs - startedMs) })
+      throw error
+    }
+  }
+  return async <T>(read: (request: StateRequester) => Promise<T | undefined>) => {
+    const reasons: string[] = []
+    const addresses = stateFrom.length > 0 ? stateFrom : ((await findStateServers?.()) ?? [])
+    for (const address of addresses.toSorted((a, b) => Number(b === last) - Number(a === last))) {
+      const done = new AbortController()
+      try {
+        const found = await read(createStateRequester(await connect(address, addresses.length, done.signal)))
+        if (found === undefined) continue
+        last = address
+        return { found, reasons }
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        reasons.push(error.message)
+      } finally {
+        done.abort()
+      }
+    }
+    return { found: undefined, reasons }
+  }
+}

@@ -1,0 +1,90 @@
+/** The interface of a prover, which is one way of turning a block into a verified frame. `provers.ts` lists them. */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Source as FrameSource } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type {
+  BlockRejection,
+  EncodedFrame,
+  ExecutionInput,
+  ExecutionResult,
+  ExecutorClient,
+  ProvenBlock,
+} from '#master/execute/messages.ts'
+import type { OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
+
+export interface Prover {
+  /** The source of its frames, for operators. */
+  readonly source: FrameSource
+  /** Whose state it executes a block on, or `changes` if it gets the block's state changes without executing it. */
+  readonly basis: 'store' | 'node' | 'replica' | 'changes'
+  /** Returns false while it is known not to work. */
+  isOffered?(): boolean
+  /**
+   * Fetches its input for a block, which may happen before the parent is proven.
+   *
+   * @param contents given once they are proven, and always if the basis is `changes`
+   * @returns undefined if the node does not have the block
+   * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
+   */
+  fetch(hash: BlockHash, contents?: Contents): Promise<ProverInput | Failure | undefined>
+  /** Proves a child of the executor's head, and makes it the head. Throws like `fetch`. */
+  prove(input: ProverInput, executor: ExecutorClient): Promise<Attempt>
+}
+
+/** A block's body and receipts, proven against its header without any rules. */
+export interface Contents extends OpaqueBlock {
+  readonly parent: Header
+}
+
+export interface ProverInput extends ExecutionInput {
+  /** The block with its changes, if the basis is `changes`. */
+  readonly proven?: ProvenBlock
+}
+
+export type Attempt = { readonly kind: 'proven'; readonly frame: EncodedFrame } | Failure
+
+/** Why a prover has not proven a block. */
+export interface Failure {
+  /**
+   * - `unavailable`: it cannot get its input.
+   * - `pruned`: the state of the block's parent is gone for good.
+   * - `mismatch`: execution has not reproduced the block.
+   */
+  readonly kind: 'unavailable' | 'pruned' | 'mismatch'
+  /** For operators. */
+  readonly reason: string
+  /** The error that has made it unavailable. Without one, the prover merely does not apply to this block. */
+  readonly error?: Fault
+  /** Set if the block must wait until `error` is over, whatever the other provers could do. */
+  readonly isBlocking?: true
+  /** The details of a mismatch. */
+  readonly rejection?: BlockRejection
+}
+
+export const PRUNED: Failure = { kind: 'pruned', reason: 'the node has pruned the state' }
+
+export function unavailable(cause: string | Fault): Failure {
+  if (typeof cause === 'string') return { kind: 'unavailable', reason: cause }
+  return { kind: 'unavailable', reason: cause.message, error: cause }
+}
+
+export function mismatch(rejection: BlockRejection): Failure {
+  const { field, expected, computed } = rejection
+  const reasons: Record<string, string> = {
+    witness: `the node's witness lacks ${expected}`,
+    format: `the block has ${expected}`,
+    execution: `it failed with an error: ${computed}`,
+  }
+  const reason = reasons[field] ?? `${field} is ${expected} in the block, but computed ${computed}`
+  return { kind: 'mismatch', reason, rejection }
+}
+
+export function attemptOf(result: ExecutionResult): Attempt {
+  return 'frame' in result ? { kind: 'proven', frame: result.frame } : mismatch(result.rejection)
+}
+
+/** Creates the fault for a block that the node no longer serves when it is requested again. */
+export function droppedBlock(block: number | BlockHash): Fault {
+  return new Fault('master/client-error', `the node has dropped block ${block}`)
+}

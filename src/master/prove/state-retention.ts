@@ -1,0 +1,110 @@
+/**
+ * Distinguishes a gap from a transient error when the node refuses the state that a block reads.
+ *
+ * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the node itself
+ * says that it has pruned the state. If only the profile puts the block out of reach, the refusal must persist,
+ * and a new probe must show that the node serves newer blocks.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type Fault, faultCode } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+import { fetchClaims } from '#master/profile/probe.ts'
+import { oldestAt, PROOF_WINDOW_BLOCKS_MIN } from '#master/profile/profile.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import { type Failure, PRUNED } from './prover.ts'
+
+/** How long a block must be refused before it counts as a gap. */
+const GAP_AFTER_MS = 15_000
+/** A refused block that is at most this far above a gap belongs to it. As many are fetched at once. */
+const GAP_REACH_BLOCKS = 8
+const REFUSED_BLOCKS_MAX = 1_024
+
+/** Block numbers. A node may have the values of all blocks, but only the recent tries. */
+interface Oldest {
+  readonly head: number
+  /** By the node's own report, or 0 if it makes none. */
+  readonly claimed: number
+  readonly withValues: number
+  /** Infinity if the node serves no proofs. It may serve older witnesses than proofs. */
+  readonly withProofs: number
+}
+
+/** Tracks which states a node still has, and which blocks it keeps refusing. */
+export class StateRetention {
+  readonly #client: ExecutionClient
+  readonly #profile: ProfileTracker
+  readonly #clock: Clock
+  readonly #refused = new Map<string, { readonly sinceMs: number; isGap: boolean }>()
+  #lastGap = Number.NEGATIVE_INFINITY
+
+  constructor(client: ExecutionClient, profile: ProfileTracker, clock: Clock) {
+    this.#client = client
+    this.#profile = profile
+    this.#clock = clock
+  }
+
+  /**
+   * Returns the oldest states that the node retains now.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
+  async oldest(): Promise<Oldest> {
+    const [latest, claims] = await Promise.all([fetchRef(this.#client, 'latest'), fetchClaims(this.#client)])
+    const head = latest?.number ?? 0
+    const { state, stateproofs } = this.#profile.now()
+    const claimed = claims.state?.oldest ?? 0
+    const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
+    const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
+    return { head, claimed, withValues, withProofs }
+  }
+
+  /** Returns the result of `read`, or `PRUNED` if it fails because the node has pruned the block's parent state. */
+  async orGap<T>(block: BlockRef, read: () => Promise<T>): Promise<T | Failure> {
+    try {
+      return await read()
+    } catch (error) {
+      if (faultCode(error) === 'master/client-bad-response') this.#profile.doubt()
+      if (faultCode(error) !== 'master/client-error') throw error
+      return this.gapOrThrow(block, error as Fault)
+    }
+  }
+
+  /**
+   * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the cause. A
+   * node that has proofs only near its head may still offer other sources, so that window does not count.
+   */
+  async gapIfPruned(block: BlockRef, refusal: Fault): Promise<Failure | undefined> {
+    const { head, withValues, withProofs } = await this.oldest()
+    const oldest = head - withProofs >= PROOF_WINDOW_BLOCKS_MIN ? withProofs : withValues
+    return block.number > oldest ? undefined : this.gapOrThrow(block, refusal)
+  }
+
+  /**
+   * Returns `PRUNED` if the node's refusal of a block's parent state is final.
+   *
+   * @throws `refusal` otherwise, and the errors of ExecutionClient.request
+   */
+  async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<Failure> {
+    const { claimed, withProofs } = await this.oldest()
+    if (number <= claimed || this.#refused.get(hash)?.isGap) return PRUNED
+    this.#profile.doubt()
+    if (this.#refused.size >= REFUSED_BLOCKS_MAX) this.#refused.clear()
+    const refused = this.#refused.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
+    this.#refused.set(hash, refused)
+    if (number > withProofs) throw refusal
+    const extendsGap = number > this.#lastGap && number <= this.#lastGap + GAP_REACH_BLOCKS
+    if (!extendsGap) {
+      if (this.#clock.nowMs() - refused.sinceMs < GAP_AFTER_MS) throw refusal
+      this.#refused.delete(hash) // if the probe finds no gap, the next one is as far away
+      const { witness, notReadyReason } = await this.#profile.refresh()
+      const provesBlocks = this.#profile.servesState() || this.#profile.servesChanges()
+      const servesHead = provesBlocks && witness.kind !== 'unknown' && !notReadyReason
+      if (!servesHead || number > (await this.oldest()).withProofs) throw refusal
+    }
+    this.#refused.set(hash, { ...refused, isGap: true })
+    this.#lastGap = Math.max(this.#lastGap, number)
+    return PRUNED
+  }
+}

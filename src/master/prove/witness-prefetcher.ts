@@ -1,0 +1,206 @@
+/**
+ * Fetches witnesses ahead and keeps them on disk while a master is behind its node. A node builds the witness of a block
+ * only while it retains the parent's state, and it imports blocks faster than a master proves them.
+ *
+ * Prefetching requests one witness at a time, and only while the prover has no request of its own in flight (promise
+ * P11). It pauses while the spools have no room. Witnesses are looked up by block hash, so a reorg only wastes some.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Witness } from '#ethereum/chain/block/witness.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { createProblemLog, type Logger, type ProblemLog } from '#base/io/logger.ts'
+import type { Spool, Spools } from '#base/io/storage/spools.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { LinkReader, LinkWriter } from '#cluster/link/codec/bytes.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+import { fetchWitness, type WitnessMethod, type WitnessOutcome } from '#master/client/fetch-witness.ts'
+import { masterLimits } from '#master/limits.ts'
+import { createNotify } from '#master/notify.ts'
+import { isTimeout } from '#master/client/calls.ts'
+
+/** The chain walker prefetches this many blocks in memory. */
+const LAG_BLOCKS_MIN = 8
+const POLL_INTERVAL_MS = 100
+const RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 5_000 }
+/** Time for the node to finish a witness whose request has timed out. */
+const TIMEOUT_PAUSE_MS = 60_000
+/** The prover's latest requests, which are not repeated. It has far fewer outstanding. */
+const REQUESTED_MAX = 64
+
+export interface PrefetchDeps {
+  readonly client: ExecutionClient
+  /** The connection for witnesses. */
+  readonly heavy: ExecutionClient
+  readonly spools: Pick<Spools, 'create' | 'write' | 'readAll' | 'drop'>
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** How far a master is behind, in block numbers. */
+export interface Backlog {
+  /** The last block that this master has proven. */
+  readonly proven: number
+  /** The feed's head. Up to there, a master can do without witnesses. */
+  readonly published: number
+  /** The node's head. */
+  readonly head: number
+  /** Undefined unless blocks are being proven with witnesses. */
+  readonly method: WitnessMethod | undefined
+}
+
+/** Supplies the witness prover, from disk if `run` has fetched the witness already. */
+export class WitnessPrefetcher {
+  readonly #deps: PrefetchDeps
+  readonly #noRoom: ProblemLog
+  readonly #kept = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
+  readonly #changed = createNotify()
+  #requested: BlockHash[] = []
+  #proverRequests = 0
+  /** The witness that is in flight, or that waits for room on the disk. */
+  #pending: { readonly block: BlockRef; readonly outcome: Promise<WitnessOutcome> } | undefined
+  /** The last block that needs no further request. */
+  #last: BlockRef | undefined
+
+  constructor(deps: PrefetchDeps) {
+    this.#deps = deps
+    this.#noRoom = createProblemLog(deps.log, {
+      message: 'no disk space for more witnesses; the node may prune the state that this master still needs',
+      resolved: 'fetching witnesses ahead again',
+    })
+  }
+
+  /** Returns the prefetched witness of a block, or else the outcome of `request`, which asks the node. */
+  async get(hash: BlockHash, request: () => Promise<WitnessOutcome>): Promise<WitnessOutcome> {
+    // A retry prefers the node, because the first witness may have been wrong.
+    const isRetry = this.#requested.includes(hash)
+    if (!isRetry) this.#requested = [...this.#requested.slice(1 - REQUESTED_MAX), hash]
+    const prefetched = isRetry ? undefined : await this.#read(hash)
+    if (prefetched !== undefined) return prefetched
+    this.#proverRequests++
+    await this.#pending?.outcome.catch(() => {}) // `run` logs the error
+    const outcome = await request().finally(() => this.#proverRequests--)
+    return 'witness' in outcome ? outcome : ((await this.#read(hash)) ?? outcome)
+  }
+
+  /** Wakes `run`, which sleeps while the master keeps up. Call it whenever the backlog may have grown. */
+  wake(): void {
+    this.#changed.notify()
+  }
+
+  /** Prefetches whenever the master is behind, until the signal is aborted. */
+  async run(backlog: () => Backlog, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps
+    const backoff = new Backoff(RETRY)
+    while (!signal.aborted) {
+      const result = await this.#step(backlog()).catch(async (error: unknown) => {
+        if (!(error instanceof Fault)) throw error
+        log.debug('cannot fetch a witness ahead', { reason: error.message })
+        // The node may still be building a witness that has timed out, so it is not requested again.
+        if (isTimeout(error)) this.#last = this.#pending?.block
+        this.#pending = undefined
+        if (isTimeout(error)) await clock.sleep(TIMEOUT_PAUSE_MS, signal)
+        return 'failed'
+      })
+      const { head, proven } = backlog()
+      const isDone = head - proven <= LAG_BLOCKS_MIN && this.#kept.size === 0 && this.#pending === undefined
+      if (result === 'advanced') backoff.reset()
+      else if (isDone) await this.#changed.wait(signal)
+      else await clock.sleep(result === 'idle' ? POLL_INTERVAL_MS : backoff.nextMs(), signal)
+    }
+  }
+
+  async #step({ proven, published, head, method }: Backlog): Promise<'advanced' | 'idle' | 'failed'> {
+    for (const [hash, { number }] of this.#kept) if (number <= proven) this.#drop(hash)
+    if (this.#pending && this.#pending.block.number <= proven) this.#pending = undefined
+    if (this.#pending === undefined) {
+      const after = Math.max(proven, published)
+      const isFull = this.#kept.size >= masterLimits.prefetchedWitnessesMax.value
+      if (method === undefined || head - after <= LAG_BLOCKS_MIN || isFull) return 'idle'
+      if (this.#proverRequests > 0 || this.#last?.number === head) return 'idle'
+      const block = await this.#nextBlock(after)
+      if (block === undefined || this.#proverRequests > 0) return 'idle'
+      if (this.#kept.has(block.hash) || this.#requested.includes(block.hash)) {
+        this.#last = block
+        return 'advanced'
+      }
+      this.#pending = { block, outcome: fetchWitness(this.#deps.heavy, block.hash, method) }
+    }
+    return this.#settle(this.#pending.block, await this.#pending.outcome)
+  }
+
+  /** Returns the block after the last one. After a reorg of that, it starts over. */
+  async #nextBlock(after: number): Promise<BlockRef | undefined> {
+    const [{ client }, last] = [this.#deps, this.#last]
+    if (last !== undefined && last.number > after) {
+      const next = await fetchRef(client, last.number + 1)
+      if ((await fetchRef(client, last.number))?.hash === last.hash) return next
+    }
+    return fetchRef(client, after + 1)
+  }
+
+  /** A block whose witness the node refuses is left to the prover, which has other sources. */
+  async #settle(block: BlockRef, outcome: WitnessOutcome): Promise<'advanced' | 'failed'> {
+    if ('witness' in outcome && !(await this.#keep(block, outcome.witness))) return 'failed'
+    this.#pending = undefined
+    this.#last = block
+    return 'witness' in outcome ? 'advanced' : 'failed'
+  }
+
+  async #keep({ number, hash }: BlockRef, witness: Witness): Promise<boolean> {
+    const { spools } = this.#deps
+    let reason = 'they have reached their limit, or the disk its floor'
+    try {
+      const spool = spools.create()
+      this.#kept.set(hash, { number, spool })
+      if (await spools.write(spool, encodeWitness(witness))) {
+        this.#noRoom.resolved()
+        return true
+      }
+    } catch (error) {
+      reason = messageOf(error) // a master works without this disk
+    }
+    this.#drop(hash)
+    this.#noRoom.report({ block: number, reason })
+    return false
+  }
+
+  async #read(hash: BlockHash): Promise<WitnessOutcome | undefined> {
+    if (this.#pending?.block.hash === hash) {
+      const outcome = await this.#pending.outcome.catch(() => undefined) // `run` logs the error
+      return outcome && 'witness' in outcome ? outcome : undefined
+    }
+    const spool = this.#kept.get(hash)?.spool
+    try {
+      return spool && { witness: decodeWitness(await this.#deps.spools.readAll(spool)) }
+    } catch (error) {
+      this.#deps.log.warn('cannot read a prefetched witness; requesting it again', {
+        error: messageOf(error),
+      })
+      this.#drop(hash)
+      return undefined
+    }
+  }
+
+  #drop(hash: BlockHash): void {
+    const spool = this.#kept.get(hash)?.spool
+    this.#kept.delete(hash)
+    if (spool !== undefined) this.#deps.spools.drop(spool)
+  }
+}
+
+function encodeWitness({ state, codes, headers }: Witness): Uint8Array {
+  const out = new LinkWriter()
+  for (const list of [state, codes, headers]) {
+    out.u32(list.length)
+    for (const bytes of list) out.sized(bytes)
+  }
+  return out.done()
+}
+
+function decodeWitness(bytes: Uint8Array): Witness {
+  const reader = new LinkReader(bytes)
+  const list = (): Uint8Array[] => Array.from({ length: reader.u32() }, () => reader.sized())
+  return { state: list(), codes: list(), headers: list() }
+}

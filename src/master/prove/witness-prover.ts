@@ -1,0 +1,100 @@
+/**
+ * The prover that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
+ * leaves a block to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
+ * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
+ * is absent. If the node has no proofs at the parent either, the block becomes a gap.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type Logger, createProblemLog } from '#base/io/logger.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { isTimeout } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchBlock } from '#master/client/fetch.ts'
+import { fetchWitness, type WitnessOutcome } from '#master/client/fetch-witness.ts'
+import { assert } from '#base/lib/assert.ts'
+import { remedyFor } from '#master/profile/remedies.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { StateRetention } from './state-retention.ts'
+import { attemptOf, type Prover, unavailable } from './prover.ts'
+import type { WitnessPrefetcher } from './witness-prefetcher.ts'
+
+/**
+ * An oversized witness fails the others on its connection, and slow ones delay each other. Without proofs to fall
+ * back to, witnesses are then requested one at a time for this long, so that only the block at fault fails.
+ */
+const ONE_AT_A_TIME_MS = 60_000
+const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the request timed out' } }
+
+export interface WitnessDeps {
+  /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
+  readonly heavy: ExecutionClient
+  readonly prefetcher?: WitnessPrefetcher | undefined
+  readonly profile: ProfileTracker
+  readonly retention: StateRetention
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** @param proofs completes a partial witness */
+export function witnessProver(client: ExecutionClient, proofs: Prover, deps: WitnessDeps): Prover {
+  const { heavy, prefetcher, profile, retention, clock, log } = deps
+  const noWitness = createProblemLog(log, {
+    message: 'node returned no witness for a block; falling back to eth_getProof',
+    resolved: 'node serves witnesses again',
+  })
+  const turn = new Semaphore(1)
+  let oneAtATimeUntilMs = Number.NEGATIVE_INFINITY
+  const requestWitness = async (hash: BlockHash): Promise<WitnessOutcome> => {
+    const { witness } = profile.now()
+    const takesTurns = clock.nowMs() < oneAtATimeUntilMs
+    if (takesTurns) await turn.acquire()
+    try {
+      return await fetchWitness(heavy, hash, 'method' in witness ? witness.method : undefined)
+    } catch (error) {
+      if (isTimeout(error)) return TIMED_OUT
+      if (faultCode(error) !== 'master/client-busy') profile.doubt()
+      throw error
+    } finally {
+      if (takesTurns) turn.release()
+    }
+  }
+  return {
+    source: 'witness',
+    basis: 'node',
+    async fetch(hash, contents) {
+      const known = contents?.frame.block
+      const request = () => requestWitness(hash)
+      const [block, outcome] = await Promise.all([
+        known ?? fetchBlock(client, hash),
+        prefetcher?.get(hash, request) ?? request(),
+      ])
+      if (block === undefined) return undefined
+      if ('witness' in outcome) {
+        noWitness.resolved()
+        return { block, witness: outcome.witness }
+      }
+      const { header } = block
+      const { code, message: reason } = outcome.error
+      if (header.number > (await retention.oldest()).withProofs) {
+        if (code !== CODE.tooLarge) profile.doubt()
+        noWitness.report({ block: header.number, reason })
+        return unavailable(reason)
+      }
+      if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
+      const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
+      const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
+      return retention.gapOrThrow(header, new Fault('master/client-error', message))
+    },
+    async prove(input, executor) {
+      const outcome = await executor.request('execute', input)
+      assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
+      if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return attemptOf(outcome)
+      const { block, expected } = outcome.rejection
+      log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })
+      return proofs.prove({ ...input, source: 'proofs' }, executor)
+    },
+  }
+}

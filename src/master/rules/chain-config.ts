@@ -1,0 +1,378 @@
+/**
+ * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the node may be
+ * upgraded or replaced. For each block it says whether those rules are trusted (`ethereum/chain/fork/trust.ts`). No config
+ * stops a master: without trusted rules it proves blocks by other means, and replicas forward calls.
+ */
+import { type FeedRules, forksToAnnounce, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
+import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
+import { lacksRules, nearestConfig, otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
+import { configText, isUnnamed, UNNAMED_FORK_KEYS } from '#ethereum/chain/fork/later-forks.ts'
+import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
+import {
+  type ChainConfig,
+  CONFIG_KEY,
+  describeFork,
+  hasReached,
+  isTimeFork,
+  MISMATCH_KEY,
+  type Rules,
+  type ScheduledFork,
+} from '#ethereum/chain/fork/rules.ts'
+import {
+  type ChainPoint,
+  type FeedRecords,
+  type RulesRecord,
+  RulesTrust,
+} from '#ethereum/chain/fork/trust.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { type Logger, createProblemLog } from '#base/io/logger.ts'
+import type { UntrustedRules } from '#cluster/link/codec/master-status.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import {
+  type Candidate,
+  chooseRules,
+  type ClientChain,
+  describeRejections,
+  differenceAtHead,
+  isDecidedByReport,
+  type RulesVerdict,
+} from './choose-rules.ts'
+import { fetchPoint, fetchRulesEvidence, reuseConfigResponses, type RulesEvidence } from './rules-evidence.ts'
+
+type Client = Pick<ExecutionClient, 'request' | 'connection'>
+
+export interface ClientRules extends RulesVerdict {
+  /** The config as JSON, for the executor. It gives each block the nearest rules, also after an unknown fork. */
+  readonly text: string
+  /** The forks for heartbeats. */
+  readonly forks: readonly ScheduledFork[]
+  /** Why replicas cannot run calls under the node's current rules, if that is so. */
+  readonly mismatch: string | undefined
+}
+
+/** The rules for one block. Its frame is `withoutRules` unless they are trusted. */
+export type BlockRules =
+  | { readonly kind: 'trusted'; readonly chainConfig: string; readonly nearest: Rules }
+  | {
+      readonly kind: 'untrusted'
+      readonly chainConfig: string
+      readonly nearest: Rules
+      readonly reason: string
+    }
+  | { readonly kind: 'none'; readonly reason: string }
+
+export interface RulesTracker {
+  now(): ClientRules
+  /**
+   * Fetches the current rules from the node.
+   *
+   * @throws Fault master/client-error, and the errors of ExecutionClient.request
+   */
+  refresh(): Promise<ClientRules>
+  /** Returns the rules for a block of the node's chain. Call it after its parent has been reported. */
+  rulesFor(block: ChainPoint): BlockRules
+  /**
+   * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
+   * block that another source has proven, or that the feed skips (decision 75).
+   */
+  report(block: ChainPoint, outcome: 'matched' | 'failed'): void
+  /** Returns the evidence for heartbeats, once the feed has been read. */
+  record(): RulesRecord | undefined
+  /** Describes the rules at the node's head for the operator, unless they are trusted. */
+  untrusted(): UntrustedRules | undefined
+  /** Lists the unknown and untested forks that the node has yet to reach, and that would end the trust. */
+  ahead(): readonly ScheduledFork[]
+  /** Sets the function that is called after each change that replicas or other masters must learn of. */
+  onChange(listener: () => void): void
+}
+
+export interface RulesSubject {
+  readonly chain: ClientChain
+  readonly feed: FeedRules & Candidate
+  /** The value of `--trust-rules-at`. */
+  readonly trustRulesAt?: number | undefined
+  /** Returns the evidence on the feed, or undefined until the feed has been read. */
+  records(): FeedRecords | undefined
+}
+
+/** What a tracker remembers of its last check. */
+interface Check {
+  readonly round: number
+  /** `eth_config`, the node's own config and the unknown forks that were reached, as text. */
+  readonly inputs: string
+  readonly hasReport: boolean
+  readonly head: ChainPoint
+}
+
+/** The remedy for a fork that is known to change the rules. An incomplete config looks like such a fork. */
+export const LACKING_RULES_REMEDY =
+  "upgrade drover once it has rules for this fork, which changes execution; if the node's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
+const PASS_CONFIG =
+  "pass the node's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
+
+/**
+ * Returns the verdict on a node's rules, with the block at which it was reached.
+ *
+ * @throws Fault master/no-chain-config, master/client-error, and the errors of ExecutionClient.request
+ */
+export async function fetchRules(
+  client: Client,
+  chain: ClientChain,
+): Promise<RulesVerdict & Pick<RulesEvidence, 'head'>> {
+  const evidence = await fetchRulesEvidence(client, chain.chainId)
+  return { ...(await chooseRules(evidence, chain)), head: evidence.head }
+}
+
+/**
+ * Checks that the file from `--chain`, if there is one, agrees with the node. A new feed requires that.
+ *
+ * @throws Fault master/rules-mismatch
+ */
+export function requireAgreement(verdict: RulesVerdict): void {
+  if (!verdict.rejected.some(({ source }) => source === '--chain')) return
+  throw new Fault(
+    'master/rules-mismatch',
+    `the chain's rules disagree with the node's (${describeRejections(verdict)}): make the file's config equal to the node's, or pass only the chain ID`,
+  )
+}
+
+/** Creates the tracker for a feed. Until its first `refresh`, it has the feed's config. */
+export function trackRules(client: Client, subject: RulesSubject, log: Logger): RulesTracker {
+  return new Tracker(client, subject, log)
+}
+
+class Tracker implements RulesTracker {
+  readonly #client: Client
+  readonly #subject: RulesSubject
+  readonly #log: Logger
+  readonly #problem: ReturnType<typeof createProblemLog>
+  readonly #trust: RulesTrust
+  /** Keys of the forks that replicas may have stored as active. */
+  readonly #activated = new Set<string>()
+  #rules: ClientRules & { readonly nearest: ChainConfig }
+  #last: Check | undefined
+  #rounds = 0
+  #listener = (): void => {}
+  /** What the listener has last been called for. */
+  #announced = ''
+
+  constructor(client: Client, subject: RulesSubject, log: Logger) {
+    this.#client = reuseConfigResponses(client)
+    this.#subject = subject
+    this.#log = log
+    this.#problem = createProblemLog(log, {
+      message: 'cannot read fork schedule from node; a new fork would activate without warning',
+      resolved: 'fork schedule of node is readable again',
+    })
+    this.#trust = new RulesTrust(subject.trustRulesAt)
+    this.#trust.locate({ number: 0, timestamp: subject.chain.genesis.timestamp })
+    this.#rules = this.#rulesOf({
+      ...subject.feed,
+      confirmedBy: 'latest block',
+      rejected: [],
+      missingAtClient: [],
+    })
+  }
+
+  now(): ClientRules {
+    return { ...this.#rules, forks: this.#forks() }
+  }
+
+  onChange(listener: () => void): void {
+    this.#listener = listener
+  }
+
+  async refresh(): Promise<ClientRules> {
+    // A dev node schedules no forks.
+    if (this.#last === undefined || !this.#subject.chain.isDev) await this.#check()
+    if (this.#last !== undefined) this.#observe(this.#last.head)
+    return this.now()
+  }
+
+  rulesFor(block: ChainPoint): BlockRules {
+    this.#observe(block)
+    return this.#judge(block)
+  }
+
+  report(block: ChainPoint, outcome: 'matched' | 'failed'): void {
+    const { config } = this.#rules
+    const wasTrusted = this.rulesFor(block).kind === 'trusted'
+    if (outcome === 'matched') this.#trust.matched(config, block, { wasTrusted })
+    // A mismatch explains the failure, and ends when the config is corrected.
+    else if (this.#mismatchAt(block) === undefined) this.#trust.failed(config, block)
+    this.#announce()
+  }
+
+  record(): RulesRecord | undefined {
+    if (!this.#merge()) return undefined
+    const head = this.#last?.head
+    const isUntrusted = head !== undefined && this.#judge(head).kind !== 'trusted'
+    return { ...this.#trust.record(this.#rules.config), ...(isUntrusted && { isUntrusted }) }
+  }
+
+  untrusted(): UntrustedRules | undefined {
+    const head = this.#last?.head
+    const rules = head && this.rulesFor(head)
+    if (head === undefined || rules === undefined || rules.kind === 'trusted') return undefined
+    const { reason } = rules
+    if (rules.kind === 'none') {
+      const isReadable =
+        this.#rules.source === 'node config' || otherChain(this.#rules.config.json) !== undefined
+      return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
+    }
+    if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
+    const { config } = this.#rules
+    const { matched } = this.#trust.record(config)
+    if (config.unknownForks.some((fork) => hasReached(head, fork) && lacksRules(fork, config.json)))
+      return {
+        reason,
+        matched,
+        remedy: LACKING_RULES_REMEDY,
+      }
+    const { trustRulesAt = 0 } = this.#subject
+    const ahead = trustRulesAt > head.number ? ` (${trustRulesAt} has no effect before that block)` : ''
+    return {
+      reason,
+      matched,
+      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}${ahead}`,
+    }
+  }
+
+  ahead(): readonly ScheduledFork[] {
+    const head = this.#last?.head
+    return this.#forks().filter((fork) => fork.isTrusted === false && !(head && hasReached(head, fork)))
+  }
+
+  async #check(): Promise<void> {
+    const round = ++this.#rounds
+    const { chainId, isDev } = this.#subject.chain
+    const evidence = await fetchRulesEvidence(this.#client, chainId)
+    const { head, report, ownConfig } = evidence
+    if (isDev || (report ?? ownConfig)) this.#problem.resolved()
+    else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
+    const [rules, last] = [this.#rules, this.#last]
+    // A node that syncs again reports forks from before the time that the config describes.
+    if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
+    // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
+    if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
+    this.#merge()
+    const chain = { ...this.#subject.chain, reached: this.#trust.reachedForks() }
+    const inputs = configText({ report, ownConfig, reached: chain.reached })
+    const isSame = inputs === last?.inputs && (await stillHolds(rules, evidence, chain))
+    const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
+    for (const number of this.#trust.blocksToLocate((verdict ?? rules).config, head.number)) {
+      const block = await fetchPoint(this.#client, number)
+      if (block?.number === number) this.#trust.locate(block)
+    }
+    if (round < (this.#last?.round ?? 0)) return // a later call has finished first
+    const before = this.#last && this.#rules
+    this.#last = { round, inputs, hasReport: report !== undefined, head }
+    if (verdict !== undefined) this.#rules = this.#rulesOf(verdict, evidence)
+    for (const fork of this.#rules.forks)
+      if (isNamed(fork) && hasReached(head, fork)) this.#activated.add(fork.key)
+    if (before !== this.#rules && (before === undefined || summaryOf(before) !== summaryOf(this.#rules)))
+      logVerdict(this.#rules, this.#log)
+  }
+
+  #rulesOf(verdict: RulesVerdict, evidence?: RulesEvidence) {
+    const { chain, feed } = this.#subject
+    const { config } = verdict
+    const named = [...forksIn(evidence?.ownConfig ?? {}), ...forksIn(chain.given?.config.json ?? {})]
+    const announced = forksToAnnounce(config, feed, { named, activated: this.#activated })
+    const isRejected = verdict.confirmedBy === 'nothing' && config.noRules === undefined
+    const uncertainFrom = isRejected ? 0 : verdict.uncertainFrom
+    const nearest = nearestConfig(config)
+    const text = configText(nearest.json)
+    const mismatch = isRejected
+      ? `no config agrees with the node (${describeRejections(verdict)})`
+      : announced.some(({ key }) => key === MISMATCH_KEY)
+        ? 'the feed was created with other rules, which only a new feed can correct'
+        : undefined
+    const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
+    return { ...verdict, nearest, text, forks, mismatch }
+  }
+
+  #judge(block: ChainPoint): BlockRules {
+    const { config, text: chainConfig } = this.#rules
+    let nearest: Rules
+    try {
+      nearest = this.#rules.nearest.rulesAt(block.number, block.timestamp)
+    } catch (error) {
+      if (faultCode(error) !== 'chain/unknown-fork') throw error
+      return { kind: 'none', reason: messageOf(error) }
+    }
+    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
+    return reason === undefined
+      ? { kind: 'trusted', chainConfig, nearest }
+      : { kind: 'untrusted', chainConfig, nearest, reason }
+  }
+
+  #mismatchAt(block: ChainPoint): string | undefined {
+    const { forks, mismatch = 'the node has not confirmed the rules' } = this.#rules
+    return forks.some((fork) => fork.key === MISMATCH_KEY && hasReached(block, fork)) ? mismatch : undefined
+  }
+
+  /** Returns the forks to announce, in which those that need trust say whether they have it. */
+  #forks(): readonly ScheduledFork[] {
+    const { config, forks } = this.#rules
+    const open = [...config.unknownForks, ...(config.untestedForks ?? [])]
+    return forks.map((fork) => {
+      const found = open.find((one) => describeFork(one) === describeFork(fork))
+      return found === undefined ? fork : { ...fork, isTrusted: this.#trust.trusts(config, found) }
+    })
+  }
+
+  /** Merges the evidence on the feed. Returns false if the feed has not been read yet. */
+  #merge(): boolean {
+    const records = this.#subject.records()
+    if (records !== undefined) this.#trust.merge(this.#rules.config, records)
+    return records !== undefined
+  }
+
+  #observe(block: ChainPoint): void {
+    // Without the feed's evidence, a harmless fork would be doubted for good.
+    if (this.#merge()) this.#trust.observe(this.#rules.config, block)
+    this.#announce()
+  }
+
+  #announce(): void {
+    const { failed } = this.#trust.record(this.#rules.config)
+    // Further failures of the same rules can wait for the next heartbeat.
+    const summary = configText({ forks: this.#forks(), failed: failed && [failed.rules, failed.trustedAt] })
+    if (summary === this.#announced) return
+    this.#announced = summary
+    this.#listener()
+  }
+}
+
+async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: ClientChain): Promise<boolean> {
+  return (
+    rules.confirmedBy !== 'nothing' &&
+    evidence.head.timestamp < (rules.uncertainFrom ?? Number.POSITIVE_INFINITY) &&
+    (isDecidedByReport(rules.config, evidence, chain) ||
+      (await differenceAtHead(rules.config, evidence, chain)) === undefined)
+  )
+}
+
+function isNamed(fork: ScheduledFork): boolean {
+  const placeholders: readonly string[] = [MISMATCH_KEY, CONFIG_KEY, UNNAMED_FORK_KEYS.blobs]
+  return isTimeFork(fork) && !isUnnamed(fork) && !placeholders.includes(fork.key)
+}
+
+function summaryOf({ text, forks, source, missingAtClient }: ClientRules): string {
+  return `${text} ${configText(forks)} ${source} ${missingAtClient.length}`
+}
+
+function logVerdict(verdict: RulesVerdict, log: Logger): void {
+  const { source, confirmedBy, rejected } = verdict
+  if (confirmedBy === 'nothing') return // the condition `fork/no-rules` reports it
+  // An incomplete config from the node is common, and no reason to act.
+  const isExpected = rejected.every((one) => one.source === 'node config')
+  const fields = {
+    source,
+    confirmedBy,
+    ...(rejected.length > 0 && { rejected: describeRejections(verdict) }),
+  }
+  if (isExpected) log.info('chose chain rules', fields)
+  else log.warn('node has other rules than expected; using its rules', fields)
+}

@@ -1,0 +1,170 @@
+/**
+ * Collects what a node says and shows about its rules: `eth_config`, its own chain config, the
+ * fields of its latest header, and whether its EVM has CLZ. Nothing here is trusted by itself (`choose-rules.ts`).
+ */
+import { jsonNumber, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { parseReport, type Report } from '#ethereum/chain/fork/reported-rules.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import { toJsonInteger } from '#base/lib/json-integer.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { rejectionFault } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+
+type Client = Pick<ExecutionClient, 'request' | 'connection'>
+
+export interface RulesEvidence {
+  /** The latest block. `json` is its JSON-RPC form. */
+  readonly head: { readonly number: number; readonly timestamp: number; readonly json: JsonObject }
+  /** Undefined if the node lacks `eth_config`, or cannot serve it at its head. */
+  readonly report: Report | undefined
+  /** From `admin_nodeInfo` or `debug_chainConfig`. Neither has a specification, so it may be incomplete. */
+  readonly ownConfig: JsonObject | undefined
+  /** Returns whether the EVM has CLZ (Osaka, EIP-7939) at `head`, or undefined if calls fail there. */
+  hasClz(): Promise<boolean | undefined>
+  /** Returns false if the latest block is sealed by an authority, or has another chain's system transaction. */
+  hasEthereumBlocks(): Promise<boolean>
+}
+
+/** Bytecode that returns CLZ(1), and the same code with ISZERO, which every fork has. */
+const COUNT_ZEROS = '0x60011e60005260206000f3'
+const IS_ZERO = '0x60011560005260206000f3'
+/** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
+const EXTRA_DIGITS_MAX = 66
+const CONFIG_METHODS = ['eth_config', 'admin_nodeInfo', 'debug_chainConfig']
+/** A refused method is tried this many more times at once, and after that once in `every` calls. */
+const RETRIES = { atOnce: 2, every: 64 }
+/** A result longer than this is reused like a refusal. On Polygon it has all the code of `blockAlloc`. */
+const LARGE_CHARACTERS = 8_192
+
+/**
+ * Fetches the evidence. Its functions make further calls, and only when they are used.
+ *
+ * @throws Fault master/client-error, and the errors of ExecutionClient.request
+ */
+export async function fetchRulesEvidence(client: Client, chainId: bigint): Promise<RulesEvidence> {
+  const [block, reported, ownConfig] = await Promise.all([
+    objectFrom(client, 'eth_getBlockByNumber', ['latest', false]),
+    objectFrom(client, 'eth_config'),
+    fetchOwnConfig(client, chainId),
+  ])
+  const head = pointOf(block)
+  if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
+  let probe: Promise<boolean | undefined> | undefined
+  return {
+    head,
+    report: unlessMalformed(() => parseReport(reported)),
+    ownConfig,
+    hasClz: () => (probe ??= probeClz(client, head.number)),
+    async hasEthereumBlocks() {
+      const { extraData, difficulty, transactions } = head.json
+      if (String(extraData).length > EXTRA_DIGITS_MAX && Number(difficulty) > 0) return false
+      if (!Array.isArray(transactions) || transactions.length === 0) return true
+      const full = await objectFrom(client, 'eth_getBlockByHash', [head.json['hash'], true])
+      if (full === undefined) throw new Fault('master/client-error', 'the node has dropped its latest block')
+      return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
+    },
+  }
+}
+
+/**
+ * Fetches the number and timestamp of a block, or undefined if the node does not have it.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function fetchPoint(client: Client, number: number): Promise<RulesEvidence['head'] | undefined> {
+  return pointOf(await objectFrom(client, 'eth_getBlockByNumber', [`0x${number.toString(16)}`, false]))
+}
+
+function pointOf(block: unknown): RulesEvidence['head'] | undefined {
+  return unlessMalformed(() => {
+    const json = jsonObject(block, 'block')
+    return {
+      json,
+      number: jsonNumber(json['number'], 'number'),
+      timestamp: jsonNumber(json['timestamp'], 'timestamp'),
+    }
+  })
+}
+
+/**
+ * Wraps the connection to a node whose evidence is fetched for every block. A config method that it keeps
+ * refusing, or whose result is large, is rarely called again until it reconnects, as it does after an upgrade.
+ * The last response is returned instead.
+ */
+export function reuseConfigResponses(client: Client): Client {
+  const responses = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
+  return {
+    async request(method, params) {
+      if (!CONFIG_METHODS.includes(method)) return client.request(method, params)
+      const connection = client.connection?.().id
+      if (responses.get(method)?.connection !== connection) responses.delete(method)
+      const known = responses.get(method)
+      if (known && ++known.calls > RETRIES.atOnce && known.calls % RETRIES.every !== 0) return known.outcome
+      const outcome = await client.request(method, params)
+      const result = 'result' in outcome ? (outcome.result ?? undefined) : undefined
+      if (result !== undefined && JSON.stringify(result).length <= LARGE_CHARACTERS) responses.delete(method)
+      else {
+        // One failure must not hide a result for long.
+        const isRepeated = known !== undefined && 'result' in known.outcome === 'result' in outcome
+        responses.set(method, { outcome, connection, calls: isRepeated ? known.calls : 0 })
+      }
+      return outcome
+    },
+  }
+}
+
+/** Returns the result of `read`, or undefined if it throws Fault chain/malformed. */
+export function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (faultCode(error) !== 'chain/malformed') throw error
+    return undefined
+  }
+}
+
+/** Fetches the first config that has the node's chain ID. Nethermind's has none, and reth's may say 1. */
+async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObject | undefined> {
+  const ofChain = (value: unknown): JsonObject | undefined => {
+    const config = asObject(value)
+    // As a JSON number, an ID beyond 2^53 has lost digits.
+    return Number(config?.['chainId']) === Number(chainId)
+      ? { ...config, chainId: toJsonInteger(chainId) }
+      : undefined
+  }
+  const info = (await objectFrom(client, 'admin_nodeInfo')) as
+    | { protocols?: { eth?: { config?: unknown } } }
+    | undefined
+  return ofChain(info?.protocols?.eth?.config) ?? ofChain(await objectFrom(client, 'debug_chainConfig'))
+}
+
+/**
+ * Execution clients word an invalid opcode differently, so a failure counts only if it repeats and the same
+ * call succeeds without CLZ.
+ *
+ * @throws Fault master/client-error if the node has dropped the block or timed out
+ */
+async function probeClz(client: Client, number: number): Promise<boolean | undefined> {
+  const returns = async (data: string, expected: number): Promise<boolean> => {
+    const outcome = await client.request('eth_call', [{ data }, `0x${number.toString(16)}`])
+    if ('result' in outcome) return typeof outcome.result === 'string' && Number(outcome.result) === expected
+    const kind = classifyError(outcome.error)
+    if (kind === 'unknownBlock' || kind === 'timeout') throw rejectionFault('eth_call', outcome.error)
+    return false
+  }
+  if (await returns(COUNT_ZEROS, 255)) return true
+  return (await returns(IS_ZERO, 0)) ? returns(COUNT_ZEROS, 255) : undefined
+}
+
+async function objectFrom(client: Client, method: string, params: readonly unknown[] = []) {
+  const outcome = await client.request(method, params)
+  return 'error' in outcome ? undefined : asObject(outcome.result)
+}
+
+function asObject(value: unknown): JsonObject | undefined {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+    ? (value as JsonObject)
+    : undefined
+}

@@ -1,0 +1,400 @@
+/**
+ * Backfill: downloads the blocks of its window that a store lacks, newest first. This file coordinates it
+ * in the applier thread. Workers fetch, verify and encode ranges of blocks (prepare-range.ts).
+ *
+ * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's node.
+ * 2. Ranges are requested by number, so several can be in flight. They are stored in order, in short commits.
+ * 3. The round is followed by a pause proportional to its duration, which keeps the duty cycle.
+ *
+ * A block is stored only if its hash is the parent hash of the store's oldest block. Backfill therefore needs no
+ * state of its own: it resumes after a kill, and starts over when the store is reset. Only a failure for exactly
+ * that hash is held against a source. Any other just ends the round.
+ */
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { assertStored } from '#base/lib/assert.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
+import type { BlockRange, BlockSource } from '#cluster/link/codec/state-sync.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { OlderRows } from '#store/rows/older-rows.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
+import type { RangeFailure, RangeJob, PreparedRange } from './prepare-range.ts'
+import { createProgress } from './progress.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import { oldestWanted } from '#replica/sync/follow/block-history.ts'
+
+/** Pause after a failure, and between checks while no block is missing. */
+const IDLE_MS = 1_000
+/** Cap of the backoff after failures. */
+const RETRY_MS_MAX = 30_000
+/** For this long, a node that cannot provide a block is not asked for it again. */
+const REFUSAL_MS = 600_000
+/** Consecutive failures of all sources after which backfill counts as stalled. */
+const STALLED_FAILURES = 3
+/** A few megabytes of rows on mainnet. */
+const RANGE_BLOCKS = 16
+/** The length of a round at full duty, where no pause follows it. */
+const FULL_DUTY_RANGES = 64
+/** A commit takes no further block after this long, because a new head may be waiting. */
+const COMMIT_MS = 4
+/** Log index entries merged per commit, which takes about as long. */
+const MERGED_POSTINGS_MAX = 12_000
+
+const BACKFILL_CONDITIONS = ['backfill/pruned', 'backfill/stalled'] as const
+type BackfillCondition = (typeof BACKFILL_CONDITIONS)[number]
+
+export interface RangeWorkers {
+  /** The number of ranges in flight at full duty. */
+  readonly rangesMax: number
+  prepare(job: RangeJob): Promise<PreparedRange>
+  /** Frees the workers' threads and connections until the next `prepare`. */
+  release(): void
+}
+
+export interface BackfillDeps {
+  readonly store: Pick<Store, 'snapshot' | 'blockBytes'>
+  readonly sharedStatus: SharedStatus
+  /** Commits a change. Returns false if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  /** Returns whether the disk has more free space than backfill must leave. */
+  readonly hasFreeSpace: () => boolean
+  /** Returns the addresses of the current masters. */
+  readonly masters: () => readonly string[]
+  /** Snapshots and other replicas, which are tried first. */
+  readonly members?: BlockSource | undefined
+  readonly workers: RangeWorkers
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly condition: { set(value: number, labels: { readonly code: BackfillCondition }): void }
+}
+
+interface BackfillSettings {
+  readonly window: Horizon
+  /** If true, backfill ends at the blocks that a reset has retained. */
+  readonly fillsOnlyGaps?: boolean
+  /** The duty cycle, in percent. */
+  readonly loadPercent: number
+}
+
+/** Backfills blocks until the signal is aborted. It waits until the replica is ready. */
+export function runBackfill(
+  settings: BackfillSettings,
+  deps: BackfillDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  return new Backfill(settings, deps, signal).run()
+}
+
+/** Turns a range into a job for the workers, which may cover only its newest blocks, or declines it. */
+type Source = (range: BlockRange) => Promise<RangeJob | 'pending' | 'absent'>
+
+type Round =
+  | { readonly kind: 'stored'; readonly pauseMs: number }
+  | { readonly kind: 'failed'; readonly failure: RangeFailure }
+  /** `pending` also stands for a store that cannot be written now. */
+  | { readonly kind: 'pending' | 'absent' }
+
+class Backfill {
+  readonly #deps: BackfillDeps
+  readonly #signal: AbortSignal
+  readonly #loadPercent: number
+  readonly #progress: ReturnType<typeof createProgress>
+  readonly #conditions: Conditions<BackfillCondition>
+  readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
+  readonly #oldestWanted = (snapshot: Snapshot): number =>
+    Math.max(
+      this.#oldestMin,
+      oldestWanted(this.#window, snapshot, this.#deps.store),
+      this.#fillsOnlyGaps ? (snapshot.retainedTo() ?? snapshot.chainFrom) : 0,
+    )
+  readonly #window: Horizon
+  readonly #fillsOnlyGaps: boolean
+  /** Raised above a block that cannot be proven. */
+  #oldestMin = 0
+  #failures = 0
+  /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
+  #isProbing = true
+  /** The master whose node provided the last blocks. */
+  #preferred: string | undefined
+  /** By master: why its node cannot provide the block `number` or any older one. */
+  readonly #refusals = new Map<string, { number: number; failure: RangeFailure; untilMs: number }>()
+  /** The block for which an invalid response was last logged. */
+  #rejected: number | undefined
+
+  constructor(
+    { window, loadPercent, fillsOnlyGaps = false }: BackfillSettings,
+    deps: BackfillDeps,
+    signal: AbortSignal,
+  ) {
+    this.#deps = deps
+    this.#signal = signal
+    this.#window = window
+    this.#fillsOnlyGaps = fillsOnlyGaps
+    this.#loadPercent = loadPercent
+    this.#progress = createProgress(deps)
+    this.#conditions = createConditions(BACKFILL_CONDITIONS, {
+      log: deps.log,
+      gauge: deps.condition,
+      changed: deps.sharedStatus.setBackfillConditions,
+    })
+  }
+
+  async run(): Promise<void> {
+    while (!this.#signal.aborted) {
+      const missing = this.#showProgress()
+      if (missing?.left === 0) this.#recover()
+      if (missing?.next === undefined) this.#release()
+      await this.#sleep(missing?.next === undefined ? IDLE_MS : await this.#step(missing.next, missing))
+    }
+  }
+
+  /** Tries each source until one provides blocks. Returns the pause that must follow, in milliseconds. */
+  async #step(next: BlockRef, missing: Missing): Promise<number> {
+    const { members, masters, hasFreeSpace, clock } = this.#deps
+    if (!hasFreeSpace())
+      return this.#fail(next, {
+        code: 'backfill/disk-low',
+        reason: 'free disk space is below --min-free-disk',
+      })
+    if (members !== undefined) {
+      const round = await this.#round(peerSource(members), next, missing)
+      if (round.kind === 'failed') {
+        members.reject(next.number)
+        return this.#fail(next, round.failure)
+      }
+      if (round.kind !== 'absent') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+    }
+    for (const [master, { number, untilMs }] of this.#refusals)
+      if (next.number > number || clock.nowMs() >= untilMs) this.#refusals.delete(master)
+    const failures: RangeFailure[] = []
+    const rank = (master: string): number => Number(master !== this.#preferred)
+    for (const master of masters().toSorted((a, b) => rank(a) - rank(b))) {
+      const refusal = this.#refusals.get(master)
+      const round: Round = refusal
+        ? { kind: 'failed', failure: refusal.failure }
+        : await this.#round(clientSource(master, next, missing), next, missing)
+      if (round.kind === 'stored') this.#preferred = master
+      if (round.kind !== 'failed') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+      const { failure } = round
+      if (failure.code === 'backfill/unprovable') return this.#endAbove(next, missing, failure)
+      if (!refusal && (failure.code === 'backfill/pruned' || failure.code === 'backfill/rules-mismatch'))
+        this.#refusals.set(master, { number: next.number, failure, untilMs: clock.nowMs() + REFUSAL_MS })
+      failures.push({ ...failure, reason: `${master}: ${failure.reason}` })
+    }
+    const reason = failures.map((failure) => failure.reason).join('; ') || 'no master is known'
+    const unpruned = failures.find(({ code }) => code !== 'backfill/pruned')
+    return this.#fail(next, { code: (unpruned ?? failures[0])?.code ?? 'backfill/unavailable', reason })
+  }
+
+  /** Stores ranges from one source, beginning with the block `next`. */
+  async #round(source: Source, next: BlockRef, { gap }: Missing): Promise<Round> {
+    const { workers, clock, hasFreeSpace } = this.#deps
+    const isProbe = this.#isProbing
+    const inFlightMax = Math.ceil((workers.rangesMax * this.#loadPercent) / 100)
+    const ranges = this.#loadPercent < 100 ? inFlightMax : FULL_DUTY_RANGES
+    const startMs = clock.nowMs()
+    const inFlight: { readonly job: RangeJob; readonly prepared: Promise<PreparedRange> }[] = []
+    let [newest, unrequested] = [next.number, Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)]
+    let [stored, accountedMs] = [0, startMs]
+    let end: Round = { kind: 'pending' }
+    while (!this.#signal.aborted && hasFreeSpace()) {
+      while (inFlight.length < inFlightMax && unrequested > 0) {
+        const job = await source({ newest, count: Math.min(unrequested, RANGE_BLOCKS) })
+        if (typeof job === 'string') [end, unrequested] = [{ kind: job }, 0]
+        else {
+          inFlight.push({ job, prepared: workers.prepare(job) })
+          newest -= job.count
+          unrequested -= job.count
+        }
+      }
+      const first = inFlight.shift()
+      if (first === undefined) break
+      const { job } = first
+      const { blocks, failure } = await first.prepared
+      if (this.#signal.aborted) break
+      if (stored === 0 && blocks[0]?.block.hash !== next.hash)
+        end = { kind: 'failed', failure: (blocks.length === 0 && failure) || OTHER_BLOCK }
+      else end = { kind: 'pending' }
+      const count = await this.#store(blocks, job)
+      if (count > 0) {
+        stored += count
+        const nowMs = clock.nowMs()
+        const ms = isProbe ? undefined : ((nowMs - accountedMs) * 100) / this.#loadPercent
+        this.#progress.copied(count, ms, job.kind)
+        accountedMs = nowMs
+        this.#recover()
+        this.#showProgress()
+      }
+      if (count < job.count) break
+    }
+    // Waiting for the discarded ranges keeps memory bounded.
+    await Promise.all(inFlight.map(({ prepared }) => prepared))
+    if (stored > 0) {
+      this.#isProbing = false
+      return { kind: 'stored', pauseMs: isProbe ? 0 : pauseAfter(clock.nowMs() - startMs, this.#loadPercent) }
+    }
+    if (end.kind === 'failed') this.#noteFailure(next, end.failure)
+    return end
+  }
+
+  /** Commits blocks for as long as each is the parent of the store's oldest. Returns their number. */
+  async #store(blocks: readonly OlderRows[], { kind }: RangeJob): Promise<number> {
+    const { store, commit, clock } = this.#deps
+    let count = 0
+    while (count < blocks.length && !this.#signal.aborted) {
+      // Other tasks may have extended or reset the store in the meantime.
+      const missing = findMissing(store, this.#oldestWanted)
+      let [hash, isChildWithoutRules] = [missing?.next?.hash, missing?.isOldestWithoutRules]
+      const takeNext = (): OlderRows | undefined => {
+        const rows = blocks[count]
+        if (rows === undefined || rows.block.hash !== hash) return undefined
+        // The request for this block was made before its child turned out to be without rules.
+        if (kind === 'client' && isChildWithoutRules && !rows.isWithoutRules) return undefined
+        ;[hash, isChildWithoutRules] = [rows.parent, rows.isWithoutRules]
+        return rows
+      }
+      let rows = takeNext()
+      const untilMs = clock.nowMs() + COMMIT_MS
+      const write = (writer: StoreWriter): void => {
+        while (rows !== undefined) {
+          const isOldest = writer.prependRows(rows) === rows.block.number
+          count++
+          rows = isOldest && clock.nowMs() < untilMs ? takeNext() : undefined
+        }
+      }
+      if (rows === undefined || !commit(write)) break
+      await this.#sleep(0)
+    }
+    // Left to compaction, the merging of the new index entries would be outside the duty cycle.
+    const shouldMerge = (): boolean =>
+      inSnapshot(store, (snapshot) => snapshot.nextMaintenanceTask() === 'joinPostings')
+    while (count > 0 && !this.#signal.aborted && shouldMerge()) {
+      if (!commit((writer) => writer.joinPostings(MERGED_POSTINGS_MAX))) break
+      await this.#sleep(0)
+    }
+    return count
+  }
+
+  #noteFailure(block: BlockRef, { code, reason }: RangeFailure): void {
+    this.#isProbing = true
+    const fields = { block: describeBlock(block), code, reason }
+    if (code !== 'backfill/unproven' || this.#rejected === block.number)
+      return this.#deps.log.debug('cannot backfill block', fields)
+    this.#rejected = block.number
+    this.#deps.log.warn('backfill rejected an invalid block; trying other sources', fields)
+  }
+
+  /** Records that no source has provided the block. Returns the pause before the next attempt. */
+  #fail(block: BlockRef, { code, reason }: RangeFailure): number {
+    if (this.#signal.aborted) return 0
+    const fields = { block: describeBlock(block), reason }
+    if (code === 'backfill/pruned') {
+      this.#conditions.withdraw('backfill/stalled')
+      this.#conditions.set('backfill/pruned', true, fields)
+      this.#failures = 0
+    } else if (++this.#failures >= STALLED_FAILURES) {
+      this.#conditions.withdraw('backfill/pruned')
+      this.#conditions.set('backfill/stalled', true, { ...fields, cause: code })
+    }
+    this.#showProgress()
+    if (code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low')
+      this.#release()
+    // Another replica may reach a master.
+    else if (this.#failures >= STALLED_FAILURES) this.#deps.members?.release()
+    if (code === 'backfill/pruned') return RETRY_MS_MAX
+    return this.#failures < STALLED_FAILURES ? IDLE_MS : this.#backoff.nextMs()
+  }
+
+  #endAbove(block: BlockRef, { oldest }: Missing, { reason }: RangeFailure): number {
+    this.#oldestMin = oldest
+    this.#deps.log.warn('backfill cannot go past this block: the node serves older ones', {
+      block: describeBlock(block),
+      reason,
+    })
+    return 0
+  }
+
+  #recover(): void {
+    this.#failures = 0
+    this.#backoff.reset()
+    for (const code of BACKFILL_CONDITIONS) this.#conditions.set(code, false)
+  }
+
+  #release(): void {
+    this.#deps.members?.release()
+    this.#deps.workers.release()
+    this.#isProbing = true
+  }
+
+  #showProgress(): Missing | undefined {
+    const { sharedStatus, store } = this.#deps
+    const missing = sharedStatus.isReady() ? findMissing(store, this.#oldestWanted) : undefined
+    if (missing !== undefined) this.#progress.show(missing, { isStopped: this.#conditions.all().length > 0 })
+    return missing
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return this.#deps.clock.sleep(ms, this.#signal).catch(() => {}) // aborted: every loop ends
+  }
+}
+
+const OTHER_BLOCK: RangeFailure = {
+  code: 'backfill/unproven',
+  reason: 'the source returned a different block',
+}
+
+function peerSource(members: BlockSource): Source {
+  return async (range) => {
+    const response = await members.fetch(range)
+    const frames = response?.frames.slice(0, range.count) ?? []
+    if (frames.length > 0) return { kind: 'replica', newest: range.newest, count: frames.length, frames }
+    return response?.isPending ? 'pending' : 'absent'
+  }
+}
+
+function clientSource(master: string, next: BlockRef, { isOldestWithoutRules }: Missing): Source {
+  return async (range) => ({
+    kind: 'client',
+    ...range,
+    master,
+    hash: range.newest === next.number ? next.hash : undefined,
+    isChildWithoutRules: isOldestWithoutRules,
+  })
+}
+
+interface Missing {
+  /** Number of the oldest block that is stored in full. */
+  readonly oldest: number
+  readonly isOldestWithoutRules: boolean
+  readonly copied: number
+  readonly left: number
+  /** The number of blocks to fetch down to the first one that a reset has retained. */
+  readonly gap: number
+  readonly next?: BlockRef
+}
+
+/** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
+function findMissing(
+  store: BackfillDeps['store'],
+  targetOf: (snapshot: Snapshot) => number,
+): Missing | undefined {
+  return inSnapshot(store, (snapshot) => {
+    const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
+    if (catchingUpTo !== undefined) return undefined
+    const left = Math.max(0, oldest - targetOf(snapshot))
+    const isOldestWithoutRules = snapshot.isWithoutRules(oldest)
+    // A retained block that is not on the chain is replaced.
+    const gap = Math.min(left, Math.max(1, oldest - 1 - (snapshot.retainedTo() ?? -1)))
+    const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
+    if (left === 0) return counts
+    const hash = snapshot.hashAt(oldest - 1)
+    assertStored(hash !== undefined, 'a store has the headers of its start block and its oldest block')
+    return { ...counts, next: { number: oldest - 1, hash } }
+  })
+}

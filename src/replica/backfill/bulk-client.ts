@@ -1,0 +1,49 @@
+/**
+ * Calls a master's node for backfill. The calls are marked as `bulk`, so the master serves its
+ * other callers first. They name no finalized block, and therefore bypass its history cache.
+ */
+import type { BufferPool } from '#base/lib/buffer-pool.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { type Link, openLink } from '#cluster/link/client.ts'
+import { parseResponse } from '#cluster/link/streaming/parse-response.ts'
+import type { DialDeps } from '#cluster/net/dial.ts'
+import { withKind } from '#ethereum/rpc/dialect/client-errors.ts'
+import type { CallClient } from './fetch-block.ts'
+
+/** Includes the wait for a turn at the master. */
+const DEADLINE_MS = 30_000
+
+/** Creates a link client that connects on its first call, and again after losing the connection. */
+export function createBulkClient(
+  master: { readonly address: string; readonly name: string; readonly secret: string | undefined },
+  deps: DialDeps & { readonly chunks: BufferPool },
+  signal: AbortSignal,
+): CallClient {
+  let opening: Promise<Link> | undefined
+  const open = async (): Promise<Link> => {
+    try {
+      const events = { onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} }
+      const link = await openLink({ ...master, peerRole: 'master' }, { ...deps, ...events }, signal)
+      void link.ended.then(() => (opening = undefined))
+      return link
+    } catch (error) {
+      opening = undefined
+      if (faultCode(error) === undefined && !signal.aborted) throw error
+      throw new Fault('backfill/unavailable', `the master is unreachable: ${messageOf(error)}`)
+    }
+  }
+  return async (method, params) => {
+    const link = await (opening ??= open())
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, bulk: true }))
+    const outcome = await link.request({ body, deadlineMs: DEADLINE_MS }, { signal })
+    if (outcome.kind !== 'response')
+      throw new Fault('backfill/unavailable', `the master did not respond to ${method} (${outcome.kind})`)
+    // The master has applied its --max-response-size.
+    const response = await parseResponse(outcome.response, { responseBytesMax: Infinity })
+    if (response) return response.error ? { error: withKind(response.error, response.errorKind) } : response
+    const [item] = outcome.response.items
+    const reason = item?.kind === 'retry' ? JSON.parse(item.json).error?.message : undefined
+    throw new Fault('backfill/unavailable', reason ?? `the master did not forward ${method}`)
+  }
+}

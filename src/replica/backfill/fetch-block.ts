@@ -1,0 +1,311 @@
+/**
+ * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots, and
+ * senders are recovered from the signatures. RLP is the cheapest form for the node and the replica. JSON serves
+ * for everything else, and decides whether a block is missing. A block without known rules is stored as such,
+ * with the node's JSON.
+ */
+import {
+  blockFromJson,
+  checkedHeaderFromJson,
+  needsRawBlock,
+  receiptFromJson,
+} from '#ethereum/chain/block/block-json.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { blockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
+import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
+import type { Block, BlockFrame } from '#ethereum/chain/block/frame.ts'
+import { blockDifference, type Difference, receiptsDifference } from '#ethereum/chain/block/verify-block.ts'
+import {
+  jsonBigint,
+  jsonBytes,
+  jsonHash,
+  jsonList,
+  jsonNumber,
+  jsonObject,
+} from '#ethereum/chain/codec/json-fields.ts'
+import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { type ChainConfig, isActive, MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
+import { decodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
+import { isSystem } from '#ethereum/chain/transaction/transaction.ts'
+import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { findRootMismatch } from '#cluster/feed/codec/frame-check.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import { Fault, faultCode, messageOf, unlessFault } from '#base/lib/fault.ts'
+import type { BlockRange } from '#cluster/link/codec/state-sync.ts'
+import { classifyError, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { fetchOpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
+
+/** Yellow Paper §11.1. */
+const OMMERS_MAX = 2
+/** EIP-4844. */
+const BLOB_TYPE = 3
+
+/**
+ * Calls a JSON-RPC method on a node, and returns its response.
+ *
+ * @throws Fault backfill/unavailable if the node cannot be asked now
+ */
+export type CallClient = (
+  method: string,
+  params: readonly unknown[],
+) => Promise<{ readonly result?: unknown; readonly error?: RpcError }>
+
+/** A block is requested by its hash if that is known. */
+interface Wanted {
+  readonly number: number
+  readonly hash: BlockHash | undefined
+}
+
+export interface FetchDeps {
+  readonly callClient: CallClient
+  readonly config: Pick<ChainConfig, 'rulesAt'>
+  /** Returns the node's blob gas price at a block, or undefined if it does not tell. */
+  readonly blobPriceAt: (number: number) => Promise<bigint | undefined>
+  readonly clock: Clock
+}
+
+/**
+ * Fetches a block and its receipts as RLP, and verifies them.
+ *
+ * @returns undefined if the node does not provide them in this form, or if they alone do not prove the block
+ * @throws Fault backfill/unavailable
+ */
+export async function fetchRawBlock(
+  { number, hash }: Wanted,
+  deps: FetchDeps,
+): Promise<BlockFrame | undefined> {
+  const [rawBlock, rawReceipts] = await Promise.all(
+    ['debug_getRawBlock', 'debug_getRawReceipts'].map((method) =>
+      deps.callClient(method, [hash ?? quantityText(number)]),
+    ),
+  )
+  const frame = unlessFault(() => {
+    const block = { ...blockFromRlp(decodeRlp(jsonBytes(rawBlock?.result, 'a raw block'))), senders: [] }
+    const { header, transactions } = block
+    if (header.hash !== (hash ?? header.hash)) return undefined
+    // The JSON receipt of a system transaction may have fields that its RLP lacks.
+    if (transactions.some(isSystem) || hasUnprovenTransactions(header, deps)) return undefined
+    const listed = transactions.length === 0 ? [] : jsonList(rawReceipts?.result, 'raw receipts')
+    const receipts = listed.map((one) => decodeReceipt(jsonBytes(one, 'a raw receipt')))
+    return findRootMismatch({ block, receipts }) === undefined ? withSenders({ block, receipts }) : undefined
+  })
+  if (frame === undefined || blobIndexIn(frame.block) < 0) return frame
+  const reported = await deps.blobPriceAt(number)
+  return reported !== undefined && reported === ownBlobPrice(frame.block.header, deps) ? frame : undefined
+}
+
+/** Creates the `blobPriceAt` of a range. It makes one call for all blocks, when the first price is needed. */
+export function blobPricesOf(
+  { newest, count }: BlockRange,
+  callClient: CallClient,
+): FetchDeps['blobPriceAt'] {
+  let response: ReturnType<CallClient> | undefined
+  return async (number) => {
+    response ??= callClient('eth_feeHistory', [quantityText(count), quantityText(newest), []])
+    const { result } = await response
+    return unlessFault(() => {
+      const { oldestBlock, baseFeePerBlobGas } = jsonObject(result, 'a fee history')
+      const prices = jsonList(baseFeePerBlobGas, 'baseFeePerBlobGas')
+      return jsonBigint(prices[number - jsonNumber(oldestBlock, 'oldestBlock')], 'baseFeePerBlobGas')
+    })
+  }
+}
+
+/**
+ * Fetches a block and its receipts as JSON, and verifies them.
+ *
+ * @param isChildWithoutRules if so, the block is too, because it is not known since when the rules have been wrong
+ * @throws Fault backfill/pruned, backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
+ */
+export async function fetchJsonBlock(
+  { isChildWithoutRules, ...wanted }: Wanted & { readonly isChildWithoutRules: boolean },
+  deps: FetchDeps,
+): Promise<BlockFrame> {
+  try {
+    return await fetchInAnyLayout(wanted, isChildWithoutRules, deps)
+  } catch (error) {
+    if (faultCode(error) !== 'backfill/pruned' || wanted.hash === undefined) throw error
+    // A node that is still syncing will get the block.
+    const { result: head } = await deps.callClient('eth_getBlockByNumber', ['latest', false])
+    if (Number((head as { readonly number?: unknown } | undefined)?.number) >= wanted.number) throw error
+    throw new Fault('backfill/unavailable', 'the node has not reached this block yet')
+  }
+}
+
+async function fetchInAnyLayout(
+  wanted: Wanted,
+  isChildWithoutRules: boolean,
+  deps: FetchDeps,
+): Promise<BlockFrame> {
+  const method = wanted.hash === undefined ? 'eth_getBlockByNumber' : 'eth_getBlockByHash'
+  const json = await need(deps, method, [wanted.hash ?? quantityText(wanted.number), true])
+  const { hash: claimed, transactions } = jsonObject(json, 'block')
+  const hash = wanted.hash ?? (jsonHash(claimed, 'hash') as BlockHash)
+  let cause: Fault | undefined
+  try {
+    const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, json, deps)
+    if (frame !== undefined) return frame
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    const isEmpty = Array.isArray(transactions) && transactions.length === 0
+    if (error.detail['field'] === 'transactionsRoot' && isEmpty)
+      throw pruned('it returns the block without its transactions')
+    if (!isUnknownRule(error)) throw error
+    cause = error
+  }
+  const call = async (name: string, params: readonly unknown[]): Promise<unknown> => {
+    if (name === 'eth_getBlockByHash') return json
+    const count = jsonList(transactions, 'transactions').length
+    if (name === 'eth_getBlockReceipts' && count > 0) return needReceipts(deps, hash, 1)
+    return (await deps.callClient(name, params)).result
+  }
+  const fetched = await fetchOpaqueBlock(hash, { call, clock: deps.clock })
+  if (fetched === undefined) throw pruned('it returns the block without its transactions')
+  if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
+  // The JSON was wrong, not of an unknown layout.
+  if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
+  return fetched.frame
+}
+
+/** Returns whether an error shows a fork, header or transaction that this release does not know. */
+function isUnknownRule(error: Fault): boolean {
+  if (error.code === 'chain/unknown-fork')
+    return error.detail['key'] !== MISMATCH_KEY && !error.detail['isFinal']
+  return error.code === 'chain/unknown-transaction-type' || error.code === 'chain/header-mismatch'
+}
+
+/** Returns undefined if the header has unknown fields. */
+async function fetchWithRules(
+  hash: BlockHash,
+  json: unknown,
+  deps: FetchDeps,
+): Promise<BlockFrame | undefined> {
+  const header = checkedHeaderFromJson(json, hash)
+  if (header.hasUnknownFields) return undefined
+  if (hasUnprovenTransactions(header, deps)) throw unprovenTransactions()
+  const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
+  const ommers = await Promise.all(
+    named.map((_, i) => need(deps, 'eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
+  )
+  const raw = needsRawBlock(json) ? await need(deps, 'debug_getRawBlock', [hash]) : undefined
+  const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
+  rejectIfDifferent(blockDifference(block))
+  const count = block.transactions.length
+  const receiptsJson = count === 0 ? [] : await needReceipts(deps, hash, count)
+  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
+  // reth stores only a status, so its receipts cannot match the receipts root of such a block.
+  const needsStateRoots = !isActive(deps.config.rulesAt(header.number, header.timestamp), 'byzantium')
+  if (needsStateRoots && receipts.some(({ outcome }) => 'status' in outcome))
+    throw pruned('it does not keep the state roots of receipts from before Byzantium')
+  rejectIfDifferent(receiptsDifference(block, receipts))
+  checkBlobPrice(block, receiptsJson, deps)
+  return withSenders({ block, receipts })
+}
+
+/** Returns the result of a call without which the block cannot be stored. */
+async function need({ callClient }: FetchDeps, method: string, params: readonly unknown[]): Promise<unknown> {
+  const { result = null, error } = await callClient(method, params)
+  if (result !== null) return result
+  if (error === undefined) throw pruned(`${method} returns null`)
+  if (isMissingData(classifyError(error))) throw pruned(`${method} returns "${error.message}"`)
+  throw new Fault('backfill/unavailable', `the node rejected ${method}: ${error.message}`)
+}
+
+/** A node that prunes receipts may return an empty list, or only those of certain contracts. */
+async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number): Promise<readonly unknown[]> {
+  const receipts = jsonList(await need(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
+  if (receipts.length < countMin) throw pruned('eth_getBlockReceipts returns too few receipts')
+  return receipts
+}
+
+function pruned(evidence: string): Fault {
+  return new Fault('backfill/pruned', `the node has pruned this block (${evidence})`)
+}
+
+function hasUnprovenTransactions({ number, timestamp }: Header, { config }: FetchDeps): boolean {
+  return config.rulesAt(number, timestamp).set.hasUnprovenTransactions === true
+}
+
+function unprovenTransactions(): Fault {
+  const message = 'node reports transactions that no header root commits to'
+  return new Fault('chain/unknown-fork', message, { isFinal: true })
+}
+
+/**
+ * Decodes and verifies a frame from another replica, with the same root and signature checks as a node's block.
+ *
+ * @throws Fault backfill/unproven, chain/*
+ */
+export function verifyReplicaBlock(bytes: Uint8Array, compress: Compressor): BlockFrame {
+  const frame = decodeReceived(bytes, compress)
+  const reason = findRootMismatch(frame)
+  if (reason !== undefined)
+    throw new Fault('backfill/unproven', `another replica returned a block whose ${reason}`)
+  return withSenders(frame)
+}
+
+function decodeReceived(bytes: Uint8Array, compress: Compressor): BlockFrame {
+  try {
+    return decodeFrame(bytes, compress)
+  } catch (cause) {
+    // The protobuf decoder throws plain errors.
+    throw new Fault(
+      'backfill/unproven',
+      `another replica returned an invalid block: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+}
+
+function rejectIfDifferent(difference: Difference | undefined): void {
+  if (difference === undefined) return
+  const { field, computed, expected } = difference
+  throw new Fault('backfill/unproven', `computed ${field} is ${computed}, but the header has ${expected}`, {
+    field,
+  })
+}
+
+/**
+ * Checks the blob gas price, which no root covers and which a replica computes itself. Rules from
+ * `eth_config` are wrong for blocks of earlier forks.
+ */
+function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchDeps): void {
+  const index = blobIndexIn(block)
+  if (index < 0) return
+  const reported = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
+  const own = ownBlobPrice(block.header, deps)
+  if (own !== reported)
+    throw new Fault(
+      'backfill/rules-mismatch',
+      `blob gas price is ${reported} at the node, but ${own} under this store's chain config: lower --block-history`,
+    )
+}
+
+function blobIndexIn({ transactions }: Block): number {
+  return transactions.findIndex(({ type }) => type === BLOB_TYPE)
+}
+
+function ownBlobPrice(header: Header, { config }: FetchDeps): bigint | undefined {
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  return blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
+}
+
+/** Replaces the claimed senders with recovered ones. */
+function withSenders(frame: BlockFrame): BlockFrame {
+  const { block, withoutRules } = frame
+  const senders = block.transactions.map((transaction, i) => {
+    // Frontier rules accept every signature that a later fork does.
+    const sender = recoverSender(transaction, 'frontier') ?? (withoutRules && block.senders[i])
+    if (sender === undefined)
+      throw new Fault('backfill/unproven', `transaction ${i} has an invalid signature`)
+    return sender
+  })
+  return { ...frame, block: { ...block, senders } }
+}

@@ -1,0 +1,33 @@
+/** The option for the block history window, which backfill fills with the blocks that a store lacks. */
+import type { Horizon, OptionTable, OptionValues } from '#base/lib/options.ts'
+import type { Store } from '#store/store.ts'
+
+const DEFAULT_WINDOW: Horizon = { kind: 'time', seconds: 30 * 86_400 }
+
+export const backfillOptions = {
+  history: {
+    flag: 'block-history',
+    type: 'horizon',
+    min: 128,
+    max: 1_000_000_000,
+    value: 'limit',
+    group: 'Storage',
+    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: 30d without backfill; all with --serve index or a store of 0.1.0)',
+  },
+} as const satisfies OptionTable
+
+export type BackfillOptions = OptionValues<typeof backfillOptions>
+type Settings = BackfillOptions & { readonly serve: string }
+
+/** Returns true if a replica fetches the blocks of its window that it lacks. Only an explicit window asks for that. */
+export function wantsBackfill({ history, serve }: Settings): boolean {
+  return history !== undefined && serve !== 'state'
+}
+
+/** Returns the block history window of a replica's store. */
+export function blockWindowOf(
+  { history, serve }: Settings,
+  store: Pick<Store, 'predatesRetention'>,
+): Horizon {
+  return history ?? (serve === 'index' || store.predatesRetention() ? { kind: 'all' } : DEFAULT_WINDOW)
+}

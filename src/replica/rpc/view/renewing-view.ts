@@ -1,0 +1,250 @@
+/**
+ * A self-renewing store snapshot at a fixed head, for calls that run longer than a read transaction may stay
+ * open. The underlying snapshot is replaced periodically, and each read uses the newest one. The call is
+ * aborted if the store can no longer serve the head, or has revised what the call may have read.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import type { Store } from '#store/store.ts'
+import type { RevisionOf } from './revision.ts'
+import { HeadUnavailable, canServeHead } from './rpc-context.ts'
+import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
+
+export interface RenewingSnapshot {
+  readonly snapshot: Snapshot
+  /**
+   * Replaces the underlying snapshot if it is too old, unless a read is in progress.
+   *
+   * @throws HeadUnavailable
+   */
+  readonly pace: Pace
+  /** Releases the underlying snapshot. Nothing may be read until `renew`. */
+  release(): void
+  /**
+   * Replaces the underlying snapshot now.
+   *
+   * @throws HeadUnavailable
+   */
+  renew(): void
+}
+
+export interface RenewalDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly clock: Clock
+  readonly revisionOf: RevisionOf
+}
+
+/**
+ * Opens a renewing snapshot at `head`. The caller must release it.
+ *
+ * @param borrowed a snapshot that serves the head, to read until the first renewal. It is not released.
+ * @throws HeadUnavailable if the store cannot serve that head
+ */
+export function openRenewingSnapshot(
+  head: BlockRef,
+  { store, clock, revisionOf }: RenewalDeps,
+  borrowed?: Snapshot,
+): RenewingSnapshot {
+  const current = borrowed ?? openAt(store, head)
+  const underlying: Underlying = { current, chainFrom: current.chainFrom, activeReads: 0, head }
+  const revision = revisionOf(underlying.current)
+  let isHeld = borrowed === undefined
+  let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+  const snapshot = facade(underlying)
+  const release = (): void => {
+    if (isHeld) underlying.current.release()
+    isHeld = false
+  }
+  const renew = (): void => {
+    const fresh = openAt(store, head)
+    if (revisionOf(fresh) !== revision) {
+      fresh.release()
+      throw new HeadUnavailable(head)
+    }
+    release()
+    isHeld = true
+    if (fresh !== underlying.current) Object.assign(snapshot, facade(underlying, fresh))
+    underlying.current = fresh
+    underlying.chainFrom = Math.min(underlying.chainFrom, fresh.chainFrom)
+    untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+  }
+  return {
+    snapshot,
+    pace() {
+      if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) current.pageCache.run(undefined, renew)
+    },
+    release,
+    renew,
+  }
+}
+
+function openAt(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
+  const snapshot = store.snapshot()
+  if (canServeHead(snapshot, head)) return snapshot
+  snapshot.release()
+  throw new HeadUnavailable(head)
+}
+
+interface Underlying {
+  current: Snapshot
+  /** The oldest block that the call may have found in the store. */
+  chainFrom: number
+  /** Reads in progress that call `pace`. Their transaction must stay open. */
+  activeReads: number
+  readonly head: BlockRef
+}
+
+/**
+ * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
+ * `Snapshot` member fails to compile until it is added here.
+ *
+ * @param fields supplies the plain fields. V8 would allocate getters in the old generation, where they retain each
+ *   call's garbage.
+ */
+function facade(underlying: Underlying, fields = underlying.current): Snapshot {
+  const reading = <T>(read: (from: Snapshot) => T): T => {
+    underlying.activeReads++
+    try {
+      return read(underlying.current)
+    } finally {
+      underlying.activeReads--
+    }
+  }
+  /** A block that has been pruned since the call started would read as absent, or as having no logs. */
+  const kept = (number: number): number => {
+    if (number >= underlying.chainFrom && number < underlying.current.chainFrom)
+      throw new HeadUnavailable(underlying.head)
+    return number
+  }
+  return {
+    sequence: fields.sequence,
+    heads: fields.heads,
+    position: fields.position,
+    historyFrom: fields.historyFrom,
+    prunedTo: fields.prunedTo,
+    repairedAt: fields.repairedAt,
+    lastClearedAt: fields.lastClearedAt,
+    chainFrom: fields.chainFrom,
+    prunedBelow: fields.prunedBelow,
+    hasPartialState: fields.hasPartialState,
+    holds: fields.holds,
+    isSideChain: fields.isSideChain,
+    headersFrom: fields.headersFrom,
+    catchingUpTo: fields.catchingUpTo,
+    indexed: fields.indexed,
+    pageCache: fields.pageCache,
+    compress: fields.compress,
+    identity: () => underlying.current.identity(),
+    first: () => underlying.current.first(),
+    retainedTo: () => underlying.current.retainedTo(),
+    baseMarker: () => underlying.current.baseMarker(),
+    repairMarker: () => underlying.current.repairMarker(),
+    stateSyncMarker: () => underlying.current.stateSyncMarker(),
+    localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
+    joinPoint: () => underlying.current.joinPoint(),
+    machine: () => underlying.current.machine(),
+    nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
+    stateAt: (number) => stateAt(underlying, number),
+    isInGap: (number) => underlying.current.isInGap(number),
+    provenance: (number) => underlying.current.provenance(number),
+    seeksAt: (number) => underlying.current.seeksAt(number),
+    changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
+    valueAt: (number, tagged) => underlying.current.valueAt(requireRetained(underlying, number), tagged),
+    isCleared: (account) => underlying.current.isCleared(account),
+    plainSlots: (range) => underlying.current.plainSlots(range),
+    hasHashOnlySlots: (account, number) =>
+      underlying.current.hasHashOnlySlots(account, requireRetained(underlying, number)),
+    proofsAt(number, pace) {
+      const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
+      if (proofs() === undefined) return undefined
+      const read = <T>(prove: (from: NonNullable<ReturnType<typeof proofs>>) => T): T =>
+        reading(() => prove(requireTrie(underlying, proofs())))
+      return {
+        stateRoot: () => read((from) => from.stateRoot()),
+        account: (address) => read((from) => from.account(address)),
+        storageRoot: (address) => read((from) => from.storageRoot(address)),
+        slot: (address, slot) => read((from) => from.slot(address, slot)),
+      }
+    },
+    trieRows(number = underlying.head.number, pace) {
+      const rows = derived(underlying, (from) => from.trieRows(requireRetained(underlying, number), pace))
+      return rows() && { get: (key) => reading(() => requireTrie(underlying, rows()).get(key)) }
+    },
+    proofsFrom: () => underlying.current.proofsFrom(),
+    trieStatus: () => underlying.current.trieStatus(),
+    hashAt: (number) => underlying.current.hashAt(number),
+    header: (number) => underlying.current.header(kept(number)),
+    numberOf: (hash) => underlying.current.numberOf(hash),
+    block: (number) => underlying.current.block(kept(number)),
+    blockFrame: (number) => underlying.current.blockFrame(kept(number)),
+    isWithoutRules: (number) => underlying.current.isWithoutRules(kept(number)),
+    annex: (number) => underlying.current.annex(kept(number)),
+    rawBlock: (number, header) => underlying.current.rawBlock(kept(number), header),
+    blockSummary: (number) => underlying.current.blockSummary(kept(number)),
+    visitTransactions: (number, visit) => underlying.current.visitTransactions(kept(number), visit),
+    transactionGroup: (number, group) => underlying.current.transactionGroup(kept(number), group),
+    logContext(number) {
+      const location = derived(underlying, (from) => from.logContext(kept(number)))
+      const first = location()
+      return first && { ...first, transactionHash: (index) => location()?.transactionHash(index) }
+    },
+    transactionHashes: (number) => underlying.current.transactionHashes(kept(number)),
+    receipts: (number, pace) => reading((from) => from.receipts(kept(number), pace)),
+    gasUsed: (number) => underlying.current.gasUsed(kept(number)),
+    receiptList: (number) => underlying.current.receiptList(kept(number)),
+    receipt: (number, index) => underlying.current.receipt(kept(number), index),
+    transaction: (hash) => underlying.current.transaction(hash),
+    logs: (number, visit, firstIndex) => reading((from) => from.logs(kept(number), visit, firstIndex)),
+    indexedLogs: (search, range, visit) =>
+      reading((from) => from.indexedLogs(search, { from: kept(range.from), to: range.to }, visit)),
+    side: (key) => underlying.current.side(key),
+    release: () => underlying.current.release(),
+  }
+}
+
+function stateAt(underlying: Underlying, number: number): StateView {
+  const view = derived(underlying, (from) => from.stateAt(requireRetained(underlying, number)))
+  return {
+    account: (address, out) => view().account(address, out),
+    slot: (address, slot, out) => view().slot(address, slot, out),
+    code: (hash) => view().code(hash),
+    blockHash: (at, out) => view().blockHash(at, out),
+  }
+}
+
+/** Caches a value derived from the snapshot, and derives it again after each renewal. */
+function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () => T {
+  let from = underlying.current
+  let found = derive(from)
+  return () => {
+    if (from !== underlying.current) {
+      // In this order: the EVM may read again after `derive` has thrown, and the old snapshot is released.
+      found = derive(underlying.current)
+      from = underlying.current
+    }
+    return found
+  }
+}
+
+/**
+ * Checks that a block's state has not been pruned since the call started.
+ *
+ * @throws HeadUnavailable
+ */
+function requireRetained({ current, head }: Underlying, number: number): number {
+  if (number < current.historyFrom) throw new HeadUnavailable(head)
+  return number
+}
+
+/**
+ * Checks that the state trie is still in use. It is not once a new build has begun.
+ *
+ * @throws HeadUnavailable
+ */
+function requireTrie<T>({ head }: Underlying, found: T | undefined): T {
+  if (found === undefined) throw new HeadUnavailable(head)
+  return found
+}

@@ -1,0 +1,100 @@
+/**
+ * Shares one reference-counted store snapshot among all requests on an RPC thread, for as long as it reflects
+ * the latest commit.
+ *
+ * The applier increments the sequence number in the shared status before it commits, so a snapshot with the
+ * same sequence number is up to date. Otherwise each request opens a new one (docs/concepts/architecture.md). No
+ * snapshot is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
+ * Frequently decoded data, such as the head's header and state view, is cached with the snapshot.
+ */
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Snapshot } from '#store/store-view.ts'
+import type { Store } from '#store/store.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { RepairMarker } from '#store/base-state/repair-marker.ts'
+
+/** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
+const SHARED_MS_MAX = 250
+const MEMOIZED_BLOCKS_MAX = 64
+
+export interface SharedSnapshots {
+  /** Returns an up-to-date snapshot, which the caller must release. */
+  acquire(): Snapshot
+  /** Stops sharing the current snapshot, and releases it once unused. Call it before closing the store. */
+  releaseIdle(): void
+}
+
+interface Shared {
+  readonly snapshot: Snapshot
+  readonly facade: Snapshot
+  users: number
+}
+
+/** Creates the snapshot pool of one RPC thread. */
+export function createSharedSnapshots(
+  store: Pick<Store, 'snapshot'>,
+  { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Clock },
+): SharedSnapshots {
+  let current: Shared | undefined
+  let timer: Timer | undefined
+
+  const releaseIdle = (): void => {
+    timer?.cancel()
+    const retired = current
+    current = undefined
+    if (retired?.users === 0) retired.snapshot.release()
+  }
+  const release = (shared: Shared): void => {
+    if (--shared.users === 0 && shared !== current) shared.snapshot.release()
+  }
+  const renew = (): Shared => {
+    releaseIdle()
+    const shared = share(store.snapshot(), () => release(shared))
+    current = shared
+    timer = clock.after(SHARED_MS_MAX, releaseIdle)
+    return shared
+  }
+  return {
+    releaseIdle,
+    acquire() {
+      const shared = current?.snapshot.sequence === sharedStatus.sequence() ? (current as Shared) : renew()
+      shared.users++
+      return shared.facade
+    },
+  }
+}
+
+function share(snapshot: Snapshot, release: () => void): Shared {
+  let lastState: { readonly number: number; readonly view: StateView } | undefined
+  let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
+  let repairMarker: RepairMarker | undefined
+  const facade: Snapshot = {
+    ...snapshot,
+    repairMarker: () => (repairMarker ??= snapshot.repairMarker()),
+    header: memoized((number) => snapshot.header(number)),
+    hashAt: memoized((number) => snapshot.hashAt(number)),
+    rawBlock: (number) => snapshot.rawBlock(number, facade.header(number)),
+    isWithoutRules(number) {
+      if (lastFlag?.number !== number) lastFlag = { number, isWithoutRules: snapshot.isWithoutRules(number) }
+      return lastFlag.isWithoutRules
+    },
+    stateAt(number) {
+      if (lastState?.number !== number) lastState = { number, view: snapshot.stateAt(number) }
+      return lastState.view
+    },
+    release,
+  }
+  return { snapshot, facade, users: 0 }
+}
+
+function memoized<T>(read: (number: number) => T): (number: number) => T {
+  const values = new Map<number, T>()
+  return (number) => {
+    const known = values.get(number)
+    if (known !== undefined) return known
+    const value = read(number)
+    if (values.size < MEMOIZED_BLOCKS_MAX) values.set(number, value)
+    return value
+  }
+}

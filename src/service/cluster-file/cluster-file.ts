@@ -1,0 +1,75 @@
+/**
+ * The cluster file: one YAML file that describes all machines of a cluster (docs/reference/cluster-file.md).
+ *
+ * `document.ts` checks each key and value, `topology.ts` what the cluster consists of, `processes.ts` derives the options of
+ * every process, and `conflicts.ts` checks those against each other. Every command checks the whole file, so a mistake that
+ * concerns one machine shows on all of them.
+ */
+import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import type { Environment } from '#service/options/parse.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { checkConflicts } from './conflicts.ts'
+import { readDocument, type Report } from './document.ts'
+import { type Process, processesOf } from './processes.ts'
+import { type Host, readTopology, type Topology, warningsOf } from './topology.ts'
+
+const MISTAKES_SHOWN_MAX = 20
+
+export interface ClusterFile extends Topology {
+  readonly text: string
+  readonly machines: readonly Machine[]
+  /** What the cluster does not survive, for `init`, `run` and `doctor` to print. */
+  readonly warnings: readonly string[]
+}
+
+export interface Machine extends Host {
+  readonly name: string
+  readonly address: string
+  /** In the order in which they stop. */
+  readonly processes: readonly Process[]
+}
+
+/** Reads and checks a cluster file. @throws Fault options/config-file with every mistake, as `FILE:LINE: …` */
+export function readClusterFile(path: string, environment: Environment = process.env): ClusterFile {
+  let text: string
+  try {
+    text = readFileSync(path, 'utf8')
+  } catch (cause) {
+    const advice = (cause as NodeJS.ErrnoException).code === 'ENOENT' ? '; drover init writes one' : ''
+    throw new Fault('options/config-file', `cannot read cluster file ${path}: ${messageOf(cause)}${advice}`)
+  }
+  return parseClusterFile(text, { path, environment })
+}
+
+/** Checks the text of a cluster file, whose relative paths start at `path`. @throws Fault options/config-file */
+export function parseClusterFile(
+  text: string,
+  where: { readonly path: string; readonly environment: Environment },
+): ClusterFile {
+  const mistakes = new Set<string>()
+  const report: Report = (source, message) => void mistakes.add(`${source}: ${message}`)
+  // Each step relies on the previous one, and would otherwise report the consequences of its mistakes.
+  const valid = <T>(result: T | undefined): T => {
+    if (result === undefined || mistakes.size > 0) throw mistakesFault([...mistakes])
+    return result
+  }
+  const document = valid(readDocument(text, where, report))
+  const topology = valid(readTopology(document, { ...where, path: resolve(where.path) }, report))
+  const machines = topology.hosts.flatMap(({ name, address, ...host }) =>
+    name === undefined || address === undefined
+      ? []
+      : { ...host, name, address, processes: processesOf(topology, { ...host, name, address }) },
+  )
+  checkConflicts(topology, report)
+  return valid({ ...topology, text, machines, warnings: warningsOf(topology) })
+}
+
+/** Combines mistakes of the form `FILE:LINE: …` into one error, in the order of their lines. */
+export function mistakesFault(mistakes: readonly string[]): Fault {
+  const sorted = mistakes.toSorted(new Intl.Collator('en', { numeric: true }).compare)
+  const lines = sorted.slice(0, MISTAKES_SHOWN_MAX)
+  if (sorted.length > lines.length) lines.push(`and ${sorted.length - lines.length} more`)
+  if (sorted.length > 1) lines.unshift(`the cluster file has ${sorted.length} mistakes:`)
+  return new Fault('options/config-file', lines.join('\n'))
+}

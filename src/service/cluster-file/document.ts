@@ -1,0 +1,252 @@
+/**
+ * Reads the YAML of a cluster file into sections of options, and checks each key and value on its own.
+ *
+ * Every scalar is read as text and parsed like the value of a flag, so YAML's own types play no part. A message never
+ * quotes a value, because it may be a secret.
+ */
+import { dirname, resolve } from 'node:path'
+import { type Document, isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
+import { nearest } from '#service/options/nearest.ts'
+import { type Environment, type FileOption, type FileOptions, parseValue } from '#service/options/parse.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionSpec } from '#base/lib/options.ts'
+import {
+  keyOf,
+  type Keys,
+  MACHINE_KEYS,
+  ROLE_SECTIONS,
+  SECTIONS,
+  type SectionName,
+  TOP_KEYS,
+} from './layout.ts'
+
+/** One mapping of the file: its own options by flag, and the mappings below it by key. */
+export interface Section {
+  /** `FILE:LINE` of the mapping's key. */
+  readonly source: string
+  readonly options: FileOptions
+  readonly sections: Readonly<Record<string, Section>>
+}
+
+/** Records a mistake at `FILE:LINE`. */
+export type Report = (source: string, message: string) => void
+
+interface Shape {
+  readonly keys: Keys
+  readonly sections: Readonly<Record<string, Shape>>
+  /** The shape of every entry, in a mapping whose keys are names. */
+  readonly each?: Shape
+}
+
+const shapesOf = (sections: Readonly<Record<string, Keys>>): Record<string, Shape> =>
+  Object.fromEntries(Object.entries(sections).map(([name, keys]) => [name, { keys, sections: {} }]))
+
+const FILE_SHAPE: Shape = {
+  keys: TOP_KEYS,
+  sections: {
+    ...shapesOf(SECTIONS),
+    machines: { keys: {}, sections: {}, each: { keys: MACHINE_KEYS, sections: shapesOf(ROLE_SECTIONS) } },
+  },
+}
+
+/** Leaves room for the role in the 45 characters that a gateway group keeps of an id. */
+const MACHINE_NAME = /^[A-Za-z0-9][\w.-]{0,35}$/
+const VARIABLE = /\$\$|\$\{(?:([A-Za-z_]\w*)(?::-([^}]*))?\})?/g
+
+/** The parser's own messages may quote the file. */
+const SYNTAX_ERRORS: Readonly<Record<string, string>> = {
+  DUPLICATE_KEY: 'this key appears twice',
+  TAB_AS_INDENT: 'indent with spaces, not with tabs',
+  BAD_INDENT: 'check the indentation, and that every bracket is closed',
+  MULTIPLE_DOCS: 'the file must hold one document',
+  MISSING_CHAR: 'a quote, bracket, comma or colon is missing',
+  BLOCK_AS_IMPLICIT_KEY: 'check the indentation, and put a value that contains ": " in quotes',
+}
+
+/** Parses the file, and reports every mistake. Returns undefined if it is not valid YAML. */
+export function readDocument(
+  text: string,
+  { path, environment }: { readonly path: string; readonly environment: Environment },
+  report: Report,
+): Section | undefined {
+  const lines = new LineCounter()
+  const document = parseDocument(text, { schema: 'failsafe', lineCounter: lines, prettyErrors: false })
+  const sourceAt = (offset: number): string => `${path}:${Math.max(1, lines.linePos(offset).line)}`
+  // Later errors are mostly consequences of the first.
+  const [error] = document.errors
+  if (error === undefined)
+    return new Reader({ document, sourceAt, directory: dirname(path), environment, report }).section(
+      document.contents,
+      FILE_SHAPE,
+      { name: '', source: sourceAt(0) },
+    )
+  const hasVariable = /(^|[\s[,])\$\{/.test(text.split('\n')[lines.linePos(error.pos[0]).line - 1] ?? '')
+  const advice = hasVariable ? 'inside brackets, put ${VARIABLE} in quotes' : SYNTAX_ERRORS[error.code]
+  report(sourceAt(error.pos[0]), `invalid YAML${advice === undefined ? '' : `: ${advice}`}`)
+  return undefined
+}
+
+interface Place {
+  /** The path of keys, such as `machines.node1.replica`. Empty at the top level. */
+  readonly name: string
+  readonly source: string
+}
+
+interface ReaderDeps {
+  readonly document: Document
+  readonly sourceAt: (offset: number) => string
+  readonly directory: string
+  readonly environment: Environment
+  readonly report: Report
+}
+
+class Reader {
+  readonly #deps: ReaderDeps
+
+  constructor(deps: ReaderDeps) {
+    this.#deps = deps
+  }
+
+  section(written: unknown, shape: Shape, { name, source }: Place): Section {
+    const { report, sourceAt } = this.#deps
+    const node = this.#resolve(written)
+    const options: Record<string, FileOption> = {}
+    const sections: Record<string, Section> = {}
+    if (!isMap(node) && !isEmpty(node)) {
+      report(source, `${name || 'the file'} must be a mapping of keys and values`)
+      return { source, options, sections }
+    }
+    const seen = new Set<string>()
+    for (const pair of isMap(node) ? node.items : []) {
+      const key = isScalar(pair.key) ? String(pair.key.value) : ''
+      const place = {
+        name: name ? `${name}.${key}` : key,
+        source: sourceAt((pair.key as Node | null)?.range?.[0] ?? 0),
+      }
+      const inner = shape.each ?? own(shape.sections, key)
+      const spec = own(shape.keys, key)
+      seen.add(key)
+      if (shape.each !== undefined && !MACHINE_NAME.test(key))
+        report(
+          place.source,
+          "a machine's name must consist of 1 to 36 letters, digits, dots, dashes or underscores",
+        )
+      else if (inner !== undefined) sections[key] = this.section(pair.value, inner, place)
+      else if (spec === undefined)
+        report(place.source, describeUnknown(key, shape, { name, isBare: isEmpty(pair.value) }))
+      else Object.assign(options, this.#option(pair.value, spec, place))
+    }
+    for (const [key, { required }] of Object.entries(shape.keys))
+      if (required && !seen.has(key)) report(source, `${name || 'the file'} needs the key "${key}"`)
+    return { source, options, sections }
+  }
+
+  #option(written: unknown, spec: OptionSpec, { name, source }: Place): FileOptions {
+    const node = this.#resolve(written)
+    const nodes = spec.type === 'list' && isSeq(node) ? node.items.map((item) => this.#resolve(item)) : [node]
+    try {
+      if (nodes.some(isEmpty)) throw invalid(`${name} has no value`)
+      if (!nodes.every(isScalar))
+        throw invalid(`${name} must be ${spec.type === 'list' ? 'a list of values' : 'a single value'}`)
+      const expanded = nodes.map(({ value }) => expand(String(value), name, this.#deps.environment))
+      const unset = expanded.find((item) => item.unset !== undefined)?.unset
+      if (unset !== undefined) return { [spec.flag]: { text: '', source, unset } }
+      const items = expanded.flatMap(({ text }) => (spec.type === 'list' ? text.split(',') : text))
+      const present = items.map((item) => item.trim()).filter((item) => item !== '')
+      // `${VARIABLE:-}` makes a key optional.
+      if (present.length === 0 && spec.type !== 'list' && !spec.required) return {}
+      const text = present.map((item) => absolute(spec, item, this.#deps.directory)).join()
+      parseValue(spec, text, { name, quotesText: false })
+      return { [spec.flag]: { text, source } }
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      this.#deps.report(source, error.message)
+      return {}
+    }
+  }
+
+  #resolve(node: unknown): unknown {
+    return isAlias(node) ? node.resolve(this.#deps.document) : node
+  }
+}
+
+function own<T>(record: Readonly<Record<string, T>>, key: string): T | undefined {
+  return Object.hasOwn(record, key) ? record[key] : undefined
+}
+
+function isEmpty(node: unknown): boolean {
+  if (isScalar(node))
+    return node.value === '' || (node.type === 'PLAIN' && /^(~|null)$/.test(String(node.value)))
+  return node === null || node === undefined
+}
+
+function invalid(message: string): Fault {
+  return new Fault('options/invalid', message)
+}
+
+/** Replaces `${NAME}`, `${NAME:-default}` and `$$`. `unset` is the first variable that has no value. */
+function expand(
+  written: string,
+  key: string,
+  environment: Environment,
+): { text: string; unset: string | undefined } {
+  let unset: string | undefined
+  const text = written.replaceAll(VARIABLE, (match, name?: string, fallback?: string) => {
+    if (match === '$$') return '$'
+    if (name === undefined)
+      throw invalid(
+        `${key} has a malformed variable: write \${NAME} or \${NAME:-default}, or $$ for a dollar sign`,
+      )
+    const value = own(environment, name) || fallback
+    if (value === undefined) unset ??= name
+    return value ?? ''
+  })
+  return { text, unset }
+}
+
+/** Resolves a value that is a path against the directory of the file. */
+function absolute({ flag, value, address }: OptionSpec, text: string, directory: string): string {
+  if (address === 'client') {
+    const [, scheme = '', path] = /^(ipc:|unix:)?([^:~][^:]*)$/.exec(text) ?? []
+    return path === undefined || path.startsWith('//') ? text : scheme + resolve(directory, path)
+  }
+  const isPath =
+    value === 'file' ||
+    value === 'dir' ||
+    (flag === 'keys' && text !== 'control') ||
+    (flag === 'snapshots' && !/:|^gossip$/.test(text)) ||
+    (flag === 'chain' && /[./]/.test(text))
+  return isPath ? resolve(directory, text) : text
+}
+
+/** @param isBare the key has no value, so it may be the rest of a value with a comma, such as a password */
+function describeUnknown(
+  key: string,
+  shape: Shape,
+  { name, isBare }: { name: string; isBare: boolean },
+): string {
+  const where = name === '' ? '' : ` in ${name}`
+  const [word = ''] = /^[A-Za-z][\w-]{0,39}/.exec(key) ?? []
+  const known = [...Object.keys(shape.keys), ...Object.keys(shape.sections)]
+  if (key.startsWith(`${word}:`) && known.includes(word)) return `"${word}:" needs a space after the colon`
+  const camel = keyOf(word)
+  const homes = known.includes(camel) ? [] : homesOf(camel)
+  if (word === key && homes.length > 0)
+    return `"${key}" does not belong ${where.trim() || 'at the top level'}: set it ${homes.join(' or ')}`
+  const similar = word === key ? nearest(camel, known) : undefined
+  if (similar !== undefined) return `unknown key "${key}"${where}; did you mean "${similar}"?`
+  if (word !== key || isBare)
+    return `unknown key${where}; a value that contains a comma or a colon needs quotes`
+  return `unknown key "${key}"${where}; see docs/reference/cluster-file.md`
+}
+
+/** Lists the places that accept a key, or the option that it names. */
+function homesOf(key: string): string[] {
+  const sections = (Object.keys(SECTIONS) as SectionName[]).flatMap((section) =>
+    Object.entries<OptionSpec>(SECTIONS[section])
+      .filter(([name, { flag }]) => name === key || keyOf(flag) === key)
+      .map(([name]) => `as ${section}.${name}`),
+  )
+  if (Object.hasOwn(TOP_KEYS, key) || Object.hasOwn(FILE_SHAPE.sections, key)) return ['at the top level']
+  return Object.hasOwn(MACHINE_KEYS, key) ? ["in a machine's entry"] : sections
+}

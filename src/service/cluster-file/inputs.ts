@@ -1,0 +1,171 @@
+/** Checks the variables and files that the cluster file refers to, which differ between machines. */
+import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { accessSync, constants } from 'node:fs'
+import { dirname } from 'node:path'
+import { hasAcceptedVersion, loadCredentials } from '#service/runtime/accepted-credentials.ts'
+import { environmentName, type FileOptions } from '#service/options/parse.ts'
+import { loadControlToken } from '#service/options/roles/control.ts'
+import {
+  loadJwtSecret,
+  loadSecretFile,
+  resolveSecret,
+  resolveTrimSecret,
+  type SecretSettings,
+} from '#service/runtime/secret.ts'
+import { loadCertificate, loadIdentity } from '#service/runtime/tls.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { type Machine, mistakesFault } from './cluster-file.ts'
+import { type ClusterContext, requireMachine } from './machine.ts'
+import { withoutOverridden } from './overrides.ts'
+import type { Process } from './processes.ts'
+import { whyUnwritable } from '#base/io/node/disk/permissions.ts'
+import { readChainId } from '#service/runtime/expected-chain.ts'
+import { readChainConfig } from '#service/runtime/genesis-file.ts'
+import { installCommittedWasm } from '#service/runtime/wasm.ts'
+
+/** The files that a process reads at its start. */
+const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
+/** The options that may name a file with the chain's rules, and their readers. */
+const RULES = {
+  genesis(genesisPath: string) {
+    installCommittedWasm() // block 0 is hashed, and no role has started yet
+    readChainConfig({ genesisPath })
+  },
+  chain: readChainId,
+}
+/** The options that name what a role writes, where that is not just its `datadir`. */
+const OUTPUTS: Partial<Record<Process['role'], readonly string[]>> = {
+  gateway: ['control-datadir', 'control-cache-dir', 'audit-log'],
+  control: ['control-datadir'],
+  dashboard: [],
+}
+
+/**
+ * Returns this machine with the processes that `--roles` selects, after checking their variables and files.
+ *
+ * @throws Fault options/machine, options/config-file
+ */
+export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
+  const machine = requireMachine(cluster)
+  const processes = machine.processes.filter(
+    ({ role }) => roles === 'all' || (role === 'master') === (roles === 'master'),
+  )
+  checkInputs(processes.map(({ options }) => options))
+  return { ...machine, processes }
+}
+
+/** Checks that processes with these options have what they need to start. @throws Fault options/config-file */
+export function checkInputs(processes: readonly FileOptions[]): void {
+  const mistakes = new Set<string>()
+  for (const options of processes.map((all) => withoutOverridden(all, variableOf)))
+    for (const [flag, { source, unset }] of Object.entries(options)) {
+      if (variableOf(flag) !== undefined) continue
+      try {
+        if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
+        else checkInput(flag, options)
+      } catch (error) {
+        mistakes.add(
+          `${source}: ${error instanceof Fault ? '' : 'cannot read this file: '}${messageOf(error)}`,
+        )
+      }
+    }
+  if (mistakes.size > 0) throw mistakesFault([...mistakes])
+}
+
+/** Lists the directories that a process writes to. `isOwn` is false if other programs may have files there. */
+export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) {
+  return (OUTPUTS[role] ?? ['datadir']).flatMap((flag) => {
+    const text = variableOf(flag) ?? options[flag]?.text
+    const isOwn = flag !== 'audit-log'
+    if (text?.startsWith('/dev/') && !isOwn) return []
+    return text ? { path: isOwn ? text : dirname(text), isOwn, source: options[flag]?.source ?? flag } : []
+  })
+}
+
+/**
+ * Checks the directories and the chain's rules of a file that would replace an accepted one. At a first start, only the role
+ * that needs them fails.
+ *
+ * @throws Fault options/config-file
+ */
+export function checkReplacement(processes: readonly Pick<Process, 'role' | 'options'>[]): void {
+  const mistakes = new Set<string>()
+  for (const { path, source } of processes.flatMap(outputsOf)) {
+    const error = whyUnwritable(path, { contents: 'none' })
+    if (error !== undefined) mistakes.add(`${source}: cannot write to ${path}: ${error}`)
+  }
+  checkRules(processes, mistakes)
+}
+
+function checkRules(processes: readonly Pick<Process, 'options'>[], mistakes = new Set<string>()): void {
+  for (const [flag, read] of Object.entries(RULES))
+    for (const { text, source } of new Set(processes.flatMap(({ options }) => options[flag] ?? [])))
+      try {
+        read(variableOf(flag) ?? text)
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        mistakes.add(`${source}: ${error.message}`)
+      }
+  if (mistakes.size > 0) throw mistakesFault([...mistakes])
+}
+
+/**
+ * Checks a reload. Only that checks the file of API keys, because a gateway can start with the last accepted keys.
+ *
+ * @throws Fault options/config-file, options/keys
+ */
+export async function checkReload({ processes }: Machine): Promise<void> {
+  checkReplacement(processes)
+  await checkKeys(processes)
+}
+
+/** Checks the files that `checkReload` does, but not the directories. @throws Fault options/config-file, options/keys */
+export async function checkContents({ processes }: Machine): Promise<void> {
+  checkRules(processes)
+  await checkKeys(processes)
+}
+
+async function checkKeys(processes: readonly Process[]): Promise<void> {
+  const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
+  if (path === 'control' || variableOf('keys') !== undefined) return
+  const { readKeys } = await import('#service/options/key-file.ts')
+  installCommittedWasm()
+  readKeys(path)
+}
+
+/** Loads an option's secret or file with the function that its role uses. */
+function checkInput(flag: string, options: FileOptions): void {
+  const textOf = (one: string) => variableOf(one) ?? options[one]?.text
+  const path = textOf(flag) ?? ''
+  const secret = { secret: textOf('secret'), secretPath: textOf('secret-file') }
+  if (INPUT_FILES.test(flag) && path !== 'control' && !hasAcceptedVersion(path))
+    accessSync(path, constants.R_OK)
+  if (/^secret(-file)?$/.test(flag)) resolveSecret(secret)
+  else if (flag.startsWith('trim-secret'))
+    resolveTrimSecret(
+      { trimSecret: textOf('trim-secret'), trimSecretPath: textOf('trim-secret-file') },
+      tryResolveSecret(secret),
+    )
+  else if (flag === 'control-token-file') loadControlToken(path, tryResolveSecret(secret))
+  else if (flag.endsWith('token-file')) loadSecretFile(flag, path)
+  if (flag === 'tls-key')
+    loadIdentity({ tlsCertPath: textOf('tls-cert'), tlsKeyPath: path, tlsCaPath: textOf('tls-ca') })
+  if (flag === 'https-key') loadCertificate(textOf('https-cert'), path)
+  if (/^(etcd|kafka)-(ca|cert)$/.test(flag)) loadCredentials((read) => new X509Certificate(read(path)))
+  if (flag === 'etcd-key') loadCredentials((read) => createPrivateKey(read(path)))
+  if (flag === 'engine-jwt') loadJwtSecret(path)
+}
+
+/** Returns undefined for an invalid secret, which is reported at its own line. */
+function tryResolveSecret(settings: SecretSettings): string | undefined {
+  try {
+    return resolveSecret(settings)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return undefined
+  }
+}
+
+function variableOf(flag: string): string | undefined {
+  return process.env[environmentName(flag)]
+}

@@ -1,0 +1,200 @@
+/** Finds this machine in a cluster file, and the options that the file gives a command on it. */
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import { hostname, networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { readsClusterFile } from '#service/options/flags.ts'
+import type { Environment, FileOptions, ParsedOptions } from '#service/options/parse.ts'
+import { isLocal } from '#base/io/net/transport.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionTable } from '#base/lib/options.ts'
+import { type ClusterFile, type Machine, parseClusterFile, readClusterFile } from './cluster-file.ts'
+import type { Role } from './layout.ts'
+import {
+  clusterOptions,
+  derived,
+  type Member,
+  memberOptions,
+  membersOn,
+  pick,
+  type Process,
+  repositoryOptions,
+  snapshotOptions,
+  STOP_ORDER,
+  urlOf,
+} from './processes.ts'
+import { type Host, isOneHost, optionsIn } from './topology.ts'
+
+const LOOKUP_TIMEOUT_MS = 3_000
+/** The commands that work on the data directory of this machine's replica. */
+const ON_REPLICA = ['drain', 'check', 'state import', 'snapshot restore']
+
+/** The cluster that a command runs in. `machine` is undefined if this machine is not in the file. */
+export interface ClusterContext {
+  readonly file: ClusterFile
+  readonly machine: Machine | undefined
+}
+
+/** The parsed options of a command, and its cluster file if it has one. */
+export type Invocation<T extends OptionTable> = ParsedOptions<T> & {
+  readonly cluster?: ClusterContext | undefined
+}
+
+/** How this machine is known. */
+export interface Identity {
+  readonly hostName: string
+  readonly addresses: readonly string[]
+  /** Returns the IP addresses of a name, or none if it cannot be resolved. */
+  resolve(name: string): Promise<readonly string[]>
+}
+
+/** Reads a cluster file unless `text` is given, and finds this machine in it. @throws Fault options/config-file, options/machine */
+export async function openCluster(
+  {
+    path,
+    text,
+    machine,
+  }: { readonly path: string; readonly text?: string | undefined; readonly machine: string | undefined },
+  environment: Environment,
+): Promise<ClusterContext> {
+  const file =
+    text === undefined ? readClusterFile(path, environment) : parseClusterFile(text, { path, environment })
+  return { file, machine: await findMachine(file, machine) }
+}
+
+/**
+ * Finds the machine with this name or, without one, the only machine with this host's name or one of its addresses.
+ * Machines that share a loopback address count as the first of them, with the processes of all.
+ *
+ * @throws Fault options/machine if `name` is not in the file
+ */
+export async function findMachine(
+  file: ClusterFile,
+  name: string | undefined,
+  identity: Identity = ownIdentity(),
+): Promise<Machine | undefined> {
+  const { machines } = file
+  if (name !== undefined) {
+    const named = machines.find((machine) => machine.name === name)
+    if (named !== undefined) return named
+    const advice = machines.length === 0 ? 'omit --machine' : `its machines are ${namesOf(machines)}`
+    throw new Fault('options/machine', `${file.path} has no machine "${name}": ${advice}`)
+  }
+  if (machines[0] !== undefined && isOneHost(machines)) {
+    const rank = ({ role }: Process): number => STOP_ORDER.indexOf(role as Member) // snapshot jobs stop first
+    const processes = machines.flatMap((machine) => machine.processes).sort((a, b) => rank(a) - rank(b))
+    return { ...machines[0], processes }
+  }
+  const own = identity.hostName.toLowerCase()
+  const isOwnName = (one: string): boolean => [own, own.replace(/\..*/, '')].includes(one.toLowerCase())
+  const isOwnAddress = (one: string): boolean =>
+    isLocal(`${one}:0`) || identity.addresses.includes(one.replaceAll(/[[\]]/g, ''))
+  const tests: ((machine: Machine) => boolean | Promise<boolean>)[] = [
+    (machine) => isOwnName(machine.name) || isOwnName(machine.address),
+    ({ address }) => isOwnAddress(address),
+    async ({ address }) =>
+      !/^\[/.test(address) && !isIP(address) && (await identity.resolve(address)).some(isOwnAddress),
+  ]
+  for (const test of tests) {
+    const results = await Promise.all(machines.map(async (machine) => test(machine)))
+    const found = machines.filter((_, i) => results[i])
+    if (found.length > 0) return found.length === 1 ? found[0] : undefined
+  }
+  return undefined
+}
+
+/** Returns the machine of a command that must run on one. @throws Fault options/machine */
+export function requireMachine({ file, machine }: ClusterContext): Machine {
+  if (machine !== undefined) return machine
+  throw new Fault(
+    'options/machine',
+    file.machines.length === 0
+      ? `${file.path} lists no machines: add them, or start each role with drover ROLE --config`
+      : `cannot tell which machine of ${file.path} this is, from its host name (${hostname()}) or its addresses: set --machine to one of ${namesOf(file.machines)}`,
+  )
+}
+
+/**
+ * Returns the options that the file gives a command, by flag. The command ignores those that it does not have.
+ *
+ * @throws Fault options/machine for a role that this machine does not have
+ */
+export function optionsFor(command: string, cluster: ClusterContext): FileOptions {
+  const { file, machine } = cluster
+  if (!readsClusterFile(command))
+    throw new Fault(
+      'options/config-file',
+      `drover ${command} does not use a cluster file: omit --config, and unset DROVER_CONFIG`,
+    )
+  const host = file.machines.length === 0 ? file.hosts[0] : machine
+  const role = STOP_ORDER.find((one) => one === command.replace(' serve', ''))
+  if (role !== undefined)
+    return memberOptions(file, requireRole(file, host ?? requireMachine(cluster), role), role)
+  if (command === 'snapshot create') return snapshotOptions(file, host, 'snapshot')
+  if (command === 'snapshot retain') return snapshotOptions(file, host, 'retain')
+  const local = (one: Role, flags: RegExp): FileOptions =>
+    host?.roles.includes(one) ? pick(memberOptions(file, host, one), flags) : {}
+  const options = {
+    ...clusterOptions(file),
+    ...repositoryOptions(file),
+    ...pick(file.document.options, /^chain$/),
+    ...pick(optionsIn(file.document, 'gateway'), /^group$/),
+    ...local('gateway', /^group$/),
+    ...local('master', /^(client(-.*)?|genesis)$/),
+    ...(command === 'doctor' && local('master', /^min-free-disk$/)),
+    ...(ON_REPLICA.includes(command) &&
+      local('replica', /^(datadir|base-datadir|trie|min-free-disk|map-size)$/)),
+    ...(command === 'snapshot prune' && pick(snapshotOptions(file, undefined, 'snapshot'), /^keep$/)),
+    ...endpointsFor(command, file, host),
+  }
+  if (command === 'run') return options
+  if (command !== 'status') return pick(options, /^(?!log-)/)
+  // The status must be available in a shell that lacks the credentials of the services.
+  const hasFeed = Object.values(pick(options, /^kafka-/)).every(({ unset }) => unset === undefined)
+  return pick(
+    options,
+    hasFeed ? /^(?!log-|snapshots|s3-|client)/ : /^(?!log-|snapshots|s3-|client|feed|kafka-)/,
+  )
+}
+
+function endpointsFor(command: string, file: ClusterFile, from: Host | undefined): FileOptions {
+  const urlsOf = (role: Role): string[] =>
+    file.hosts
+      .filter(({ roles }) => roles.includes(role))
+      .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
+      .sort((a, b) => Number(b.isOwn) - Number(a.isOwn) || Number(b.isReachable) - Number(a.isReachable))
+      .map(({ url }) => url)
+  const master = command === 'maintain' ? urlsOf('master')[0] : undefined
+  return derived(file, { gateway: urlsOf('gateway')[0], master })
+}
+
+function requireRole(file: ClusterFile, host: Host, role: Member): Host {
+  if (membersOn(file, host).includes(role)) return host
+  const keys: Partial<Record<Member, string>> = { feed: 'feed.embedded', control: 'control.standalone' }
+  const advice = role in keys ? `see ${keys[role]}` : 'add it to its roles'
+  throw new Fault(
+    'options/machine',
+    `${host.entry.source}: ${host.name ?? 'the cluster'} runs no ${role}; ${advice}`,
+  )
+}
+
+function namesOf(machines: readonly Machine[]): string {
+  return machines.map(({ name }) => name).join(', ')
+}
+
+function ownIdentity(): Identity {
+  return {
+    hostName: hostname(),
+    get addresses() {
+      return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
+    },
+    resolve: resolveHost,
+  }
+}
+
+/** Returns the IP addresses of a host, or none if it cannot be resolved in time. */
+export async function resolveHost(name: string): Promise<string[]> {
+  const timeout = sleep(LOOKUP_TIMEOUT_MS, [], { ref: false })
+  const found = await Promise.race([lookup(name, { all: true }), timeout]).catch(() => []) // an unknown name
+  return found.map(({ address }) => address)
+}

@@ -1,0 +1,90 @@
+/** Decides what remains of the cluster file when a flag or variable overrides one of its addresses or secrets. */
+import type { Environment, FileOptions } from '#service/options/parse.ts'
+import { isLocal } from '#base/io/net/transport.ts'
+import type { OptionTable } from '#base/lib/options.ts'
+import type { Machine } from './cluster-file.ts'
+import { resolveHost } from './machine.ts'
+
+/** The keys that are meant only for the file's value of an address. */
+const DEPENDENT_KEYS = [
+  { address: 'snapshots', keys: /^keep$/, isSame: Object.is },
+  // TLS stays on, or a password from another source would be sent in the clear.
+  { address: 'feed', keys: /^kafka-(sasl|user|password)/, isSame: sharesServer },
+  { address: 'control', keys: /^etcd-/, isSame: sharesServer },
+]
+
+/**
+ * Drops the keys that depend on an overridden address. It also drops a secret if a file of that secret is given, and
+ * the reverse. `keep` remains if the command's default is lower, because the address may be another spelling of the file's.
+ *
+ * @param given returns the value of a flag or its variable
+ * @param options the command's options
+ */
+export function withoutOverridden(
+  file: FileOptions,
+  given: (flag: string) => string | undefined,
+  options: OptionTable = {},
+): FileOptions {
+  const overridden = DEPENDENT_KEYS.filter(({ address, isSame }) => {
+    const [text, own] = [given(address), file[address]?.text]
+    return text !== undefined && own !== undefined && !isSame(text, own)
+  })
+  const isDropped = (flag: string): boolean =>
+    overridden.some(({ keys }) => keys.test(flag)) ||
+    given(flag.endsWith('-file') ? flag.replace(/-file$/, '') : `${flag}-file`) !== undefined
+  const keepsMore = Number(file['keep']?.text) > Number(options['keep']?.default ?? Infinity)
+  return Object.fromEntries(
+    Object.entries(file).filter(([flag]) => (flag === 'keep' && keepsMore) || !isDropped(flag)),
+  )
+}
+
+/**
+ * Returns the flag of a given address that belongs to another cluster than the file's, if there is one.
+ *
+ * `--gateway` may be a load balancer, so its address proves nothing. It receives no credentials, and a command that
+ * acts on its response checks the cluster's name in it.
+ */
+export async function findForeignAddress(
+  given: Environment,
+  file: FileOptions,
+  machines: readonly Machine[],
+): Promise<string | undefined> {
+  for (const flag of ['feed', 'control']) {
+    const [text, own = ''] = [given[flag], file[flag]?.text]
+    if (text && !(sharesServer(text, own) && pathOf(text) === pathOf(own))) return flag
+  }
+  for (const flag of ['join', 'master']) {
+    const text = given[flag]
+    if (text && machines.length > 0 && !(await isOnAny(machines, text.split(',')))) return flag
+  }
+  return undefined
+}
+
+function sharesServer(a: string, b: string): boolean {
+  const serversOf = (text: string): readonly string[] => text.match(/[^,/]+:\d+/g) ?? [text]
+  return serversOf(a).some((server) => serversOf(b).includes(server))
+}
+
+/** Returns what tells the clusters on one Kafka or etcd apart. */
+function pathOf(address: string): string | undefined {
+  return /^\w+:\/\/[^/]*\/(.*?)(\?generation=1)?$/.exec(address)?.[1]
+}
+
+/** Returns true if one of the addresses is on loopback or on one of the machines. */
+async function isOnAny(machines: readonly Machine[], addresses: readonly string[]): Promise<boolean> {
+  const hosts = addresses.map(hostOf)
+  const known = machines
+    .flatMap((one) => [one, ...one.processes].flatMap(({ address }) => address ?? []))
+    .map(hostOf)
+  const isKnown = (host: string): boolean =>
+    isLocal(`${host}:0`) || known.includes(host) || machines.some(({ name }) => name === host)
+  if (hosts.some(isKnown)) return true
+  const resolve = async (names: string[]) => (await Promise.all([...new Set(names)].map(resolveHost))).flat()
+  const [resolved, own] = await Promise.all([resolve(hosts), resolve(known)])
+  return resolved.some((host) => isKnown(host) || own.includes(host))
+}
+
+function hostOf(address: string): string {
+  const [, ipv6, host] = /^(?:\w+:\/\/)?(?:\[(.*?)\]|([^:/]*))/.exec(address.trim().toLowerCase()) ?? []
+  return ipv6 ?? (host || 'localhost')
+}

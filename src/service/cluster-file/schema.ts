@@ -1,0 +1,74 @@
+/** Generates the JSON schema of the cluster file, with which editors complete and check it. */
+import type { OptionSpec } from '#base/lib/options.ts'
+import { type Keys, MACHINE_KEYS, ROLE_SECTIONS, SECTIONS, TOP_KEYS } from './layout.ts'
+
+export const SCHEMA_FILE = 'drover.schema.json'
+
+const VARIABLE = { $ref: '#/definitions/variable' }
+const NUMBER = String.raw`\d+(\.\d+)?`
+const [DURATION, SIZE] = [`${NUMBER}(ms|s|m|h|d)`, `${NUMBER}(B|KB|MB|GB|KiB|MiB|GiB)`]
+const AGE = String.raw`\d+|${DURATION}`
+const SCALAR = { type: ['string', 'number'] }
+
+/** Returns the text of the schema. It describes keys and types; only Drover checks how they fit together. */
+export function renderSchema(): string {
+  const references = (sections: object) =>
+    Object.fromEntries(Object.keys(sections).map((name) => [name, { $ref: `#/definitions/${name}` }]))
+  const machines = {
+    description: 'The machines of the cluster, by name',
+    type: 'object',
+    additionalProperties: mapping(MACHINE_KEYS, references(ROLE_SECTIONS)),
+  }
+  const schema = {
+    $schema: 'http://json-schema.org/draft-07/schema#',
+    title: 'Drover cluster file',
+    ...mapping(TOP_KEYS, { machines, ...references(SECTIONS) }),
+    definitions: {
+      variable: { type: 'string', pattern: String.raw`\$\{` },
+      ...Object.fromEntries(Object.entries(SECTIONS).map(([name, keys]) => [name, mapping(keys)])),
+    },
+  }
+  // One line for each key keeps the file short and its diffs readable.
+  return `${JSON.stringify(schema, null, 2).replaceAll(/\{\n +"description": .*,\n +"anyOf": \[\n(?: .*\n)+?( +)\]\n +\}/g, (key) => key.replaceAll(/\n */g, ' '))}\n`
+}
+
+function mapping(keys: Keys, sections: object = {}): object {
+  const entries = Object.entries(keys)
+  const properties = entries.map(([key, spec]) => [
+    key,
+    { description: spec.help, anyOf: [...formsOf(spec), VARIABLE] },
+  ])
+  const required = entries.flatMap(([key, spec]) => (spec.required ? key : []))
+  return {
+    type: required.length > 0 ? 'object' : ['object', 'null'],
+    properties: { ...Object.fromEntries(properties), ...sections },
+    ...(required.length > 0 && { required }),
+    additionalProperties: false,
+  }
+}
+
+function formsOf({ type, min, max, choices }: OptionSpec): object[] {
+  const text = (pattern: string) => ({ type: 'string', pattern: `^(${pattern})$` })
+  const integer = { type: 'integer', minimum: min ?? 0, maximum: max }
+  switch (type) {
+    case 'text':
+      return [SCALAR]
+    case 'integer':
+      return [integer]
+    case 'duration':
+      return [text(DURATION)]
+    case 'bytes':
+      return [integer, text(SIZE)]
+    case 'horizon':
+      return [integer, text(`all|${DURATION}|${SIZE}|(${AGE}), ?${SIZE}|${SIZE}, ?(${AGE})`)]
+    case 'choice':
+      return [{ enum: choices }]
+    case 'list':
+      return [
+        { type: 'array', items: choices ? { enum: choices } : SCALAR },
+        choices ? { enum: choices } : SCALAR,
+      ]
+    case 'switch':
+      return [{ type: 'boolean' }]
+  }
+}

@@ -1,0 +1,151 @@
+/**
+ * Detects address options that point at the wrong kind of Drover port, before a command runs.
+ *
+ * Many addresses are dialed only on demand or retried quietly, so such a mistake would otherwise surface much
+ * later. An unreachable address passes, because the processes of a cluster start in any order.
+ */
+import type { NetConnectOpts } from 'node:net'
+import type { Logger } from '#base/io/logger.ts'
+import { expectedPort, type PortKind, PORTS } from '#base/io/net/ports.ts'
+import { identifyPort } from '#base/io/node/net/identify-port.ts'
+import { parseSocketAddress } from '#base/io/node/net/transport.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { AddressKind, OptionTable } from '#base/lib/options.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
+import { PORT_OF } from '#cluster/net/handshake-machine.ts'
+import type { ParsedOptions } from './parse.ts'
+
+interface Expectation {
+  readonly accepts: readonly PortKind[]
+  /** Ports that can work but are probably a mistake. They cause a warning. */
+  readonly tolerates?: readonly PortKind[]
+  /** Completes "ADDRESS is a feed port, …". */
+  readonly text: string
+  /** The server is usually someone else's, so it is not probed if it uses TLS. */
+  readonly isExternal?: true
+  /** The port expects Drover's handshake, not HTTP. */
+  readonly isHandshake?: boolean
+}
+
+const JSON_RPC_PORTS = ['gateway', 'gateway-admin', 'replica'] as const
+const CLIENT: Expectation = {
+  accepts: [],
+  tolerates: JSON_RPC_PORTS,
+  text: "not a node: use a node's IPC socket or JSON-RPC port",
+  isExternal: true,
+}
+
+const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
+  feed: drover('feed'),
+  link: drover('link'),
+  snapshots: drover('link'),
+  gossip: {
+    ...drover('gossip', 'feed', 'link', 'control', 'group'),
+    text: 'not an internal port: use the address that the other process sets with --listen',
+  },
+  // A gateway may embed a member.
+  control: drover('control', 'group'),
+  'control-members': drover('control', 'group'),
+  master: drover('master'),
+  gateway: drover('gateway', 'gateway-admin'),
+  'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
+  client: CLIENT,
+  'json-rpc': {
+    accepts: JSON_RPC_PORTS,
+    text: 'not a JSON-RPC endpoint: use the URL of a node or provider',
+    isExternal: true,
+  },
+  'http-service': {
+    accepts: [],
+    text: 'not the external service that this option needs: use the URL of that service',
+    isExternal: true,
+  },
+}
+
+function drover(kind: PortKind, ...others: readonly PortKind[]): Expectation {
+  return {
+    accepts: [kind, ...others],
+    text: expectedPort(kind),
+    isHandshake: Object.values<PortKind>(PORT_OF).includes(kind),
+  }
+}
+
+/**
+ * Probes all addresses in the options concurrently, for at most a second.
+ *
+ * A wrong address is only logged if the option has others, so that one stale entry in a list cannot prevent a restart.
+ * The same holds for a default, which the command may not use.
+ *
+ * @throws Fault options/wrong-port
+ */
+export async function checkAddresses(
+  table: OptionTable,
+  { values, origins }: Pick<ParsedOptions<OptionTable>, 'values' | 'origins'>,
+  log: Logger,
+): Promise<void> {
+  const checks = Object.entries(table).map(async ([name, { flag, address: kind }]) => {
+    if (kind === undefined) return []
+    const addresses = addressesIn(values[name] as string | readonly string[] | undefined, kind)
+    const results = await Promise.all(addresses.map((address) => findMismatch(address, EXPECTATIONS[kind])))
+    const isFatal = origins[name] !== 'default' && results.every((result) => result?.canWork === false)
+    return results.flatMap((result) => (result ? [{ isFatal, message: `--${flag} ${result.message}` }] : []))
+  })
+  const mismatches = (await Promise.all(checks)).flat()
+  const fatal = mismatches.find(({ isFatal }) => isFatal)
+  if (fatal !== undefined) throw new Fault('options/wrong-port', fatal.message)
+  for (const { message } of mismatches) log.warn('address points at the wrong port', { error: message })
+}
+
+function addressesIn(value: string | readonly string[] | undefined, kind: AddressKind): readonly string[] {
+  const items = [value ?? []].flat()
+  switch (kind) {
+    case 'feed':
+      return items.map((item) => item.replace(/\?.*/, ''))
+    case 'control':
+      return items.flatMap((item) => (item.includes('://') ? [] : item.split(',')))
+    case 'control-members':
+      return items.map((item) => item.slice(item.indexOf('=') + 1))
+    case 'snapshots':
+      // Other locations stay in the list as empty addresses, because they are alternatives to a wrong peer.
+      return items.map((item) => (item.startsWith('peer:') ? item.slice('peer:'.length) : ''))
+    default:
+      return items
+  }
+}
+
+async function findMismatch(
+  address: string,
+  { accepts, tolerates = [], text, isExternal, isHandshake }: Expectation,
+): Promise<{ readonly message: string; readonly canWork: boolean } | undefined> {
+  if (isExternal && /^(https|wss):/.test(address)) return undefined
+  const target = endpointOf(address)
+  const port = target && (await identifyPort(target, { tryTls: !isExternal && !('path' in target) }))
+  if (port === undefined) return undefined
+  // A proxy that detects protocols may respond to the probe itself, and still pass a handshake through.
+  if (port.kind === undefined)
+    return isHandshake
+      ? { message: `${redactUrl(address)} is an HTTP server, ${text}`, canWork: true }
+      : undefined
+  if (accepts.includes(port.kind)) return undefined
+  const hint = accepts.includes('link') && port.linkPort !== undefined ? ` (port ${port.linkPort})` : ''
+  return {
+    message: `${redactUrl(address)} is ${PORTS[port.kind].name}, ${text}${hint}`,
+    canWork: tolerates.includes(port.kind),
+  }
+}
+
+/** Returns undefined for Kafka, and for a malformed address, which the code that uses it reports. */
+function endpointOf(address: string): NetConnectOpts | undefined {
+  if (address.includes('://')) {
+    const url = URL.parse(address)
+    if (url === null || !/^(http|ws)s?:$/.test(url.protocol)) return undefined
+    const defaultPort = /^(https|wss):$/.test(url.protocol) ? 443 : 80
+    return { host: url.hostname.replaceAll(/[[\]]/g, ''), port: Number(url.port || defaultPort) }
+  }
+  try {
+    return parseSocketAddress(address.replace(/^ipc:/, 'unix:'))
+  } catch (error) {
+    if (faultCode(error) !== 'net/bad-address') throw error
+    return undefined
+  }
+}

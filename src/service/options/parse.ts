@@ -1,0 +1,169 @@
+/**
+ * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
+ * flags, the environment, the cluster file and the default.
+ */
+import { Fault } from '#base/lib/fault.ts'
+import type { OptionSpec, OptionTable, OptionValues } from '#base/lib/options.ts'
+import { flagUsage, parseCommandLine } from './flags.ts'
+import { formatValue } from './format.ts'
+import { parseBytes, parseDuration, parseHorizon } from '#base/lib/units.ts'
+import { normalizeAddress } from './address.ts'
+
+export type Origin = 'flag' | 'environment' | 'cluster file' | 'default' | 'absent'
+
+export type Environment = Readonly<Record<string, string | undefined>>
+
+/** The value that the cluster file gives an option. */
+export interface FileOption {
+  readonly text: string
+  /** `FILE:LINE`, or `derived from FILE`. */
+  readonly source: string
+  /** A variable that the value needs and that is not set. It is an error only if the value is used. */
+  readonly unset?: string
+}
+
+/** Maps each flag to its value. */
+export type FileOptions = Readonly<Record<string, FileOption>>
+
+/** The raw sources from which options are resolved. */
+export interface OptionSources {
+  /** Arguments after the command's name. */
+  readonly args: readonly string[]
+  readonly environment: Environment
+  /** What the cluster file gives this command. */
+  readonly file?: FileOptions
+}
+
+export interface ParsedOptions<T extends OptionTable> {
+  readonly values: OptionValues<T>
+  readonly origins: { readonly [K in keyof T]: Origin }
+  /** Arguments that are not options, in order. */
+  readonly operands: readonly string[]
+}
+
+/** Returns the environment variable of a flag: `block-time` is DROVER_BLOCK_TIME. */
+export function environmentName(flag: string): string {
+  return `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`
+}
+
+/** Resolves and validates every option. @throws Fault options/unknown, options/invalid, options/missing */
+export function parseOptions<T extends OptionTable>(table: T, sources: OptionSources): ParsedOptions<T> {
+  const parsed = resolveOptions(table, sources)
+  for (const [name, spec] of Object.entries(table)) {
+    if (!spec.required || parsed.values[name] !== undefined) continue
+    const inFile = sources.file === undefined ? '' : ', or in the cluster file'
+    const hint = `${flagUsage(spec)} or ${environmentName(spec.flag)}${inFile}`
+    throw new Fault('options/missing', `--${spec.flag} is required: set it with ${hint}`)
+  }
+  return parsed
+}
+
+/**
+ * Parses options like `parseOptions`, but allows a required one to be missing.
+ *
+ * @throws Fault options/unknown, options/invalid
+ */
+export function resolveOptions<T extends OptionTable>(table: T, sources: OptionSources): ParsedOptions<T> {
+  const { flags, operands } = parseCommandLine(table, sources.args)
+  const values: Record<string, unknown> = {}
+  const origins: Record<string, Origin> = {}
+  for (const [name, spec] of Object.entries(table)) {
+    const { text, origin } = lookUp(spec, flags[spec.flag], sources)
+    origins[name] = origin
+    const subject = { name: `--${spec.flag} (from ${origin})`, quotesText: true }
+    values[name] =
+      text === undefined ? (spec.type === 'switch' ? false : undefined) : parseValue(spec, text, subject)
+  }
+  return { values: values as OptionValues<T>, origins: origins as ParsedOptions<T>['origins'], operands }
+}
+
+function lookUp(
+  spec: OptionSpec,
+  flag: string | undefined,
+  sources: OptionSources,
+): { text: string | undefined; origin: Origin } {
+  if (flag !== undefined) return { text: flag, origin: 'flag' }
+  const variable = sources.environment[environmentName(spec.flag)]
+  if (variable !== undefined) return { text: variable, origin: 'environment' }
+  const entry = sources.file?.[spec.flag]
+  if (entry?.unset !== undefined)
+    throw new Fault('options/config-file', `${entry.source}: the variable ${entry.unset} is not set`)
+  if (entry !== undefined) return { text: entry.text, origin: 'cluster file' }
+  return spec.default === undefined
+    ? { text: undefined, origin: 'absent' }
+    : { text: spec.default, origin: 'default' }
+}
+
+/**
+ * Parses the text of one option.
+ *
+ * @param name how an error refers to the option
+ * @param quotesText whether an error may contain the text
+ * @throws Fault options/invalid
+ */
+export function parseValue(
+  spec: OptionSpec,
+  text: string,
+  { name, quotesText }: { readonly name: string; readonly quotesText: boolean },
+): unknown {
+  const invalid = (expected: string): Fault =>
+    new Fault('options/invalid', `${name} must be ${expected}${quotesText ? `, not "${text}"` : ''}`)
+  // Without the space before the unit, so that the bound is itself a valid value.
+  const bound = (value: number): string =>
+    spec.type === 'horizon' ? String(value) : formatValue(spec, value).replace(' ', '')
+  const bounded = (value: number | undefined, expected: string): number => {
+    if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
+    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${bound(spec.min)}`)
+    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${bound(spec.max)}`)
+    return value
+  }
+  const invalidUrl = (forms: string): Fault => {
+    if (spec.secret !== 'url') return invalid(forms)
+    // The text is not shown, because it may hold an API key.
+    const advice = `use ${forms}, and percent-encode a password`
+    return new Fault('options/invalid', `${name} is not a valid URL: ${advice}`)
+  }
+  const checked = (item: string): string =>
+    spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
+  switch (spec.type) {
+    case 'text':
+      if (text === '') throw invalid('a non-empty string')
+      // As in --listen, an IPv6 address may be in brackets.
+      return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : checked(text)
+    case 'integer':
+      return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
+    case 'duration':
+      return bounded(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
+    case 'bytes':
+      return bounded(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
+    case 'horizon': {
+      const horizon = parseHorizon(text)
+      if (horizon === undefined)
+        throw invalid(
+          'a number of blocks, a duration such as 12h, a size such as 20GB, a pair such as 10000,20GB, or all',
+        )
+      if (horizon.kind === 'blocks') bounded(horizon.blocks, 'a number of blocks')
+      return horizon
+    }
+    case 'choice':
+      if (spec.flag === 'serve' && text.startsWith('verified'))
+        throw new Fault(
+          'options/invalid',
+          `${name} no longer accepts "verified": use all, state or index (docs/concepts/verification.md#levels)`,
+        )
+      if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
+      return text
+    case 'list':
+      return text === '' ? [] : text.split(',').map((item) => checked(item.trim()))
+    case 'switch':
+      if (text !== 'true' && text !== 'false') throw invalid('true or false')
+      return text === 'true'
+  }
+}
+
+/** The cluster file that a process watches, and where each of its options came from. */
+export interface LiveSource {
+  readonly path: string
+  readonly machine: string | undefined
+  readonly origins: Readonly<Record<string, Origin>>
+}

@@ -1,0 +1,59 @@
+/**
+ * Cross-origin protection, which keeps web pages from using the ports that their visitors can reach
+ * (docs/operations/security.md#browsers-and-origins). It is the first gate of every HTTP listener.
+ *
+ * - On loopback, `Host` must be an IP address or a known name, as with geth's `--http.vhosts`. This prevents DNS
+ *   rebinding, in which a site points its own name at the port.
+ * - A request with an `Origin` is rejected, unless the listener has `origins`.
+ */
+import { isIP } from 'node:net'
+import { type HttpGate, type HttpHead, type HttpServer, offersUpgrade, plain } from '#base/io/net/http.ts'
+import { bindsLoopback } from '#base/io/node/net/own-address.ts'
+import { createCorsHeaders } from '#ethereum/rpc/server/cors.ts'
+
+type ListenOptions = Parameters<HttpServer['listen']>[0]
+
+/** Returns a listener's options with the checks in front of its gate, and with the CORS headers of its `origins`. */
+export async function protectListener(
+  options: ListenOptions,
+  vhosts: readonly string[],
+): Promise<ListenOptions> {
+  const { host, gate: inner, origins } = options
+  const names = new Set(['localhost', host, ...vhosts].map((name) => name.toLowerCase()))
+  const checksHost = !names.has('*') && (await bindsLoopback(host))
+  const gate: Required<HttpGate> = {
+    enter(head) {
+      const reason = (checksHost && checkHost(head, names)) || checkOrigin(head, origins)
+      return reason === undefined ? inner?.enter(head) : plain(403, reason)
+    },
+    grown: (head, bodyBytes) => inner?.grown?.(head, bodyBytes),
+    arrived: (head, body) => inner?.arrived?.(head, body),
+    isShort: (wantedBytes) => inner?.isShort?.(wantedBytes) ?? true,
+    left: (head) => inner?.left(head),
+    shed: () => inner?.shed?.(),
+  }
+  return { ...options, gate, ...(typeof origins === 'object' && { cors: createCorsHeaders(origins) }) }
+}
+
+function checkHost({ headers: { host } }: HttpHead, names: ReadonlySet<string>): string | undefined {
+  if (!host) return undefined // browsers always send one, but HAProxy's health checks do not
+  const name = host.replace(/:\d*$/, '').toLowerCase()
+  if (names.has(name) || isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0) return undefined
+  return 'invalid host specified: the operator can add its name, without a port, to --vhosts'
+}
+
+function checkOrigin(head: HttpHead, origins: ListenOptions['origins']): string | undefined {
+  const { origin, host } = head.headers
+  if (origin === undefined) return undefined
+  if (origins === undefined) return "origin not allowed: web pages may use only a gateway's public port"
+  // The second header survives a proxy that rewrites Host, but browsers do not send it over plain HTTP.
+  const isSameOrigin = origin.endsWith(`://${host}`) || head.headers['sec-fetch-site'] === 'same-origin'
+  if (origins === 'same-origin')
+    return isSameOrigin ? undefined : 'origin not allowed: a reverse proxy must preserve the Host header'
+  // As in geth, other origins only lack the CORS headers, so that wallet extensions work. But browsers apply no
+  // CORS to a WebSocket, or to a page that has rebound its own name.
+  const isSocket = offersUpgrade(head, 'websocket')
+  if (origins.allows(origin) || (isSocket ? origins.ofSockets?.allows(origin) : !isSameOrigin))
+    return undefined
+  return 'origin not allowed: the operator can add it to --cors-origins'
+}

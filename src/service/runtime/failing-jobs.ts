@@ -1,0 +1,44 @@
+/**
+ * Tracks the background jobs that keep failing, for `drover status` and an alert. Any thread records outcomes through its
+ * logger. A scheduled job is a process without an internal port, so it reports to its supervisor, which informs the replica.
+ */
+import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'
+import { BACKGROUND_JOBS, type BackgroundJob, type JobOutcome } from '#base/io/logger.ts'
+
+const SHARED_KEY = 'drover.failingJobs'
+/** A job that recovers sooner is not reported. */
+const GRACE_MS = 15_000
+
+/** When each job began to fail, in Unix milliseconds, or 0. A worker inherits it from the thread that starts it. */
+const failingSince = (getEnvironmentData(SHARED_KEY) ??
+  new BigInt64Array(new SharedArrayBuffer(8 * BACKGROUND_JOBS.length))) as BigInt64Array
+setEnvironmentData(SHARED_KEY, failingSince)
+
+export interface JobState {
+  readonly isRunning: boolean
+  /** The Unix time from which the job counts as failing: 0 after a failure, and otherwise when it will be overdue. */
+  readonly failingFromMs: number
+}
+
+/** What a scheduled job sends to its supervisor. */
+export interface JobSupervisorMethods {
+  setState(state: JobState): void
+}
+
+/** What the supervisor sends to the replica. */
+export interface JobReporterMethods {
+  recordJob(result: [BackgroundJob, JobOutcome]): void
+}
+
+/** Records the outcome of one attempt. */
+export function recordJob(job: BackgroundJob, outcome: JobOutcome): void {
+  const index = BACKGROUND_JOBS.indexOf(job)
+  if (outcome === 'failed') Atomics.compareExchange(failingSince, index, 0n, BigInt(Date.now()))
+  else Atomics.store(failingSince, index, 0n)
+}
+
+/** Returns true if the job failed a while before `wallMs`, and has not succeeded since. */
+export function keepsFailing(job: BackgroundJob, wallMs: number): boolean {
+  const sinceMs = Number(Atomics.load(failingSince, BACKGROUND_JOBS.indexOf(job)))
+  return sinceMs > 0 && wallMs - sinceMs >= GRACE_MS
+}

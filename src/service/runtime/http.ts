@@ -1,0 +1,53 @@
+/** Creates the HTTP server that every command uses. */
+import { createContentCoder } from '#base/io/node/compress/content-coder.ts'
+import { httpLimits } from '#base/io/node/http/limits.ts'
+import { openFilesMax } from '#base/io/node/process/usage.ts'
+import { compressResponses } from '#base/io/net/content-coding.ts'
+import type { HttpServer } from '#base/io/net/http.ts'
+import { type ConnectionSource, createHttpServer } from '#base/io/node/http/server.ts'
+import { protectListener } from './cross-origin.ts'
+
+/**
+ * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
+ * uncompressed.
+ */
+const COMPRESSIONS_MAX = 32
+/** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
+const COMPRESSION_BYTES_MIN = 16_384
+
+export interface HttpSettings {
+  readonly vhosts?: readonly string[]
+  /** Overrides the default connection limit, for a role that must hold fewer. */
+  readonly httpConnectionsMax?: number
+  /** Set in one of several processes that serve a port together, and divide its connection limits. */
+  readonly httpWorker?: { readonly count: number; readonly source: ConnectionSource }
+}
+
+/** Creates an HTTP server that checks `Host` and `Origin`, and compresses large responses. */
+export function httpServerFor({
+  httpConnectionsMax = httpLimits.connectionsMax.value,
+  httpWorker,
+  vhosts = [],
+}: HttpSettings): HttpServer {
+  const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
+  // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
+  // be opened.
+  const connectionsMax = Math.min(shareOf(httpConnectionsMax), Math.floor(0.9 * openFilesMax()))
+  const server = createHttpServer(
+    {
+      connectionsMax,
+      newConnectionsMax: shareOf(httpLimits.newConnectionsMax.value),
+      silentConnectionsMax: shareOf(httpLimits.silentConnectionsMax.value),
+    },
+    httpWorker?.source,
+  )
+  const compression = {
+    coder: createContentCoder(),
+    bytesMin: COMPRESSION_BYTES_MIN,
+    concurrencyMax: COMPRESSIONS_MAX,
+  }
+  return {
+    listen: async (options, handler) =>
+      server.listen(await protectListener(options, vhosts), compressResponses(handler, compression)),
+  }
+}

@@ -1,0 +1,381 @@
+/**
+ * Presents a non-canonical branch as a store snapshot. Blocks up to the fork point come from a snapshot of
+ * the canonical chain, and the branch's own blocks come from memory.
+ */
+import type { Address, BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { type BlockFrame, type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { contractAddressOf } from '#ethereum/chain/transaction/sender.ts'
+import type { Delta } from '#ethereum/chain/delta/delta.ts'
+import { row } from '#ethereum/chain/delta/delta-builder.ts'
+import { LayeredState } from '#ethereum/chain/delta/layered-state.ts'
+import type { TrieReader } from '#ethereum/chain/trie/rows.ts'
+import { stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
+import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex } from '#base/lib/bytes.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
+import { blockAnnexOf, encodeTransactionAnnexes } from './codec/annex.ts'
+import { encodeReceipts } from './codec/receipt.ts'
+import { firstSlots } from './preimages.ts'
+import { accountRow, cellsOf, slotRow } from './rows/delta-columns.ts'
+import { ACCOUNT_KEY_BYTES, accountIn, Tag, withTag } from './rows/rows.ts'
+import { blockSize } from './rows/block-size.ts'
+import { groupOf } from './rows/body-rows.ts'
+import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
+import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './store-view.ts'
+import { summaryOf } from './stored-block.ts'
+import { proofsOf } from './trie/proofs.ts'
+
+const TOPIC_BYTES = 32
+const ADDRESS_BYTES = 20
+
+/**
+ * Creates a snapshot whose chain ends with the blocks of `frames`.
+ *
+ * @param frames at least one frame, each the parent of the next; the first one's parent must be canonical in
+ *   `snapshot`
+ * @param pace called before each branch block that is applied to a state or trie
+ */
+export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pace: Pace = unpaced): Snapshot {
+  const [first] = frames
+  assert(first !== undefined, 'a branch must have at least one block')
+  const from = first.block.header.number
+  assert(
+    snapshot.hashAt(from - 1) === first.block.header.parentHash,
+    'the parent of a branch must be canonical',
+  )
+  const head: BlockRef = refOf((frames.at(-1) as Frame).block.header)
+  const numbers = new Map<BlockHash, number>(
+    frames.map(({ block: { header } }) => [header.hash, header.number]),
+  )
+  const at = createReadAt(frames, from)
+  const hashAt = (number: number): BlockHash | undefined =>
+    at(number, ({ block }) => block.header.hash, snapshot.hashAt)
+  const framesTo = (number: number): readonly Frame[] => frames.slice(0, Math.max(0, number - from + 1))
+  return {
+    ...snapshot,
+    isSideChain: true,
+    // Every state of the branch is built on the state at the fork point.
+    historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
+    heads: { ...snapshot.heads, head },
+    hashAt,
+    header: (number) =>
+      at(
+        number,
+        ({ block }) => block.header,
+        (n) => snapshot.header(n),
+      ),
+    numberOf(hash) {
+      const number = numbers.get(hash) ?? snapshot.numberOf(hash)
+      return number !== undefined && hashAt(number) === hash ? number : undefined
+    },
+    stateAt(number) {
+      return number < from
+        ? snapshot.stateAt(number)
+        : stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+    },
+    isInGap: (number) =>
+      number < from ? snapshot.isInGap(number) : frames[number - from]?.level === 'healing',
+    provenance: (number) => (number < from ? snapshot.provenance(number) : frames[number - from]),
+    changedBy: (number) =>
+      at(
+        number,
+        ({ delta }) => keysOf(delta),
+        (n) => snapshot.changedBy(n),
+      ) ?? NO_CHANGES,
+    valueAt(number, tagged) {
+      for (const { delta } of framesTo(number).toReversed()) {
+        const value = valueIn(delta, tagged)
+        if (value !== undefined) return value
+      }
+      const later = frames.slice(framesTo(number).length)
+      return snapshot.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
+    },
+    plainSlots: (range) =>
+      firstSlots(
+        [...snapshot.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],
+        range,
+      ),
+    hasHashOnlySlots: (account, number) =>
+      snapshot.hasHashOnlySlots(account, Math.min(number, from - 1)) ||
+      framesTo(number).some(
+        ({ delta }) => !delta.preimages && rowOf(delta.slots.accountHashes, account) !== undefined,
+      ),
+    proofsAt(number, readPace) {
+      const rows = this.trieRows(number, readPace)
+      return rows && proofsOf(rows)
+    },
+    trieRows(number = head.number, readPace = pace) {
+      const below = snapshot.trieRows(Math.min(number, from - 1), readPace)
+      if (below === undefined || number < from) return below
+      return trieOf(below, frames.slice(0, number - from + 1), pace)
+    },
+    ...blockReaders(snapshot, at),
+    ...receiptReaders(snapshot, at),
+    transaction(hash) {
+      for (const { block } of frames) {
+        const index = block.transactions.findIndex((one) => equalBytes(one.hash, hash))
+        if (index >= 0) return { number: block.header.number, index }
+      }
+      const found = snapshot.transaction(hash)
+      return found !== undefined && found.number < from ? found : undefined
+    },
+    indexed: Math.min(snapshot.indexed, from - 1),
+  }
+}
+
+/**
+ * Reads a block of the branch from memory, and an older block from the chain. Returns undefined above the
+ * branch's head.
+ */
+type ReadAt = <T>(
+  number: number,
+  ofBranch: (frame: Frame) => T,
+  ofChain: (number: number) => T | undefined,
+) => T | undefined
+
+/** @param from the number of the first frame's block */
+function createReadAt(frames: readonly Frame[], from: number): ReadAt {
+  return (number, ofBranch, ofChain) => {
+    if (number < from) return ofChain(number)
+    const frame = frames[number - from]
+    return frame && ofBranch(frame)
+  }
+}
+
+/** The snapshot's methods for block bodies. */
+function blockReaders(snapshot: Snapshot, at: ReadAt) {
+  return {
+    block: (number) =>
+      at(
+        number,
+        ({ block }) => ({ ...block, size: rawOf(block).size }),
+        (n) => snapshot.block(n),
+      ),
+    blockFrame: (number) =>
+      at<BlockFrame>(
+        number,
+        (frame) => frame,
+        (n) => snapshot.blockFrame(n),
+      ),
+    isWithoutRules: (number) =>
+      at(
+        number,
+        ({ withoutRules }) => withoutRules === true,
+        (n) => snapshot.isWithoutRules(n),
+      ) ?? false,
+    annex: (number) => at(number, blockAnnexOf, (n) => snapshot.annex(n)),
+    rawBlock: (number, header) => at(number, annexedRawOf, (n) => snapshot.rawBlock(n, header)),
+    blockSummary: (number) =>
+      at(
+        number,
+        ({ block }) => summaryOf(rawOf(block)),
+        (n) => snapshot.blockSummary(n),
+      ),
+    visitTransactions: (number, visit) =>
+      at(
+        number,
+        ({ block: { transactions, senders } }) =>
+          transactions.forEach(({ raw }, i) =>
+            visit(concatBytes(senders[i] as Address, raw), ADDRESS_BYTES, 0),
+          ),
+        (n) => snapshot.visitTransactions(n, visit),
+      ),
+    transactionGroup: (number, group) =>
+      at(
+        number,
+        (frame) => groupOf(annexedRawOf(frame), group),
+        (n) => snapshot.transactionGroup(n, group),
+      ),
+    transactionHashes: (number) =>
+      at(
+        number,
+        ({ block }) => concatBytes(...block.transactions.map(({ hash }) => hash)),
+        (n) => snapshot.transactionHashes(n),
+      ),
+    logContext: (number) =>
+      at(
+        number,
+        ({ block: { header, transactions }, clientJson }) => ({
+          hash: header.hash,
+          number,
+          timestamp: header.timestamp,
+          changes: clientJson,
+          transactionHash: (index: number) => transactions[index]?.hash,
+        }),
+        (n) => snapshot.logContext(n),
+      ),
+  } satisfies Partial<Snapshot>
+}
+
+/** The snapshot's methods for receipts and logs. */
+function receiptReaders(snapshot: Snapshot, at: ReadAt) {
+  return {
+    receipts: (number, readPace) => at(number, receiptsOf, (n) => snapshot.receipts(n, readPace)),
+    gasUsed: (number) =>
+      at(
+        number,
+        (frame) => receiptsOf(frame).map(({ gasUsed }) => Number(gasUsed)),
+        (n) => snapshot.gasUsed(n),
+      ),
+    receiptList: (number) =>
+      at(
+        number,
+        (frame) =>
+          encodeReceipts(
+            frame.receipts,
+            receiptsOf(frame).map(({ contractAddress }) => contractAddress),
+          ),
+        (n) => snapshot.receiptList(n),
+      ),
+    receipt: (number, index) =>
+      at(
+        number,
+        (frame) => receiptsOf(frame)[index] as StoredReceipt,
+        (n) => snapshot.receipt(n, index),
+      ),
+    logs: (number, visit) =>
+      at(
+        number,
+        (frame) => visitLogs(frame, visit),
+        (n) => snapshot.logs(n, visit),
+      ),
+  } satisfies Partial<Snapshot>
+}
+
+const NO_CHANGES: ChangedKeys = { keys: [], cleared: [] }
+
+function keysOf({ accounts, slots, cleared, preimages }: Delta): ChangedKeys {
+  const keys = [
+    ...cellsOf(accounts.hashes, 32).map((hash) => withTag(Tag.account, hash)),
+    ...cellsOf(slots.hashes, 32).map((hash, i) =>
+      withTag(Tag.slot, concatBytes(row(slots.accountHashes, i, 32), hash)),
+    ),
+  ]
+  return { keys, cleared: cellsOf(cleared, 32), ...(preimages && { preimages }) }
+}
+
+function plainSlotsIn({ slots, preimages }: Delta): Uint8Array[] {
+  if (preimages === undefined) return []
+  return cellsOf(preimages.slotKeys, 32).map((key, i) => concatBytes(row(slots.accountHashes, i, 32), key))
+}
+
+/** Returns the stored value that a delta gives to a tagged key, or undefined if it leaves the key alone. */
+function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8Array | undefined {
+  const account = accountIn(tagged)
+  if (tagged[0] === Tag.account) {
+    const i = rowOf(accounts.hashes, account)
+    return i === undefined ? undefined : accountRow(accounts, i)
+  }
+  const slot = tagged.subarray(ACCOUNT_KEY_BYTES)
+  const i = rowOf(slots.accountHashes, account, (at) => compareBytes(row(slots.hashes, at, 32), slot))
+  if (i !== undefined) return slotRow(slots, i)
+  return rowOf(cleared, account) === undefined ? undefined : new Uint8Array(0)
+}
+
+/** Returns the stored value that a key had before these frames, if the first one that changes it says so. */
+function valueBefore(frames: readonly Frame[], tagged: Uint8Array): Uint8Array | undefined {
+  const { delta, before } = frames.find((frame) => valueIn(frame.delta, tagged) !== undefined) ?? {}
+  if (delta === undefined || before === undefined) return undefined
+  const [accounts, slots] = [
+    { ...delta.accounts, ...before },
+    { ...delta.slots, values: before.slotValues },
+  ]
+  return valueIn({ ...delta, accounts, slots, cleared: new Uint8Array(0) }, tagged)
+}
+
+/** Finds a hash in a sorted column. `then` orders the rows that have the same hash. */
+function rowOf(column: Uint8Array, hash: Uint8Array, then = (_i: number): number => 0): number | undefined {
+  for (let [low, high] = [0, column.length / 32]; low < high; ) {
+    const middle = (low + high) >>> 1
+    const order = compareBytes(row(column, middle, 32), hash) || then(middle)
+    if (order === 0) return middle
+    if (order < 0) low = middle + 1
+    else high = middle
+  }
+  return undefined
+}
+
+export interface BlockChanges extends Pick<Frame, 'delta'> {
+  readonly block: Pick<Frame['block'], 'header'>
+}
+
+/**
+ * Applies the deltas of `frames` on top of `base` in memory, and returns the resulting state. `pace` is
+ * called before each block.
+ */
+export function stateAfter(base: StateView, frames: readonly BlockChanges[], pace: Pace): StateView {
+  const state = new LayeredState(base)
+  for (const { delta } of frames) {
+    pace()
+    state.apply(delta)
+  }
+  const hashes = new Map(frames.map(({ block: { header } }) => [header.number, fromHex(header.hash)]))
+  return {
+    account: (address, out) => state.account(address, out),
+    slot: (address, slot, out) => state.slot(address, slot, out),
+    ...(base.hasStorage && { hasStorage: (address: Address) => state.hasStorage(address) }),
+    code: (hash) => state.code(hash),
+    blockHash(number, out) {
+      const hash = hashes.get(number)
+      if (hash === undefined) return state.blockHash(number, out)
+      out.set(hash)
+      return Lookup.found
+    },
+  }
+}
+
+/** The trie at the fork point, updated to the branch's last block. */
+function trieOf(below: TrieReader, frames: readonly Frame[], pace: Pace): TrieReader {
+  const rows = stagedRows(below)
+  for (const { delta } of frames) {
+    pace()
+    updateStateTrie(rows, delta)
+  }
+  return rows
+}
+
+function rawOf({ transactions, ...block }: Frame['block']): RawBlock {
+  const raw = { ...block, transactions: transactions.map((transaction) => transaction.raw) }
+  return { ...raw, hashes: transactions.map(({ hash }) => hash), size: blockSize(raw) }
+}
+
+function annexedRawOf(frame: Frame): RawBlock {
+  const raw = rawOf(frame.block)
+  return blockAnnexOf(frame) ? { ...raw, annexes: encodeTransactionAnnexes(frame) } : raw
+}
+
+function receiptsOf({ block: { transactions, senders }, receipts }: Frame): readonly StoredReceipt[] {
+  let before = 0n
+  let firstLogIndex = 0
+  return receipts.map((receipt, i): StoredReceipt => {
+    const transaction = transactions[i]
+    assertStored(transaction !== undefined, 'every receipt must have a transaction')
+    const contractAddress = contractAddressOf(transaction, senders[i] as Address, receipt)
+    const created = contractAddress && { contractAddress }
+    const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }
+    before = receipt.cumulativeGasUsed
+    firstLogIndex += receipt.logs.length
+    return stored
+  })
+}
+
+function visitLogs({ receipts }: Frame, visit: (log: StoredLog) => boolean): void {
+  let logIndex = 0
+  for (const [transactionIndex, { logs }] of receipts.entries())
+    for (const log of logs) {
+      const bytes = encodeLog(log, transactionIndex)
+      const topicCount = log.topics.length
+      const row = {
+        logIndex: logIndex++,
+        transactionIndex,
+        bytes,
+        topicCount,
+        addressAt: LOG_ADDRESS_AT,
+        topicsAt: LOG_FIXED_BYTES,
+        dataAt: LOG_FIXED_BYTES + TOPIC_BYTES * topicCount,
+        dataTo: bytes.length,
+      }
+      if (!visit(row)) return
+    }
+}

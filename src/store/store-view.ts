@@ -1,0 +1,276 @@
+/**
+ * The read interface of the store. A `Snapshot` is a consistent view of one commit: the canonical chain, and
+ * the state of each block within the state history window.
+ */
+import type { Part } from '#ethereum/chain/part.ts'
+import type { Address, BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
+import type { LogChanges } from '#ethereum/chain/block/client-json.ts'
+import type { BlockFrame, Withdrawal } from '#ethereum/chain/block/frame.ts'
+import type { DeltaPreimages } from '#ethereum/chain/delta/delta.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import type { TrieReader } from '#ethereum/chain/trie/rows.ts'
+import type { Compressor } from '#base/io/compress.ts'
+import type { PageCache } from '#base/io/storage/page-cache.ts'
+import type { StateSyncMarker } from './base-state/sync-marker.ts'
+import type { RepairMarker } from './base-state/repair-marker.ts'
+import type { JoinPoint } from './base-state/join-point.ts'
+import type { LocalRows } from './base-state/local-layer.ts'
+import type { BlockAnnex } from './codec/annex.ts'
+import type { TransactionVisitor } from './codec/body.ts'
+import type { Heads, StoreIdentity } from './identity.ts'
+import type { LogSearch } from './log-index/log-search.ts'
+import type { SlotRange } from './preimages.ts'
+import type { Provenance } from './rows/body-rows.ts'
+import type { StateProofs } from './trie/proofs.ts'
+import type { TrieStatus } from './trie/trie-status.ts'
+import type { BaseMarker } from './chunks/base-marker.ts'
+
+export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
+
+export interface Snapshot {
+  identity(): StoreIdentity
+  /**
+   * The sequence number of the commit that this snapshot shows. Each commit stores the next number in its own
+   * transaction.
+   */
+  readonly sequence: number
+  readonly heads: Heads
+  /** The next feed position to read. `machine` returns the fork-choice state before that position. */
+  readonly position: number
+  machine(): Uint8Array | undefined
+  /** The oldest block whose state can be read: the later of `prunedTo` and `repairedAt`. */
+  readonly historyFrom: number
+  /** The oldest block to which the store can be undone. */
+  readonly prunedTo: number
+  /** The head at which the verdict of the repair marker last changed, or 0. Older state may be wrong. */
+  readonly repairedAt: number
+  /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
+  nextMaintenanceTask(): MaintenanceTask | undefined
+  /** The oldest block with header, body and receipts in the store (the base). */
+  readonly chainFrom: number
+  /** Equals `chainFrom` if older blocks have been pruned, and is otherwise 0. */
+  readonly prunedBelow: number
+  /** True if the store started without a state, so that keys may be missing. */
+  readonly hasPartialState: boolean
+  /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
+  readonly holds: Part
+  /** Returns the store's start block. The store has every state change since that block. */
+  first(): BlockRef
+  /**
+   * Identifies the snapshot that the store is based on. If there is one, `stateSyncMarker` returns undefined.
+   */
+  baseMarker(): BaseMarker | undefined
+  /**
+   * Returns the progress of state sync, or undefined if there is no synced state that is valid for this
+   * chain.
+   */
+  stateSyncMarker(): StateSyncMarker | undefined
+  /** Reports whether the base state has been found to be wrong, and whether it has been repaired. */
+  repairMarker(): RepairMarker
+  /**
+   * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
+   * `number`.
+   */
+  localRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): LocalRows
+  /**
+   * Returns what another store needs to start at this head, or undefined if the side-chain frames are too
+   * large.
+   */
+  joinPoint(): JoinPoint | undefined
+  /**
+   * The number of the store's start block. Headers are available from this block on, or from `chainFrom` if
+   * older blocks were backfilled or pruned.
+   */
+  readonly headersFrom: number
+  /** Returns the newest block that a reset has retained. Backfill need not fetch it, nor those below it. */
+  retainedTo(): number | undefined
+  /**
+   * Present while the state or the head is moving to this block, in several transactions. The store must not
+   * be served then.
+   */
+  readonly catchingUpTo: number | undefined
+  /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
+  stateAt(number: number): StateView
+  /**
+   * Returns true for a block of level `healing`. What the store has in place of its state is partly older and partly
+   * newer, so it must not be served, exported, or combined with state from elsewhere.
+   */
+  isInGap(number: number): boolean
+  /** Describes the frame from which a stored block was applied. */
+  provenance(number: number): Provenance | undefined
+  /** Estimates how many history seeks it may take to read one key at block `number`. */
+  seeksAt(number: number): number
+  /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */
+  changedBy(number: number): ChangedKeys
+  /**
+   * Reads a tagged hashed key after block `number`, for callers that lack its preimage. The value has its stored
+   * encoding (rows/rows.ts), and is undefined if the key is missing.
+   */
+  valueAt(number: number, tagged: Uint8Array): Uint8Array | undefined
+  /** Set if the head is not canonical. The store may lack the previous values of the keys that its branch changes. */
+  readonly isSideChain?: true | undefined
+  /** No canonical block above this one has cleared storage that is in the base state. */
+  readonly lastClearedAt: number
+  /** Returns true if a canonical block has cleared the base state's storage of the account with this hash. */
+  isCleared(account: Hash32): boolean
+  /**
+   * Lists slots as `account hash ‖ slot`, in ascending order. These include every slot with a known preimage that is
+   * non-zero at any retained block. A partial-state store lists none.
+   */
+  plainSlots(range: SlotRange): Uint8Array[]
+  /** Reports whether `plainSlots` may omit a slot that the account with this hash has after block `number`. */
+  hasHashOnlySlots(account: Hash32, number: number): boolean
+  /**
+   * Returns Merkle proofs of the state after block `number`, or undefined if it is below `proofsFrom`.
+   * `pace` is called while history is searched.
+   */
+  proofsAt(number: number, pace?: Pace): StateProofs | undefined
+  /** The rows of the state trie after block `number`, by default the head. */
+  trieRows(number?: number, pace?: Pace): TrieReader | undefined
+  /** Returns the oldest block that has proofs and trie rows, or undefined if the store has no verified trie. */
+  proofsFrom(): number | undefined
+  trieStatus(): TrieStatus
+  /** Returns the hash of a canonical block, or undefined above the head. Below `chainFrom`, only some are known. */
+  hashAt(number: number): BlockHash | undefined
+  header(number: number): Header | undefined
+  /** The number of a canonical block. */
+  numberOf(hash: BlockHash): number | undefined
+  block(number: number): StoredBlock | undefined
+  /** Reads a block with its receipts, as its frame had them. */
+  blockFrame(number: number): BlockFrame | undefined
+  /**
+   * Returns whether the master had no trusted rules for a block. It is false for a block of which only the header is
+   * stored.
+   */
+  isWithoutRules(number: number): boolean
+  /** Returns the annex of a block that is without rules or has parts of unknown layout, and otherwise undefined. */
+  annex(number: number): BlockAnnex | undefined
+  /**
+   * Reads a block without decoding its transactions, which is much cheaper and enough for most responses.
+   * Pass `header` if it is known.
+   */
+  rawBlock(number: number, header?: Header): RawBlock | undefined
+  /** Reads what a block has beside its header and transactions, at a cost that does not depend on their number. */
+  blockSummary(number: number): BlockSummary | undefined
+  /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
+  visitTransactions(number: number, visit: TransactionVisitor): void
+  /**
+   * Reads the nth group of `GROUP_TRANSACTIONS` transactions without reading the others. Empty past the last
+   * group.
+   */
+  transactionGroup(
+    number: number,
+    group: number,
+  ): Pick<RawBlock, 'senders' | 'transactions' | 'annexes'> | undefined
+  /** Reads the block-level fields that all logs of a block share. */
+  logContext(number: number): LogContext | undefined
+  /** The transaction hashes, concatenated in order. Cheaper than reading the block. */
+  transactionHashes(number: number): Uint8Array | undefined
+  /** Reads all receipts of a block with their logs. `pace` is called for each log. */
+  receipts(number: number, pace?: Pace): readonly StoredReceipt[] | undefined
+  /** Reads the gas used by each transaction of a block, which is much cheaper than reading its receipts. */
+  gasUsed(number: number): readonly number[] | undefined
+  /** Reads a block's encoded receipts. */
+  receiptList(number: number): Uint8Array | undefined
+  /** Reads one receipt with its logs, at a cost that does not depend on the size of its block. */
+  receipt(number: number, index: number): StoredReceipt | undefined
+  /** The position of a transaction on the canonical chain. */
+  transaction(hash: Hash32): { readonly number: number; readonly index: number } | undefined
+  /**
+   * Visits the logs of block `number` in order until `visit` returns false. `visit` must not read other logs.
+   *
+   * @param firstIndex one of the block's logs. Those before it may be skipped.
+   */
+  logs(number: number, visit: (log: StoredLog) => boolean, firstIndex?: number): void
+  /** The last block whose logs are in the index. */
+  readonly indexed: number
+  /**
+   * Visits, in order, the candidates of a search in blocks `from` to `to`, until `visit` returns false. The
+   * caller must check whether a log matches. The range must be in one epoch and within chainFrom..indexed.
+   * `visit` must not read other logs.
+   */
+  indexedLogs(
+    search: LogSearch,
+    range: { readonly from: number; readonly to: number },
+    visit: (number: number, log: StoredLog) => boolean,
+  ): void
+  /** Runs reads of this thread without waiting for the disk. */
+  readonly pageCache: PageCache
+  /** The compression used for side-chain frames. */
+  readonly compress: Compressor
+  /** Reads an encoded side-chain frame (see `StoreWriter.putSide`). */
+  side(key: Uint8Array): Uint8Array | undefined
+  release(): void
+}
+
+/**
+ * The state keys that a block changed. An account is listed only if its own fields changed, not for its
+ * slots.
+ */
+export interface ChangedKeys {
+  /** Tagged hashed keys (rows/rows.ts) in ascending order. They may include slots of the cleared accounts. */
+  readonly keys: readonly Uint8Array[]
+  /** The hashes of the accounts whose storage it cleared. */
+  readonly cleared: readonly Hash32[]
+  /** The plain keys of the block's delta, if its frame had them. */
+  readonly preimages?: DeltaPreimages | undefined
+}
+
+export interface StoredBlock {
+  readonly header: Header
+  readonly transactions: readonly Transaction[]
+  readonly senders: readonly Address[]
+  readonly ommers: readonly Header[]
+  readonly withdrawals?: readonly Withdrawal[]
+  readonly extraElements?: readonly Uint8Array[]
+  /** Length of the block's RLP, for `size` in eth_getBlock. */
+  readonly size: number
+}
+
+export interface BlockSummary extends Omit<StoredBlock, 'header' | 'transactions' | 'senders'> {
+  readonly transactionCount: number
+}
+
+export interface RawBlock extends Omit<StoredBlock, 'transactions'> {
+  /** Each transaction in its canonical encoding. */
+  readonly transactions: readonly Uint8Array[]
+  readonly hashes: readonly Hash32[]
+  /** Only if the block has an annex: the encoded annex of each transaction. */
+  readonly annexes?: readonly Uint8Array[]
+}
+
+export interface StoredReceipt extends Receipt {
+  readonly gasUsed: bigint
+  /** The address of the contract that the transaction created. */
+  readonly contractAddress?: Address
+  /** Block-wide index of its first log. */
+  readonly firstLogIndex: number
+}
+
+/** A log as the raw bytes of its row, with the offsets of its fields. Valid until `visit` returns. */
+export interface StoredLog {
+  /** The log's index within the block. */
+  readonly logIndex: number
+  readonly transactionIndex: number
+  readonly bytes: Uint8Array
+  readonly addressAt: number
+  /** Start of the topics, of 32 bytes each. */
+  readonly topicsAt: number
+  readonly topicCount: number
+  readonly dataAt: number
+  readonly dataTo: number
+}
+
+export interface LogContext {
+  readonly hash: BlockHash
+  readonly number: number
+  /** Unix time in seconds. */
+  readonly timestamp: number
+  /** How the node's logs differ from Drover's, in a block without rules. */
+  readonly changes?: LogChanges | undefined
+  transactionHash(index: number): Hash32 | undefined
+}
