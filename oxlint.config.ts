@@ -2,10 +2,17 @@
  * Linter configuration. Besides the general rules, it enforces the import rules of tools/layers.ts for each
  * folder of src/, and for sim/.
  */
-import { basename } from 'node:path'
+import { globSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { defineConfig } from 'oxlint'
 import manifest from './package.json' with { type: 'json' }
-import { allowedImports, deterministicPackages, nodeFolders, stateMachines } from './tools/layers.ts'
+import {
+  allowedImports,
+  deterministicPackages,
+  moduleOf,
+  nodeFolders,
+  stateMachines,
+} from './tools/layers.ts'
 
 const PACKAGES = Object.keys({
   ...manifest.dependencies,
@@ -13,7 +20,13 @@ const PACKAGES = Object.keys({
   ...manifest.optionalDependencies,
 })
 
-const ALIASES = Object.keys(manifest.imports).map((alias) => alias.slice(1, -2))
+/** What an import can begin with: an alias outside src/, or a child of a folder of src/. */
+const TARGETS = [
+  ...Object.entries(manifest.imports).flatMap(([alias, path]) =>
+    path.startsWith('./src/') ? [] : alias.slice(1, -2),
+  ),
+  ...globSync('*/*', { cwd: join(import.meta.dirname, 'src') }).map((path) => path.replaceAll('\\', '/')),
+]
 
 const ambient = [
   'Date',
@@ -35,7 +48,8 @@ const NOT_PRODUCT = ['**/*.test.ts', '**/*.contract.ts', '**/testing/**']
 
 /** Builds the override for one folder of src/. An override replaces earlier rules, so each one is complete. */
 function override(folder: string, allowed: readonly string[]) {
-  const isOnNode = nodeFolders.includes(folder)
+  const isOnNode = nodeFolders.some((path) => `${folder}/`.startsWith(`${path}/`))
+  const forbidden = TARGETS.filter((path) => !allowed.includes(moduleOf(path)))
   const patterns = [
     { regex: '^\\.\\./', message: 'use ./ inside a folder and #folder/ across one' },
     {
@@ -43,7 +57,7 @@ function override(folder: string, allowed: readonly string[]) {
       // machine, whose allowed folders have no Node code.
       ...(folder in stateMachines
         ? { group: ['#*/**', ...allowed.map((path) => `!#${path}/**`)] }
-        : { regex: `^#(${ALIASES.filter((name) => !allowed.includes(name)).join('|')})/` }),
+        : { regex: `^#(${forbidden.join('|')})(/|$)` }),
       message: `${folder} may import only: ${allowed.join(', ')}`,
     },
   ]
@@ -72,12 +86,14 @@ function override(folder: string, allowed: readonly string[]) {
   }
 }
 
-const withOwn = (top: string) => [top, ...(allowedImports[top] ?? [])]
+const withOwn = (module: string) => [module, ...(allowedImports[module] ?? [])]
 const importRules = [
-  ...Object.keys(allowedImports).map((top) => override(top, withOwn(top))),
-  ...nodeFolders.map((folder) => override(folder, withOwn(folder.split('/')[0] ?? ''))),
+  // A folder sorts before those inside it, whose overrides must come later.
+  ...[...new Set([...Object.keys(allowedImports), ...nodeFolders])]
+    .sort()
+    .map((folder) => override(folder, withOwn(moduleOf(folder)))),
   ...Object.entries(stateMachines).map(([folder, more]) =>
-    override(folder, [folder, 'lib', 'chain', ...more]),
+    override(folder, [folder, 'base/lib', 'ethereum/chain', ...more]),
   ),
 ]
 

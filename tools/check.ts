@@ -7,6 +7,7 @@ import { checkCrateHashes } from './crate-hashes.ts'
 import { checkDocstrings } from './docstrings.ts'
 import { checkFigures } from './figures.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
+import { layoutViolations, readLayout } from './layout.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
 import { unlistedPages } from './site-pages.ts'
@@ -75,6 +76,7 @@ const verdicts = await Promise.all([
   runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
   runInProcess('links', async () => [...brokenLinks(), ...unlistedPages()]),
   runInProcess('figures, README length', async () => checkFigures()),
+  runInProcess('layout', async () => layoutViolations(readLayout())),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),

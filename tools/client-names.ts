@@ -6,8 +6,8 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
 
-/** `io/` knows no node, and its versions are those of protocols. */
-const EXEMPT = /^src\/master\/profile\/remedies\.ts$|^src\/io\/|\.test\.ts$|\/testing\//
+/** `base/io/` knows no node, and its versions are those of protocols. */
+const EXEMPT = /^src\/master\/profile\/remedies\.ts$|^src\/base\/io\/|\.test\.ts$|\/testing\//
 const NAMES = 'geth|reth|nethermind|erigon|besu|bor|anvil|hardhat\\w*'
 
 const FORBIDDEN = [

@@ -14,7 +14,7 @@ test('docstringViolations requires a header in every file except tests', () => {
   assert.deepEqual(docstringViolations([{ path: 'src/base/lib/one.test.ts', text }]), [])
 })
 
-test('docstringViolations requires a docstring only for what another top-level folder imports', () => {
+test('docstringViolations requires a docstring only for what another module imports', () => {
   for (const code of [
     'export async function sum() {}',
     'export const sum = () => 0',

@@ -1,10 +1,11 @@
 /**
  * Checks the documentation comments in src/ and sim/. Every file starts with a header, and every function or class
- * that another top-level folder imports has a docstring. A function's docstring begins with a verb.
+ * that another module (layers.ts) imports has a docstring. A function's docstring begins with a verb.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
+import { moduleOf } from './layers.ts'
 
 const EXEMPT = /\.test\.ts$|\/gen\//
 const HEADER = /^\/\*\*[\s*]*[^\s*/][^]*?\*\//
@@ -35,10 +36,10 @@ export function docstringViolations(sources: readonly Source[]): string[] {
   return checked.flatMap((source) => violationsIn(source, imported))
 }
 
-/** Lists what a file imports from other top-level folders, each as `PATH NAME`. */
+/** Lists what a file imports from other modules, each as `PATH NAME`. */
 function importsFromOtherFolders({ path, text }: Source): string[] {
   return [...text.matchAll(IMPORT)].flatMap(([, names = '', target = '']) =>
-    target.split('/')[0] === path.replace(/^src\//, '').split('/')[0]
+    moduleOf(target) === moduleOf(path)
       ? []
       : names.split(',').map((name) => `src/${target} ${name.trim().replaceAll(/^type | as \w+$/g, '')}`),
   )

@@ -3,30 +3,27 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { allowedImports } from './layers.ts'
+import { moduleOf } from './layers.ts'
+import { type Layout, layoutViolations, readLayout } from './layout.ts'
 
 const SRC = join(import.meta.dirname, '..', 'src')
 const sources = globSync('**/*.ts', { cwd: SRC })
   .filter((path) => !/\.(test|contract)\.ts$|\/testing\//.test(path))
   .sort()
   .map((path) => ({ path, text: readFileSync(join(SRC, path), 'utf8') }))
-const cli = sources.filter(({ path }) => path.startsWith('cli/'))
 
 const COMMAND = /\b(define|client)Command[(<]|: Command (=|\{)/
+/** The commands, without the modules that `dev`, `doctor` and `compare` keep beside theirs. */
+const cli = sources.filter(({ path, text }) => moduleOf(path) === 'cli' || COMMAND.test(text))
 /** The files of cli/ that define no command. */
 const WITHOUT_COMMAND = {
   'it selects the command': ['commands', 'main', 'program', 'run'],
   'it prints': [
-    'compare/report',
     'dashboard/cluster-view',
     'dashboard/report-text',
     'dashboard/screen',
     'dashboard/status',
     'dashboard/watch',
-    'dev/ready-line',
-    'dev/start-progress',
-    'dev/status-line',
-    'doctor/findings',
     'feed/summary',
     'help',
     'snapshot/status',
@@ -36,27 +33,27 @@ const WITHOUT_COMMAND = {
 /** Modules that start threads or processes, listen on ports, or open stores. */
 const WIRING = [
   /^node:(child_process|cluster|worker_threads|net|tls|http)/,
-  /^#runtime\/(worker|thread-pool|supervisor|port|http)\.ts/,
-  /^#io\/(channel|node\/(thread|net|http|web-socket|disk)\/(?!limits))/,
+  /^#service\/runtime\/(worker|thread-pool|supervisor|port|http)\.ts/,
+  /^#base\/io\/(channel|node\/(thread|net|http|web-socket|disk)\/(?!limits))/,
   /^#store\/(open-store|lmdb\/(?!limits))/,
 ]
 
 const RAW_MESSAGE = /\bpostMessage\(|\bprocess\.send(\?\.)?\(|\bchild\??\.send\(|\bMailbox</
 /** The files that exchange messages with another thread or process without a `Channel`. */
 const WITHOUT_CHANNEL = {
-  'it implements channels': ['io/channel', 'io/mailbox', 'io/node/thread/mailbox'],
+  'it implements channels': ['base/io/channel', 'base/io/mailbox', 'base/io/node/thread/mailbox'],
   'it reports a start or a failure, or requests a stop': [
-    'dev/watchdog',
-    'runtime/service',
-    'runtime/worker',
-    'runtime/worker-entry',
+    'cli/dev/watchdog',
+    'service/runtime/service',
+    'service/runtime/worker',
+    'service/runtime/worker-entry',
     'service/repair/open-refillable',
     'service/snapshot/forked-run',
     'service/snapshot/scheduled-run',
   ],
   'its messages have no replies': [
-    'io/node/net/thread-channel',
-    'runtime/thread-peers',
+    'base/io/node/net/thread-channel',
+    'service/runtime/thread-peers',
     'service/gossip/discovered-peers',
     'service/replica/workers/compute',
     'service/replica/workers/rpc',
@@ -74,11 +71,21 @@ const listed = (table: Record<string, string[]>, folder = ''): string[] =>
     .flatMap((names) => names.map((name) => `${folder}${name}.ts`))
     .sort()
 
-test('every top-level folder has import rules, and none may import cli/ or the simulator', () => {
-  const folders = new Set(['sim', ...sources.map(({ path }) => path.split('/')[0])])
-  assert.deepEqual(new Set(Object.keys(allowedImports)), folders)
-  for (const [folder, allowed] of Object.entries(allowedImports))
-    assert.ok(!allowed.includes('cli') && !allowed.includes('sim'), folder)
+test('layoutViolations rejects each departure from the layers', () => {
+  const layout = readLayout()
+  const importing = (module: string, other: string) => ({ allowed: { [module]: [other] } })
+  const departures: [Partial<Layout>, RegExp][] = [
+    [{ folders: [...layout.folders, 'tenth'] }, /at most 9 folders.*tenth is not among the layers/],
+    [{ withReadme: layout.withReadme.filter((folder) => folder !== 'store') }, /store needs a README/],
+    [{ mapped: layout.mapped.slice(1) }, /must have these rows/],
+    [importing('ethereum/rpc', 'store'), /not below it/],
+    [importing('gateway', 'replica'), /not below it/],
+    [importing('service', 'cli/doctor'), /not below it/],
+    [importing('cli', 'sim'), /not below it/],
+  ]
+  assert.deepEqual(layoutViolations(layout), [])
+  for (const [change, message] of departures)
+    assert.match(layoutViolations({ ...layout, ...change }).join(), message)
 })
 
 test('every file in cli/ defines a command, selects one, or prints', () => {

@@ -1,65 +1,88 @@
 /** The import rules of src/ and sim/. The linter, the purity check and the cycle check read only these tables. */
 
-const BASE = ['lib', 'wasm', 'io', 'telemetry']
-const ROLE = [...BASE, 'chain', 'net', 'link']
+/** The folders of src/, from the top down. A folder imports only from itself and from lower rows. */
+export const layers: readonly (readonly string[])[] = [
+  ['cli'],
+  ['service'],
+  ['master', 'replica', 'gateway'],
+  ['cluster'],
+  ['store'],
+  ['ethereum'],
+  ['base'],
+]
+
+const within = (folder: string) => (names: string) => names.split(' ').map((name) => `${folder}/${name}`)
+const base = within('base')
+const ethereum = within('ethereum')
+const cluster = within('cluster')
+const service = within('service')
+
+const BASE = base('lib io telemetry')
+const CHAIN = ethereum('revm chain')
+const ROLE = [...BASE, ...CHAIN, ...cluster('net link')]
+const WITH_STATE = [...ROLE, ...ethereum('devp2p evm rpc'), 'store', 'cluster/feed']
 const ROLES = ['master', 'replica', 'gateway']
 const CORE = [
   ...ROLE,
-  ...ROLES,
-  'control',
-  'dashboard',
-  'devp2p',
-  'feed',
-  'gossip',
-  'rpc',
-  'snapshot',
+  ...ethereum('devp2p rpc'),
   'store',
+  ...cluster('control feed gossip snapshot status'),
+  ...ROLES,
 ]
-const WIRED = [...CORE, 'runtime', 'options', 'cluster-file', 'service']
+const WIRED = [...CORE, ...service('runtime options cluster-file'), 'service']
 
-/** The top-level folders that each top-level folder may import. The roles never import each other. */
+/**
+ * The modules, and those that each may import. A module is a folder without the modules inside it. This table is
+ * stricter than `layers`: a gateway, for example, imports neither the store nor the feed.
+ */
 export const allowedImports: Record<string, readonly string[]> = {
-  lib: [],
-  wasm: ['lib'],
-  io: ['lib'],
-  telemetry: ['lib', 'io'],
-  net: ['lib', 'wasm', 'io'],
-  chain: ['lib', 'wasm'],
-  devp2p: ['lib', 'wasm', 'io', 'chain'],
-  evm: ['lib', 'wasm', 'chain'],
-  rpc: ['lib', 'wasm', 'io', 'telemetry', 'chain'],
-  store: [...BASE, 'chain'],
-  link: [...BASE, 'chain', 'net', 'rpc'],
-  feed: [...BASE, 'chain', 'net'],
-  control: [...BASE, 'net', 'link'],
-  gossip: [...BASE, 'net', 'link'],
-  snapshot: [...ROLE, 'feed', 'gossip', 'store'],
-  master: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
-  replica: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
-  gateway: [...ROLE, 'control', 'rpc'],
-  dashboard: ROLE,
-  sim: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
-  runtime: [...ROLE, 'dashboard', 'feed', 'gateway', 'master', 'rpc'],
-  options: [...CORE, 'runtime'],
-  'cluster-file': [...CORE, 'runtime', 'options'],
-  service: [...CORE, 'runtime', 'options', 'cluster-file'],
-  compare: [...BASE, 'chain', 'rpc', 'runtime'],
-  doctor: WIRED,
-  dev: [...WIRED, 'doctor'],
-  cli: [...WIRED, 'compare', 'dev', 'doctor'],
+  'base/lib': [],
+  'base/io': base('lib'),
+  'base/telemetry': base('lib io'),
+  'ethereum/revm': base('lib'),
+  'ethereum/chain': ['base/lib', 'ethereum/revm'],
+  'ethereum/evm': ['base/lib', ...CHAIN],
+  'ethereum/devp2p': [...base('lib io'), ...CHAIN],
+  'ethereum/rpc': [...BASE, ...CHAIN],
+  store: [...BASE, ...CHAIN],
+  'cluster/net': [...base('lib io'), 'ethereum/revm'],
+  'cluster/link': [...BASE, ...CHAIN, 'ethereum/rpc', 'cluster/net'],
+  'cluster/feed': [...BASE, ...CHAIN, 'cluster/net'],
+  'cluster/control': [...BASE, 'ethereum/revm', ...cluster('net link')],
+  'cluster/gossip': [...BASE, 'ethereum/revm', ...cluster('net link')],
+  'cluster/snapshot': [...ROLE, 'store', ...cluster('feed gossip')],
+  'cluster/status': ROLE,
+  master: WITH_STATE,
+  replica: WITH_STATE,
+  gateway: [...ROLE, 'ethereum/rpc', 'cluster/control'],
+  'service/runtime': [...ROLE, 'ethereum/rpc', ...cluster('feed status'), 'gateway', 'master'],
+  'service/options': [...CORE, 'service/runtime'],
+  'service/cluster-file': [...CORE, ...service('runtime options')],
+  service: WIRED,
+  'cli/compare': [...BASE, ...CHAIN, 'ethereum/rpc', ...service('runtime options'), 'cli'],
+  'cli/doctor': [...WIRED, 'cli'],
+  'cli/dev': [...WIRED, 'cli', 'cli/doctor'],
+  cli: [...WIRED, 'cli/compare', 'cli/dev', 'cli/doctor'],
+  sim: [...WITH_STATE, ...cluster('control gossip status'), ...ROLES],
+}
+
+/** Returns the module of a file or folder. @param path relative to the repository root or to src/ */
+export function moduleOf(path: string): string {
+  const [folder = '', child] = path.replace(/^src\//, '').split('/')
+  return `${folder}/${child}` in allowedImports ? `${folder}/${child}` : folder
 }
 
 /** Pure state machines. They import `lib`, `chain` and the listed folders, and no I/O, not even its interfaces. */
 export const stateMachines: Record<string, readonly string[]> = {
-  'control/raft': [],
-  'feed/fork-choice': ['feed/records'],
-  'feed/records': ['feed/fork-choice'],
+  'cluster/control/raft': [],
+  'cluster/feed/fork-choice': ['cluster/feed/records'],
+  'cluster/feed/records': ['cluster/feed/fork-choice'],
+  'cluster/gossip/admission': [],
+  'cluster/gossip/hyparview': [],
+  'cluster/gossip/plumtree': [],
+  'ethereum/rpc/subscriptions/machine': [],
   'gateway/head/leases': [],
   'gateway/head/machine': [],
-  'gossip/admission': [],
-  'gossip/hyparview': [],
-  'gossip/plumtree': [],
-  'rpc/subscriptions/machine': [],
 }
 
 /**
@@ -67,21 +90,15 @@ export const stateMachines: Record<string, readonly string[]> = {
  * simulator can run it, and must not import these folders.
  */
 export const nodeFolders: readonly string[] = [
+  'base/io/node',
+  'base/telemetry/node',
   'cli',
-  'cluster-file',
-  'compare',
-  'control/etcd/node',
-  'dev',
-  'devp2p/rlpx',
-  'doctor',
-  'feed/kafka',
-  'io/node',
-  'options',
-  'runtime',
+  'cluster/control/etcd/node',
+  'cluster/feed/kafka',
+  'cluster/snapshot/storage',
+  'ethereum/devp2p/rlpx',
   'service',
-  'snapshot/storage',
   'store/lmdb',
-  'telemetry/node',
 ]
 
 /** Packages that deterministic code may import. */
@@ -94,15 +111,15 @@ export const deterministicPackages: readonly string[] = [
 
 /** Folders whose direct children must not import each other in a cycle (folder-cycles.ts). */
 export const acyclicFolders: readonly string[] = [
-  'control/server',
-  'dashboard',
-  'feed/server',
+  'cluster/control/server',
+  'cluster/feed/server',
+  'cluster/gossip',
+  'cluster/snapshot',
+  'cluster/status',
   'gateway',
-  'gossip',
   'master',
   'replica',
   'replica/rpc',
   'replica/state-sync',
   'replica/sync',
-  'snapshot',
 ]

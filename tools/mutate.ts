@@ -26,11 +26,11 @@ const PACKAGES = join(STRYKER, 'node_modules', '@stryker-mutator')
 const OTHER_FILES = ['src/gateway/routing/plan.ts', 'src/master/prove/decide.ts']
 /** The tests of a folder's machines that are not in that folder. */
 const OTHER_TESTS: Readonly<Record<string, readonly string[]>> = {
-  'control/raft': ['sim/control/raft-walk.sim.test.ts'],
-  'feed/records': ['src/cluster/feed/fork-choice/*.test.ts'],
+  'cluster/control/raft': ['sim/control/raft-walk.sim.test.ts'],
+  'cluster/feed/records': ['src/cluster/feed/fork-choice/*.test.ts'],
   'gateway/head/leases': ['sim/head-switch/*.test.ts'],
-  'gossip/hyparview': ['sim/gossip/*.test.ts'],
-  'gossip/plumtree': ['sim/gossip/*.test.ts'],
+  'cluster/gossip/hyparview': ['sim/gossip/*.test.ts'],
+  'cluster/gossip/plumtree': ['sim/gossip/*.test.ts'],
 }
 /** A range ends with the first declaration that makes it this long. */
 const RANGE_LINES_MIN = 25

@@ -9,7 +9,7 @@ import { RETRY_REASONS } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { Source } from './folder-cycles.ts'
 
 const NOT_PRODUCT = /\.(test|contract)\.ts$|\/testing\//
-const TABLES = /^src\/rpc\/(retry|forward)-reasons\.ts$/
+const TABLES = /^src\/ethereum\/rpc\/(server\/retry|methods\/forward)-reasons\.ts$/
 const COMMENT_OR_HELP = /^\s*(\/\/|\/?\*|(over|help):)/
 
 /** Each way to produce the code or the status, with the files that may use it. */
@@ -29,9 +29,6 @@ const RULES: readonly (readonly [pattern: RegExp, allowed: readonly string[]])[]
       'src/base/io/node/http/exchange.ts', // the gate supplies the body
       // These serve operators and other members, not JSON-RPC callers.
       'src/cli/',
-      'src/cli/dev/',
-      'src/cli/doctor/',
-      'src/service/runtime/',
       'src/service/',
       'src/cluster/control/',
       'src/cluster/status/',

@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
 
 const EXEMPT =
-  /^src\/chain\/(op-stack|bor)\/|^src\/chain\/(fork\/fork-schedule|transaction\/system-types)\.ts$|\.test\.ts$|\/testing\//
+  /^src\/ethereum\/chain\/(op-stack|bor)\/|^src\/ethereum\/chain\/(fork\/fork-schedule|transaction\/system-types)\.ts$|\.test\.ts$|\/testing\//
 
 const FORBIDDEN: readonly (readonly [pattern: RegExp, what: string])[] = [
-  [/from '(#chain|\.)\/(op-stack|bor)\//, "imports a chain's own folder"],
+  [/from '(#ethereum\/chain|\.)\/(op-stack|bor)\//, "imports a chain's own folder"],
   [/RULE_SET\.|\.ruleSet [!=]==|[!=]== ETHEREUM\b/, 'compares rule sets'],
   [/\btype [!=]== (0x7[ef]|12[67])\b/, "names a chain's own transaction type"],
   [/\bchainId [!=]== [1-9]|\['(optimism|bor)'\]|'(optimism|bor)' in /, 'identifies a chain by its config'],

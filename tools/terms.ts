@@ -15,7 +15,7 @@ const FILES = [
 
 /** These describe both sides of a protocol, so "the client" is the opposite of "the server". */
 const PROTOCOLS =
-  /^src\/(control|io|feed\/(client|kafka|server))\/|^sim\/(net|control)\/|\/control-store\.md$/
+  /^src\/(base\/io|cluster\/(control|feed\/(client|kafka|server)))\/|^sim\/(net|control)\/|\/control-store\.md$/
 
 /** White space, which may continue a comment on the next line. */
 const SPACE = String.raw`\s+(?:(?:\*|//) +)?`

@@ -4,19 +4,20 @@
  */
 import { globSync, readFileSync } from 'node:fs'
 import { LONG_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
+import { moduleOf } from './layers.ts'
 
 /** `npm test` runs `unit` and then `smoke`. CI runs every tier but `long`. */
 export const TIERS = ['unit', 'smoke', 'e2e', 'conformance', 'long'] as const
 export type Tier = (typeof TIERS)[number]
 
 /** These tests use real I/O, or change the state of their process. */
-const ISOLATED = /^src\/(io\/node|store\/lmdb|telemetry\/node|runtime\/wasm)\b/
+const ISOLATED = /^src\/(base\/(io|telemetry)\/node|store\/lmdb|service\/runtime\/wasm)\b/
 /**
  * Real timers and sockets; a top-level hook, which would run for the tests of every file in the process; or a
  * `describe`, which needs the tracking that a shared process turns off (test-process.ts).
  */
 const NEEDS_OWN_PROCESS =
-  /'node:timers|\bset(Timeout|Interval)\(|'#io\/node\/(clock|net|http)|^(test\.)?(before|after|describe|suite)(Each)?\(/m
+  /'node:timers|\bset(Timeout|Interval)\(|'#base\/io\/node\/(clock|net|http)|^(test\.)?(before|after|describe|suite)(Each)?\(/m
 
 /** Returns the tier of a test file. @param file a path relative to the repository root */
 export function tierOf(file: string): Tier {
@@ -34,7 +35,7 @@ export function filesOf(tier: Tier): string[] {
 }
 
 /**
- * Splits files into groups that each run in one process. The unit tests of a top-level folder share a process,
+ * Splits files into groups that each run in one process. The unit tests of a module (layers.ts) share a process,
  * because loading the same modules for every file would cost nearly as much CPU as the tests themselves.
  */
 export function processGroups(files: readonly string[]): string[][] {
@@ -44,5 +45,5 @@ export function processGroups(files: readonly string[]): string[][] {
 function groupOf(file: string): string {
   const canShare =
     tierOf(file) === 'unit' && !ISOLATED.test(file) && !NEEDS_OWN_PROCESS.test(readFileSync(file, 'utf8'))
-  return canShare ? file.split('/', file.startsWith('src/') ? 2 : 1).join('/') : file
+  return canShare ? moduleOf(file) : file
 }

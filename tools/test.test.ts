@@ -8,7 +8,7 @@ import test from 'node:test'
 /** Runs the runner in a temporary project whose files, all in src/base/lib, share a process. */
 function runTests(files: Readonly<Record<string, string>>, env: NodeJS.ProcessEnv = {}) {
   using project = mkdtempDisposableSync(join(tmpdir(), 'drover-runner-'))
-  const dir = join(project.path, 'src', 'lib')
+  const dir = join(project.path, 'src', 'base', 'lib')
   mkdirSync(dir, { recursive: true })
   for (const [name, body] of Object.entries(files))
     writeFileSync(join(dir, `${name}.test.ts`), `import test from 'node:test'\n${body}`)
@@ -70,7 +70,7 @@ test('the runner fails the file that leaves a rejection unhandled in a shared pr
     a: "test('floats', () => { Promise.reject(new Error('unheard')); return new Promise(setImmediate) })",
     b: "test('passes', () => {})",
   })
-  assert.match(stdout, /Failures:\nFAILED src\/lib\/a.test.ts.*unheard.*\n1 passed, 1 failed/s)
+  assert.match(stdout, /Failures:\nFAILED src\/base\/lib\/a.test.ts.*unheard.*\n1 passed, 1 failed/s)
   assert.equal(status, 1)
 })
 

@@ -56,7 +56,7 @@ async function startIdleCluster(replicas?: number) {
 /** Returns the file outside `src/base/io/` that is calling the clock, and whether it is waiting for a shared tick. */
 function findCaller(): { readonly file: string; readonly isTick: boolean } {
   const files = new Error().stack?.match(/(?<=\/src\/)[\w/-]+\.ts|(?<!test)\/sim\/(?!world)/g) ?? []
-  const file = files.find((one) => !/^io\/(ticks|pauses)/.test(one)) ?? ''
+  const file = files.find((one) => !/^base\/io\/(ticks|pauses)/.test(one)) ?? ''
   return { file, isTick: files[0] === 'base/io/ticks.ts' }
 }
 

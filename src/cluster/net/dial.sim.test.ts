@@ -69,16 +69,16 @@ async function rig(t: TestContext, { roundTripMs = 0, wrap = (transport: Transpo
 }
 
 test('no other file opens a connection between Drover processes', () => {
-  const root = join(import.meta.dirname, '..')
+  const root = join(import.meta.dirname, '..', '..')
   const callers = globSync('**/*.ts', { cwd: root }).filter(
     (path) =>
-      !/\.(test|contract)\.ts$|testing|^(sim|devp2p)/.test(path) &&
+      !/\.(test|contract)\.ts$|testing|devp2p/.test(path) &&
       /[tT]ransport(For\(\w*\))?\s*\.connect\(|(?<!function )initiateHandshake\(/.test(
         readFileSync(join(root, path), 'utf8'),
       ),
   )
   // The first only wraps the transport that the second uses.
-  assert.deepEqual(callers.sort(), [join('net', 'dial.ts'), join('runtime', 'tls.ts')])
+  assert.deepEqual(callers.sort(), [join('cluster', 'net', 'dial.ts'), join('service', 'runtime', 'tls.ts')])
 })
 
 test('a connection that has died silently is replaced if a new one works', async (t) => {

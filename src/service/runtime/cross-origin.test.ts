@@ -91,7 +91,7 @@ test('a listener allows only the origins that it declares', async (t) => {
 })
 
 test('only httpServerFor creates an HTTP server, so no listener can skip the checks', () => {
-  const cwd = join(import.meta.dirname, '..')
+  const cwd = join(import.meta.dirname, '..', '..')
   const creators = globSync('**/*.ts', { cwd, exclude: ['**/*.test.ts', '**/testing/**'] }).filter((path) => {
     const source = readFileSync(join(cwd, path), 'utf8')
     return (

@@ -9,8 +9,11 @@ export const INCOMPATIBLE =
 
 /** Lists the formats of which the checkout and this one have no version in common. */
 export async function incompatibleFormats(project: string): Promise<string[]> {
-  const file = join(project, 'src', 'net', 'versions.ts')
-  const others: Record<string, ownVersions.Versions> = existsSync(file) ? await import(file) : {}
+  // Up to 0.2.0, the file was one folder higher.
+  const file = ['cluster/net', 'net']
+    .map((folder) => join(project, 'src', folder, 'versions.ts'))
+    .find(existsSync)
+  const others: Record<string, ownVersions.Versions> = file === undefined ? {} : await import(file)
   return Object.entries(ownVersions).flatMap(([name, own]) => {
     const other = others[name]
     if (typeof own !== 'object' || other === undefined || (own.from <= other.to && other.from <= own.to))

@@ -105,7 +105,7 @@ test('deltaBytes and deltaHash match the published test vectors', () => {
 
 test('the example in docs/internals/feed.md matches deltaBytes and deltaHash', () => {
   const text = readFileSync(
-    join(import.meta.dirname, '..', '..', '..', 'docs', 'internals', 'feed.md'),
+    join(import.meta.dirname, '..', '..', '..', '..', 'docs', 'internals', 'feed.md'),
     'utf8',
   )
   const [, example = ''] = text.split('### A worked example')
