@@ -9,7 +9,7 @@ import type { Cluster, Master } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { World } from '#sim/world/world.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {
@@ -18,7 +18,7 @@ export interface Checker {
   /** Called when a user receives a response whose headers name a block. */
   onResponse?(response: ResponseAtBlock): void
   /** Called after a replica commits a store transaction. */
-  onCommit?(replica: string, snapshot: Snapshot): void
+  onCommit?(replica: string, storeView: StoreView): void
   /** Called when a master has proven a block, if it keeps a local store or the chain has a fork. */
   onFrame?(proven: { readonly master: Master; readonly frame: Frame; readonly block: BuiltBlock }): void
   /** Called periodically during the run. */

@@ -11,7 +11,7 @@ import { resolveSelector, expectedValue } from '#sim/expected/state-query.ts'
 import type { ResponseItem, Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { startBlockOfStore } from './fetched-state.ts'
@@ -23,12 +23,12 @@ export function createExactChecker({ world, consensus, cluster }: CheckerDeps): 
   const fail = (what: string): void => world.violate('P1', what)
   const seen = new Map<string, string>()
   return {
-    onCommit(replica, snapshot) {
-      if (seen.get(replica) === snapshot.heads.head.hash) return
-      seen.set(replica, snapshot.heads.head.hash)
-      const head = consensus.block(snapshot.heads.head.hash)
+    onCommit(replica, storeView) {
+      if (seen.get(replica) === storeView.heads.head.hash) return
+      seen.set(replica, storeView.heads.head.hash)
+      const head = consensus.block(storeView.heads.head.hash)
       if (head === undefined) return fail(`${replica} is at a block that was never built`)
-      const difference = differenceAt(snapshot, head, consensus.block)
+      const difference = differenceAt(storeView, head, consensus.block)
       if (difference !== undefined) fail(`${replica} at block ${head.number}: ${difference}`)
     },
     onResponse({ exchange, items, block }) {
@@ -40,11 +40,11 @@ export function createExactChecker({ world, consensus, cluster }: CheckerDeps): 
     },
     onEnd() {
       for (const { process, disk } of cluster.replicas) {
-        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
+        const storeView = openStore(disk.kv, { compress: noCompression }).view()
         const difference =
-          chainDifference(snapshot, consensus.canonical().head, consensus.block) ??
-          historyDifference(snapshot, cluster.horizonBlocks)
-        snapshot.release()
+          chainDifference(storeView, consensus.canonical().head, consensus.block) ??
+          historyDifference(storeView, cluster.horizonBlocks)
+        storeView.release()
         if (difference !== undefined) fail(`${process.name}: ${difference}`)
       }
     },
@@ -52,23 +52,23 @@ export function createExactChecker({ world, consensus, cluster }: CheckerDeps): 
 }
 
 function differenceAt(
-  snapshot: Snapshot,
+  storeView: StoreView,
   { number, model }: BuiltBlock,
   find: FindBlock,
 ): string | undefined {
-  if (snapshot.isInGap(number)) return undefined // responses at such a block are checked all the same
-  const first = snapshot.hasPartialState ? startBlockOfStore(snapshot, find)?.model : undefined
-  return stateDifference(snapshot.stateAt(number), model, first)
+  if (storeView.isInGap(number)) return undefined // responses at such a block are checked all the same
+  const first = storeView.hasPartialState ? startBlockOfStore(storeView, find)?.model : undefined
+  return stateDifference(storeView.stateAt(number), model, first)
 }
 
 /**
  * Compares every block that the replica retains with the canonical chain, and describes the first difference.
  */
-function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: FindBlock): string | undefined {
-  const from = Math.max(1, snapshot.chainFrom)
+function chainDifference(storeView: StoreView, head: BuiltBlock, find: FindBlock): string | undefined {
+  const from = Math.max(1, storeView.chainFrom)
   for (let at: BuiltBlock | undefined = head; at !== undefined && at.number >= from; at = at.parent) {
-    if (snapshot.hashAt(at.number) !== at.hash) return `block ${at.number} has the wrong hash`
-    const receipts = snapshot.receipts(at.number) ?? []
+    if (storeView.hashAt(at.number) !== at.hash) return `block ${at.number} has the wrong hash`
+    const receipts = storeView.receipts(at.number) ?? []
     if (receipts.length !== at.receipts.length) return `block ${at.number} has ${receipts.length} receipts`
     for (const [i, receipt] of at.receipts.entries()) {
       const actual = receipts[i]
@@ -79,11 +79,11 @@ function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: FindBlock):
         return `receipt ${i} of block ${at.number} differs`
     }
     const logs: string[] = []
-    snapshot.logs(at.number, (log) => logs.push(logText(copyLog(log))) > 0)
+    storeView.logs(at.number, (log) => logs.push(logText(copyLog(log))) > 0)
     const expected = at.receipts.flatMap((receipt) => receipt.logs.map(logText))
     if (logs.join() !== expected.join()) return `the logs of block ${at.number} differ`
-    if (at.number < snapshot.historyFrom) continue
-    const difference = differenceAt(snapshot, at, find)
+    if (at.number < storeView.historyFrom) continue
+    const difference = differenceAt(storeView, at, find)
     if (difference !== undefined) return `at block ${at.number}: ${difference}`
   }
   return undefined
@@ -94,7 +94,7 @@ function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: FindBlock):
  * historical reads require.
  */
 function historyDifference(
-  { heads, headersFrom, historyFrom }: Snapshot,
+  { heads, headersFrom, historyFrom }: StoreView,
   horizonBlocks: number,
 ): string | undefined {
   const expected = Math.max(headersFrom, Math.min(heads.head.number - horizonBlocks, heads.finalized.number))

@@ -6,7 +6,7 @@
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { openReadonlyBaseStore } from '#store/base-state/base.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { baseView } from '#store/testing/base-view.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { stateAvailabilityOf } from '#sim/expected/state-availability.ts'
@@ -29,9 +29,9 @@ export function createFetchedStateChecker(deps: CheckerDeps): FetchedStateChecke
   let reads = 0
   for (const { process, disk, base } of cluster.replicas)
     base.onCommit(() => {
-      const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
-      const first = startBlockOfStore(snapshot, consensus.block)
-      snapshot.release()
+      const storeView = openStore(disk.kv, { compress: noCompression }).view()
+      const first = startBlockOfStore(storeView, consensus.block)
+      storeView.release()
       if (first === undefined) return
       const reader = openReadonlyBaseStore(base.kv).reader(first.hash)
       const difference = stateDifference(baseView(reader), first.model, first.model)
@@ -62,7 +62,7 @@ function isUnchanged(query: StateQuery, first: BuiltBlock, last: BuiltBlock): bo
 
 /** Returns the block at which the store was initialized, whether or not the store has that block's state. */
 export function startBlockOfStore(
-  { hashAt, headersFrom }: Pick<Snapshot, 'hashAt' | 'headersFrom'>,
+  { hashAt, headersFrom }: Pick<StoreView, 'hashAt' | 'headersFrom'>,
   find: CheckerDeps['consensus']['block'],
 ): BuiltBlock | undefined {
   return find(hashAt(headersFrom) ?? '')

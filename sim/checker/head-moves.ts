@@ -13,7 +13,7 @@ import { type ForkPlan, offersCompleteSource } from '#sim/fault/unknown-fork.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 /** After a source has failed or a gap, a master may be backing off from a block and from the node's P2P port. */
@@ -41,7 +41,7 @@ export function createHeadMovesChecker(deps: CheckerDeps, plan: ForkPlan): Check
   }
   const headOf = ({ disk }: Replica): BuiltBlock | undefined => {
     const store = openStore(disk.kv, { compress: noCompression })
-    return store.identity() && inSnapshot(store, ({ heads }) => consensus.block(heads.head.hash))
+    return store.identity() && withView(store, ({ heads }) => consensus.block(heads.head.hash))
   }
   /** Returns the node's first block above `head`, unless it is behind, or a gap has to be crossed first. */
   const nextBlock = (head: BuiltBlock, client: SimClient): BuiltBlock | undefined => {

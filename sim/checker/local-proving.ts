@@ -7,7 +7,7 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { type LocalStoreDisk, readLocalStore } from '#sim/cluster/local-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 export function createLocalProvingChecker(
@@ -19,12 +19,12 @@ export function createLocalProvingChecker(
     const store = readLocalStore(local)
     const { head } = consensus.canonical()
     // A trie has no state from before its build, to which a feed that has lost its tail may have gone back.
-    const provenFrom = store && inSnapshot(store, (snapshot) => snapshot.proofsFrom())
+    const provenFrom = store && withView(store, (storeView) => storeView.proofsFrom())
     if (canHeal) return store?.keepsTrie() === true && !(cluster.losesPower && (provenFrom ?? 0) > number)
     // Unless the node serves snap/1, a store is of no use for a block that cannot be executed.
     if (ancestorAt(head, number + 1)?.forked !== undefined) return false
     const isCanonical = ancestorAt(head, number)?.hash === hash
-    return isCanonical && !!store?.keepsTrie() && inSnapshot(store, ({ hashAt }) => hashAt(number) === hash)
+    return isCanonical && !!store?.keepsTrie() && withView(store, ({ hashAt }) => hashAt(number) === hash)
   }
   for (const { process, local } of cluster.masters) {
     if (local === undefined) continue

@@ -20,7 +20,7 @@ import { noopMeter } from '#sim/world/meter.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { comparable, type Dump, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -115,7 +115,7 @@ function commonRows(own: readonly string[], fresh: readonly string[]): readonly 
 }
 
 function startOf(kv: KeyValue): number {
-  return inSnapshot(openStore(kv, { compress: noCompression }), (snapshot) => snapshot.first().number)
+  return withView(openStore(kv, { compress: noCompression }), (storeView) => storeView.first().number)
 }
 
 function keyOf(row: string): string {

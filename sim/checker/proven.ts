@@ -18,7 +18,7 @@ import { withAlteredByte } from '#sim/client/offer.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
 
@@ -32,9 +32,9 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
     hasLied ||= cluster.clients.some(({ client }) => client.offer?.lie === 'nodes')
   }
   return {
-    onCommit(replica, snapshot) {
-      const { head } = snapshot.heads
-      const root = snapshot.proofsAt(head.number)?.stateRoot()
+    onCommit(replica, storeView) {
+      const { head } = storeView.heads
+      const root = storeView.proofsAt(head.number)?.stateRoot()
       const block = consensus.block(head.hash)
       if (root !== undefined && block !== undefined && !equalBytes(root, block.header.stateRoot))
         fail(`the trie of ${replica} at block ${head.number} has root ${toHex(root)}`)
@@ -63,9 +63,9 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
     onEnd() {
       for (const { process, disk, trie } of cluster.replicas) {
         if (!trie) continue
-        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
-        const difference = historyDifference(snapshot, consensus.canonical().head)
-        snapshot.release()
+        const storeView = openStore(disk.kv, { compress: noCompression }).view()
+        const difference = historyDifference(storeView, consensus.canonical().head)
+        storeView.release()
         if (difference !== undefined) fail(`${process.name}: ${difference}`)
       }
     },
@@ -75,21 +75,21 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
 /**
  * Verifies the state root and proofs of every block whose state is retained, and describes the first failure.
  */
-function historyDifference(snapshot: Snapshot, head: BuiltBlock): string | undefined {
+function historyDifference(storeView: StoreView, head: BuiltBlock): string | undefined {
   for (
     let at: BuiltBlock | undefined = head;
-    at !== undefined && at.number >= snapshot.historyFrom;
+    at !== undefined && at.number >= storeView.historyFrom;
     at = at.parent
   ) {
     const block = at
-    const difference = failureOf(() => stateDifference(snapshot, block))
+    const difference = failureOf(() => stateDifference(storeView, block))
     if (difference !== undefined) return `at block ${at.number}: ${difference}`
   }
   return undefined
 }
 
-function stateDifference(snapshot: Snapshot, block: BuiltBlock): string | undefined {
-  const proofs = snapshot.proofsAt(block.number)
+function stateDifference(storeView: StoreView, block: BuiltBlock): string | undefined {
+  const proofs = storeView.proofsAt(block.number)
   if (proofs === undefined) return 'the store has no trie'
   const { stateRoot } = block.header
   if (!equalBytes(proofs.stateRoot(), stateRoot)) return `the root is ${toHex(proofs.stateRoot())}`

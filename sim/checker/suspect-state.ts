@@ -9,7 +9,7 @@ import type { Gateway } from '#gateway/gateway.ts'
 import { FORGED_ADDRESS, firstForgedBlock } from '#sim/fault/dishonest-master.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 const READ = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [toHex(FORGED_ADDRESS), 'latest'] }
@@ -51,7 +51,7 @@ export function createSuspectStateChecker({ world, cluster }: CheckerDeps): Chec
       for (const { process, local } of cluster.masters) {
         const store = local?.files && openStore(local.files.store.kv, { compress: noCompression })
         if (store?.identity() === undefined || cluster.isAttached) continue
-        const number = inSnapshot(store, firstForgedBlock)
+        const number = withView(store, firstForgedBlock)
         if (number !== undefined) fail(`the trie of ${process.name} has a forged account at block ${number}`)
       }
     },

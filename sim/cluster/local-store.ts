@@ -28,8 +28,8 @@ import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-s
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
@@ -117,11 +117,11 @@ export function hostLocalStore(
     openStore() {
       const store = readLocalStore(local) as Store
       const { files } = local
-      const snapshot = (): Snapshot => {
+      const view = (): StoreView => {
         assert(local.files === files, 'a store is closed before it is deleted')
-        return local.isCorrupt ? corrupted(store.snapshot()) : store.snapshot()
+        return local.isCorrupt ? corrupted(store.view()) : store.view()
       }
-      return { store: { snapshot }, close() {} }
+      return { store: { view }, close() {} }
     },
   }
 }
@@ -190,7 +190,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     for (; ; await clock.sleep(STEP_MS, signal)) {
       if (local.isCrashing) throw new Fault('thread/failed', 'the thread has crashed')
       if (!sharedStatus.isReady() || deps.genesis !== undefined) continue
-      inSnapshot(store, (snapshot) => copyState(snapshot, copy, deps.consensus))
+      withView(store, (storeView) => copyState(storeView, copy, deps.consensus))
       if (!store.keepsTrie()) store.buildTrie(LEAVES_PER_STEP)
     }
   })
@@ -214,10 +214,10 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
 }
 
 /** Writes the whole state at the store's head, unless the store has a valid copy. */
-function copyState(snapshot: Snapshot, copy: KeyValue, consensus: Consensus): void {
-  const block = consensus.block(snapshot.heads.head.hash)
-  if (block === undefined || snapshot.catchingUpTo !== undefined || snapshot.stateSyncMarker()) return
-  if (snapshot.isInGap(block.number)) return
+function copyState(storeView: StoreView, copy: KeyValue, consensus: Consensus): void {
+  const block = consensus.block(storeView.heads.head.hash)
+  if (block === undefined || storeView.catchingUpTo !== undefined || storeView.stateSyncMarker()) return
+  if (storeView.isInGap(block.number)) return
   const { accounts, slots } = block.state.contents()
   const entries: Entry[] = [
     ...accounts.flatMap(({ address, after }) =>
@@ -235,18 +235,18 @@ function copyState(snapshot: Snapshot, copy: KeyValue, consensus: Consensus): vo
       value: encodeSlot(value),
     })),
   ]
-  resetSyncedState(copy, snapshot.first())
+  resetSyncedState(copy, storeView.first())
   addCodes(copy, [...block.state.codes.values()])
   const range = { from: FIRST_KEY, to: END_KEY, entries: entries.toSorted(compareEntries) }
-  addRange(copy, range, { readAt: snapshot.heads.head, secondsLeft: 0 })
+  addRange(copy, range, { readAt: storeView.heads.head, secondsLeft: 0 })
 }
 
-function corrupted(snapshot: Snapshot): Snapshot {
+function corrupted(storeView: StoreView): StoreView {
   return {
-    ...snapshot,
-    trieRows: (number) => (snapshot.heads.head.number % 2 === 1 ? NO_ROWS : snapshot.trieRows(number)),
+    ...storeView,
+    trieRows: (number) => (storeView.heads.head.number % 2 === 1 ? NO_ROWS : storeView.trieRows(number)),
     stateAt(number) {
-      const state = snapshot.stateAt(number)
+      const state = storeView.stateAt(number)
       return {
         account(address, out) {
           const found = state.account(address, out)

@@ -12,7 +12,7 @@ import { toEncodedFrame } from '#master/execute/shared.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Prover } from '#master/prove/prover.ts'
 
 /** Address of the forged account. No block touches it. */
@@ -81,9 +81,9 @@ function withForgedAccount(frame: Frame): Frame {
 }
 
 /** Returns the number of the lowest retained block whose state contains the forged account. */
-export function firstForgedBlock(snapshot: Snapshot): number | undefined {
+export function firstForgedBlock(storeView: StoreView): number | undefined {
   const account = new Uint8Array(ACCOUNT_BYTES)
-  for (let number = snapshot.historyFrom; number <= snapshot.heads.head.number; number++)
-    if (snapshot.stateAt(number).account(FORGED_ADDRESS, account) === Lookup.found) return number
+  for (let number = storeView.historyFrom; number <= storeView.heads.head.number; number++)
+    if (storeView.stateAt(number).account(FORGED_ADDRESS, account) === Lookup.found) return number
   return undefined
 }

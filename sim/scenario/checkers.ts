@@ -120,11 +120,11 @@ export function createCheckers(
         [store, isInitialized] = [openStore(disk.kv, { compress: noCompression }), false]
       isInitialized ||= store.identity() !== undefined
       if (!isInitialized) return
-      const snapshot = store.snapshot()
+      const storeView = store.view()
       // A replica that is still catching up serves nothing, so its state is not checked.
-      const isServed = snapshot.position > 0 && snapshot.catchingUpTo === undefined
-      if (isServed) for (const checker of checkers) checker.onCommit?.(process.name, snapshot)
-      snapshot.release()
+      const isServed = storeView.position > 0 && storeView.catchingUpTo === undefined
+      if (isServed) for (const checker of checkers) checker.onCommit?.(process.name, storeView)
+      storeView.release()
     })
   }
   const availability = stateAvailabilityOf(deps)

@@ -15,9 +15,9 @@ export function findUnconverged(cluster: Cluster, consensus: Consensus): string 
   for (const { process, disk } of cluster.replicas) {
     const store = openStore(disk.kv, { compress: noCompression })
     if (store.identity() === undefined) return `${process.name} has no store`
-    const snapshot = store.snapshot()
-    const { heads } = snapshot
-    snapshot.release()
+    const storeView = store.view()
+    const { heads } = storeView
+    storeView.release()
     if (heads.head.hash !== head.hash) return `${process.name} is at block ${heads.head.number}`
     // A master that was disconnected when the safe block moved back keeps the higher one (docs/decisions/0006).
     const isSafe =
@@ -51,7 +51,7 @@ export function hasNonCanonicalHead({ replicas }: Cluster, consensus: Consensus)
   return replicas.some(({ disk }) => {
     const store = openStore(disk.kv, { compress: noCompression })
     if (store.identity() === undefined) return false
-    const { heads, release } = store.snapshot()
+    const { heads, release } = store.view()
     release()
     return ancestorAt(consensus.canonical().head, heads.head.number)?.hash !== heads.head.hash
   })

@@ -90,9 +90,9 @@ export function createStoreDisk(): StoreDisk {
 function isMidReorg(kv: KeyValue): boolean {
   const store = openStore(kv, { compress: noCompression })
   if (store.identity() === undefined) return false
-  const snapshot = store.snapshot()
-  snapshot.release()
-  return snapshot.catchingUpTo !== undefined
+  const storeView = store.view()
+  storeView.release()
+  return storeView.catchingUpTo !== undefined
 }
 
 function kill(incarnation: Incarnation, when: string): never {

@@ -15,7 +15,7 @@ import type { Replica } from '#sim/cluster/cluster.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 
 interface Log {
   readonly blockHash: BlockHash
@@ -97,7 +97,7 @@ export function storesBlock({ disk }: Replica, block: BuiltBlock): boolean {
   const store = openStore(disk.kv, { compress: noCompression })
   return (
     store.identity() !== undefined &&
-    inSnapshot(
+    withView(
       store,
       (at) => at.numberOf(block.hash) ?? at.side(fromHex(block.hash)) ?? removedFrame(at, block.hash),
     ) !== undefined

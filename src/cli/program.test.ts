@@ -59,7 +59,7 @@ test('every command shows examples and at most 15 options, and the rest with --h
   }
 })
 
-test('there are at most 39 commands, and at most 168 options apart from limits', () => {
+test('there are at most 38 commands, and at most 167 options apart from limits', () => {
   // An option counts once, whichever commands take it and whatever its key in the cluster file is.
   const tables = [
     ...commands.map(({ options }) => options),
@@ -74,8 +74,8 @@ test('there are at most 39 commands, and at most 168 options apart from limits',
   ]
   const limits = specs.flatMap(({ flag, over }) => (over === undefined ? [] : flag))
   const { size } = new Set(specs.map(({ flag }) => flag).filter((flag) => !limits.includes(flag)))
-  assert.ok(size <= 168, `${size} options: derive the new one, make it a constant, or remove another`)
-  assert.ok(registry.length <= 39, `${registry.length} commands: extend an existing one, or remove another`)
+  assert.ok(size <= 167, `${size} options: derive the new one, make it a constant, or remove another`)
+  assert.ok(registry.length <= 38, `${registry.length} commands: extend an existing one, or remove another`)
 })
 
 test('a command reads the default cluster file unless it starts a member or needs no cluster', () => {

@@ -244,8 +244,8 @@ test('many calls can wait for their receipts at once, and replicas can distingui
   const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
   const clients = new Set<unknown>()
   for (const replica of replicas)
-    replica.respond = (_, { client }) => {
-      clients.add(client)
+    replica.respond = (_, { callerKey }) => {
+      clients.add(callerKey)
       return { batch: false, items: [{ kind: 'responded', json: '{"result":null}' }] }
     }
   const body = `{"jsonrpc":"2.0","id":1,"method":"eth_sendRawTransactionSync","params":["${RAW}",100]}`

@@ -12,7 +12,7 @@
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import type { ForkTracker } from './sync/commit/fork-schedule.ts'
 import type { Applier, ApplierDeps } from './sync/follow/applier.ts'
@@ -71,7 +71,7 @@ export async function runApplier(
     pace() {
       const isDevNode = applier?.followsDevNode()
       if (isDevNode === undefined) return undefined
-      return inSnapshot(store, (snapshot) => readChainPace(snapshot, { isDevNode }))
+      return withView(store, (storeView) => readChainPace(storeView, { isDevNode }))
     },
     position: () => applier?.position(),
     feed: () => current,

@@ -8,10 +8,10 @@ import type { Log } from '#ethereum/chain/transaction/receipt.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { bigintTo, fromHex, toHex } from '#base/lib/bytes.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
-import { branchSnapshot } from './branch-view.ts'
+import { branchView } from './branch-view.ts'
 import { openStore } from './open-store.ts'
 import { Tag, withTag } from './rows/rows.ts'
-import type { Snapshot } from './store-view.ts'
+import type { StoreView } from './store-view.ts'
 import type { Store } from './store.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from './testing/frame-builder.ts'
 import { memoryKeyValue } from './testing/memory-key-value.ts'
@@ -62,7 +62,7 @@ function blockOf({ balances, values, cleared, logs }: Plan, extra: string): Next
   }
 }
 
-test('branchSnapshot returns the same data as a store in which the branch is canonical', () => {
+test('branchView returns the same data as a store in which the branch is canonical', () => {
   fc.assert(
     fc.property(plans, plans, plans, (common, branch, chain) => {
       const builder = createChainBuilder()
@@ -83,50 +83,50 @@ test('branchSnapshot returns the same data as a store in which the branch is can
       const sideChain = grown(branch, 'beside')
       apply(store, [...shared, ...grown(chain, 'chain')])
       apply(reference, [...shared, ...sideChain])
-      const [snapshot, twin] = [store.snapshot(), reference.snapshot()]
+      const [storeView, twin] = [store.view(), reference.view()]
       const last = leaves.block.header.number + branch.length
-      assert.deepEqual(dumpSnapshot(branchSnapshot(snapshot, sideChain), last), dumpSnapshot(twin, last))
-      snapshot.release()
+      assert.deepEqual(dumpView(branchView(storeView, sideChain), last), dumpView(twin, last))
+      storeView.release()
       twin.release()
     }),
   )
 })
 
 /**
- * Collects all data of a snapshot up to block `last`, and for a few blocks above it, which must not exist.
+ * Collects all data of a view up to block `last`, and for a few blocks above it, which must not exist.
  */
-function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
+function dumpView(storeView: StoreView, last: number): unknown {
   return Array.from({ length: last + 3 }, (_, number) => {
-    const hash = snapshot.hashAt(number)
+    const hash = storeView.hashAt(number)
     const logs: unknown[] = []
-    snapshot.logs(number, (log) => {
+    storeView.logs(number, (log) => {
       const { bytes, dataTo, addressAt, topicsAt, topicCount, dataAt, logIndex, transactionIndex } = log
       const row = toHex(bytes.subarray(0, dataTo))
       logs.push({ addressAt, topicsAt, topicCount, dataAt, logIndex, transactionIndex, row })
       return true
     })
-    const { transactionHash, ...context } = snapshot.logContext(number) ?? {}
+    const { transactionHash, ...context } = storeView.logContext(number) ?? {}
     return {
       hash,
       logContext: context,
       logs,
-      hashes: snapshot.transactionHashes(number),
+      hashes: storeView.transactionHashes(number),
       first: transactionHash?.(0),
-      header: snapshot.header(number),
-      number: hash && snapshot.numberOf(hash),
-      block: snapshot.block(number),
-      raw: snapshot.rawBlock(number),
-      summary: snapshot.blockSummary(number),
-      receipts: snapshot.receipts(number),
-      receiptList: snapshot.receiptList(number),
-      state: number > last ? undefined : stateAt(snapshot, number),
-      preimages: number > last || number === 0 ? undefined : snapshot.changedBy(number).preimages,
+      header: storeView.header(number),
+      number: hash && storeView.numberOf(hash),
+      block: storeView.block(number),
+      raw: storeView.rawBlock(number),
+      summary: storeView.blockSummary(number),
+      receipts: storeView.receipts(number),
+      receiptList: storeView.receiptList(number),
+      state: number > last ? undefined : stateAt(storeView, number),
+      preimages: number > last || number === 0 ? undefined : storeView.changedBy(number).preimages,
     }
   })
 }
 
-function stateAt(snapshot: Snapshot, number: number): unknown {
-  const view = snapshot.stateAt(number)
+function stateAt(storeView: StoreView, number: number): unknown {
+  const view = storeView.stateAt(number)
   const out = new Uint8Array(ACCOUNT_BYTES)
   const word = new Uint8Array(32)
   return [
@@ -135,9 +135,9 @@ function stateAt(snapshot: Snapshot, number: number): unknown {
       view.slot(ADDRESSES[0] as Uint8Array, key, word)
       return toHex(word)
     }),
-    ADDRESSES.map((address) => snapshot.valueAt(number, withTag(Tag.account, transientAccountKey(address)))),
+    ADDRESSES.map((address) => storeView.valueAt(number, withTag(Tag.account, transientAccountKey(address)))),
     KEYS.map((key) =>
-      snapshot.valueAt(number, withTag(Tag.slot, transientSlotKey(ADDRESSES[0] as Uint8Array, key))),
+      storeView.valueAt(number, withTag(Tag.slot, transientSlotKey(ADDRESSES[0] as Uint8Array, key))),
     ),
     Array.from({ length: number + 1 }, (_, at) => [view.blockHash(at, word), toHex(word)]),
   ]

@@ -1,5 +1,5 @@
 /**
- * Presents a non-canonical branch as a store snapshot. Blocks up to the fork point come from a snapshot of
+ * Presents a non-canonical branch as a store view. Blocks up to the fork point come from a view of
  * the canonical chain, and the branch's own blocks come from memory.
  */
 import type { Address, BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -22,7 +22,7 @@ import { ACCOUNT_KEY_BYTES, accountIn, Tag, withTag } from './rows/rows.ts'
 import { blockSize } from './rows/block-size.ts'
 import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
-import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './store-view.ts'
+import type { ChangedKeys, RawBlock, StoreView, StoredLog, StoredReceipt } from './store-view.ts'
 import { summaryOf } from './stored-block.ts'
 import { proofsOf } from './trie/proofs.ts'
 
@@ -30,18 +30,18 @@ const TOPIC_BYTES = 32
 const ADDRESS_BYTES = 20
 
 /**
- * Creates a snapshot whose chain ends with the blocks of `frames`.
+ * Creates a view whose chain ends with the blocks of `frames`.
  *
  * @param frames at least one frame, each the parent of the next; the first one's parent must be canonical in
- *   `snapshot`
+ *   `storeView`
  * @param pace called before each branch block that is applied to a state or trie
  */
-export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pace: Pace = unpaced): Snapshot {
+export function branchView(storeView: StoreView, frames: readonly Frame[], pace: Pace = unpaced): StoreView {
   const [first] = frames
   assert(first !== undefined, 'a branch must have at least one block')
   const from = first.block.header.number
   assert(
-    snapshot.hashAt(from - 1) === first.block.header.parentHash,
+    storeView.hashAt(from - 1) === first.block.header.parentHash,
     'the parent of a branch must be canonical',
   )
   const head: BlockRef = refOf((frames.at(-1) as Frame).block.header)
@@ -50,38 +50,38 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   )
   const at = createReadAt(frames, from)
   const hashAt = (number: number): BlockHash | undefined =>
-    at(number, ({ block }) => block.header.hash, snapshot.hashAt)
+    at(number, ({ block }) => block.header.hash, storeView.hashAt)
   const framesTo = (number: number): readonly Frame[] => frames.slice(0, Math.max(0, number - from + 1))
   return {
-    ...snapshot,
+    ...storeView,
     isSideChain: true,
     // Every state of the branch is built on the state at the fork point.
-    historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
-    heads: { ...snapshot.heads, head },
+    historyFrom: from - 1 < storeView.historyFrom ? head.number + 1 : storeView.historyFrom,
+    heads: { ...storeView.heads, head },
     hashAt,
     header: (number) =>
       at(
         number,
         ({ block }) => block.header,
-        (n) => snapshot.header(n),
+        (n) => storeView.header(n),
       ),
     numberOf(hash) {
-      const number = numbers.get(hash) ?? snapshot.numberOf(hash)
+      const number = numbers.get(hash) ?? storeView.numberOf(hash)
       return number !== undefined && hashAt(number) === hash ? number : undefined
     },
     stateAt(number) {
       return number < from
-        ? snapshot.stateAt(number)
-        : stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+        ? storeView.stateAt(number)
+        : stateAfter(storeView.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
     },
     isInGap: (number) =>
-      number < from ? snapshot.isInGap(number) : frames[number - from]?.level === 'healing',
-    provenance: (number) => (number < from ? snapshot.provenance(number) : frames[number - from]),
+      number < from ? storeView.isInGap(number) : frames[number - from]?.level === 'healing',
+    provenance: (number) => (number < from ? storeView.provenance(number) : frames[number - from]),
     changedBy: (number) =>
       at(
         number,
         ({ delta }) => keysOf(delta),
-        (n) => snapshot.changedBy(n),
+        (n) => storeView.changedBy(n),
       ) ?? NO_CHANGES,
     valueAt(number, tagged) {
       for (const { delta } of framesTo(number).toReversed()) {
@@ -89,15 +89,15 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         if (value !== undefined) return value
       }
       const later = frames.slice(framesTo(number).length)
-      return snapshot.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
+      return storeView.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
     },
     plainSlots: (range) =>
       firstSlots(
-        [...snapshot.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],
+        [...storeView.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],
         range,
       ),
     hasHashOnlySlots: (account, number) =>
-      snapshot.hasHashOnlySlots(account, Math.min(number, from - 1)) ||
+      storeView.hasHashOnlySlots(account, Math.min(number, from - 1)) ||
       framesTo(number).some(
         ({ delta }) => !delta.preimages && rowOf(delta.slots.accountHashes, account) !== undefined,
       ),
@@ -106,21 +106,21 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
       return rows && proofsOf(rows)
     },
     trieRows(number = head.number, readPace = pace) {
-      const below = snapshot.trieRows(Math.min(number, from - 1), readPace)
+      const below = storeView.trieRows(Math.min(number, from - 1), readPace)
       if (below === undefined || number < from) return below
       return trieOf(below, frames.slice(0, number - from + 1), pace)
     },
-    ...blockReaders(snapshot, at),
-    ...receiptReaders(snapshot, at),
+    ...blockReaders(storeView, at),
+    ...receiptReaders(storeView, at),
     transaction(hash) {
       for (const { block } of frames) {
         const index = block.transactions.findIndex((one) => equalBytes(one.hash, hash))
         if (index >= 0) return { number: block.header.number, index }
       }
-      const found = snapshot.transaction(hash)
+      const found = storeView.transaction(hash)
       return found !== undefined && found.number < from ? found : undefined
     },
-    indexed: Math.min(snapshot.indexed, from - 1),
+    indexed: Math.min(storeView.indexed, from - 1),
   }
 }
 
@@ -143,34 +143,34 @@ function createReadAt(frames: readonly Frame[], from: number): ReadAt {
   }
 }
 
-/** The snapshot's methods for block bodies. */
-function blockReaders(snapshot: Snapshot, at: ReadAt) {
+/** The view's methods for block bodies. */
+function blockReaders(storeView: StoreView, at: ReadAt) {
   return {
     block: (number) =>
       at(
         number,
         ({ block }) => ({ ...block, size: rawOf(block).size }),
-        (n) => snapshot.block(n),
+        (n) => storeView.block(n),
       ),
     blockFrame: (number) =>
       at<BlockFrame>(
         number,
         (frame) => frame,
-        (n) => snapshot.blockFrame(n),
+        (n) => storeView.blockFrame(n),
       ),
     isWithoutRules: (number) =>
       at(
         number,
         ({ withoutRules }) => withoutRules === true,
-        (n) => snapshot.isWithoutRules(n),
+        (n) => storeView.isWithoutRules(n),
       ) ?? false,
-    annex: (number) => at(number, blockAnnexOf, (n) => snapshot.annex(n)),
-    rawBlock: (number, header) => at(number, annexedRawOf, (n) => snapshot.rawBlock(n, header)),
+    annex: (number) => at(number, blockAnnexOf, (n) => storeView.annex(n)),
+    rawBlock: (number, header) => at(number, annexedRawOf, (n) => storeView.rawBlock(n, header)),
     blockSummary: (number) =>
       at(
         number,
         ({ block }) => summaryOf(rawOf(block)),
-        (n) => snapshot.blockSummary(n),
+        (n) => storeView.blockSummary(n),
       ),
     visitTransactions: (number, visit) =>
       at(
@@ -179,19 +179,19 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
           transactions.forEach(({ raw }, i) =>
             visit(concatBytes(senders[i] as Address, raw), ADDRESS_BYTES, 0),
           ),
-        (n) => snapshot.visitTransactions(n, visit),
+        (n) => storeView.visitTransactions(n, visit),
       ),
     transactionGroup: (number, group) =>
       at(
         number,
         (frame) => groupOf(annexedRawOf(frame), group),
-        (n) => snapshot.transactionGroup(n, group),
+        (n) => storeView.transactionGroup(n, group),
       ),
     transactionHashes: (number) =>
       at(
         number,
         ({ block }) => concatBytes(...block.transactions.map(({ hash }) => hash)),
-        (n) => snapshot.transactionHashes(n),
+        (n) => storeView.transactionHashes(n),
       ),
     logContext: (number) =>
       at(
@@ -203,20 +203,20 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
           changes: clientJson,
           transactionHash: (index: number) => transactions[index]?.hash,
         }),
-        (n) => snapshot.logContext(n),
+        (n) => storeView.logContext(n),
       ),
-  } satisfies Partial<Snapshot>
+  } satisfies Partial<StoreView>
 }
 
-/** The snapshot's methods for receipts and logs. */
-function receiptReaders(snapshot: Snapshot, at: ReadAt) {
+/** The view's methods for receipts and logs. */
+function receiptReaders(storeView: StoreView, at: ReadAt) {
   return {
-    receipts: (number, readPace) => at(number, receiptsOf, (n) => snapshot.receipts(n, readPace)),
+    receipts: (number, readPace) => at(number, receiptsOf, (n) => storeView.receipts(n, readPace)),
     gasUsed: (number) =>
       at(
         number,
         (frame) => receiptsOf(frame).map(({ gasUsed }) => Number(gasUsed)),
-        (n) => snapshot.gasUsed(n),
+        (n) => storeView.gasUsed(n),
       ),
     receiptList: (number) =>
       at(
@@ -226,21 +226,21 @@ function receiptReaders(snapshot: Snapshot, at: ReadAt) {
             frame.receipts,
             receiptsOf(frame).map(({ contractAddress }) => contractAddress),
           ),
-        (n) => snapshot.receiptList(n),
+        (n) => storeView.receiptList(n),
       ),
     receipt: (number, index) =>
       at(
         number,
         (frame) => receiptsOf(frame)[index] as StoredReceipt,
-        (n) => snapshot.receipt(n, index),
+        (n) => storeView.receipt(n, index),
       ),
     logs: (number, visit) =>
       at(
         number,
         (frame) => visitLogs(frame, visit),
-        (n) => snapshot.logs(n, visit),
+        (n) => storeView.logs(n, visit),
       ),
-  } satisfies Partial<Snapshot>
+  } satisfies Partial<StoreView>
 }
 
 const NO_CHANGES: ChangedKeys = { keys: [], cleared: [] }

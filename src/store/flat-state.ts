@@ -100,7 +100,7 @@ export function readValue(
   return (readLocal(tx, position, probe) ?? readBase(tx, position, probe, below))?.slice()
 }
 
-/** Implements `Snapshot.hasHashOnlySlots`. */
+/** Implements `StoreView.hasHashOnlySlots`. */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
   let seen = 0
   for (const hash of hashOnlySlots(tx, position, account))

@@ -1,6 +1,6 @@
 /**
  * Store metadata: the identity, stored as readable JSON, and the status. The status is one small row that
- * every commit rewrites, so opening a snapshot takes a single read.
+ * every commit rewrites, so opening a view takes a single read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'

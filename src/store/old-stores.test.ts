@@ -17,8 +17,8 @@ import { type KeyValue, reading, TABLES, type Table } from '#base/io/storage/key
 import { epochsOf, LogSearch } from './log-index/log-search.ts'
 import { IDENTITY_KEY, SCHEMA } from './meta.ts'
 import { getParts } from './parts.ts'
-import type { Snapshot } from './store-view.ts'
-import { inSnapshot, type Store } from './store.ts'
+import type { StoreView } from './store-view.ts'
+import { withView, type Store } from './store.ts'
 import { emptyStore } from './initialise.ts'
 import { openStore } from './open-store.ts'
 import { dumpRows } from './testing/dump.ts'
@@ -90,23 +90,23 @@ for (const name of readdirSync(FOLDER)) {
   test(`${name} opens, serves reads and accepts new blocks`, () => {
     const kv = load(readFileSync(new URL(name, FOLDER), 'utf8'))
     const store = openStore(kv, { compress: stored })
-    const snapshot = store.snapshot()
-    assert.equal(snapshot.heads.head.number, 3)
-    assert.equal(snapshot.position, 9)
+    const storeView = store.view()
+    assert.equal(storeView.heads.head.number, 3)
+    assert.equal(storeView.position, 9)
     assert.deepEqual(
-      [0, 1, 2, 3].map((number) => balanceAt(snapshot, number)),
+      [0, 1, 2, 3].map((number) => balanceAt(storeView, number)),
       [5n, 5n, 6n, 6n],
     )
     const word = new Uint8Array(32)
-    assert.equal(snapshot.stateAt(2).slot(CONTRACT, KEY, word), Lookup.found)
+    assert.equal(storeView.stateAt(2).slot(CONTRACT, KEY, word), Lookup.found)
     assert.equal(bigintFrom(word), 7n)
-    assert.equal(snapshot.stateAt(3).slot(CONTRACT, KEY, word), Lookup.absent)
-    assert.deepEqual(snapshot.stateAt(3).code(keccak256(CODE)), CODE)
-    assert.equal(snapshot.receipts(1)?.[0]?.logs.length, 1)
-    assert.equal(snapshot.indexed, 3)
-    const parent = snapshot.header(3)
-    assert.equal(toHex(snapshot.side(utf8('side')) ?? KEY), toHex(utf8('a frame')))
-    snapshot.release()
+    assert.equal(storeView.stateAt(3).slot(CONTRACT, KEY, word), Lookup.absent)
+    assert.deepEqual(storeView.stateAt(3).code(keccak256(CODE)), CODE)
+    assert.equal(storeView.receipts(1)?.[0]?.logs.length, 1)
+    assert.equal(storeView.indexed, 3)
+    const parent = storeView.header(3)
+    assert.equal(toHex(storeView.side(utf8('side')) ?? KEY), toHex(utf8('a frame')))
+    storeView.release()
     assert.ok(parent)
     const next = createChainBuilder().next({ parent: { header: parent } })
     store.commit((writer) => writer.apply(next))
@@ -142,7 +142,7 @@ for (const name of readdirSync(FOLDER)) {
   test(`${name} keeps its history and log index while newer rows are added and widened`, () => {
     const store = openStore(load(readFileSync(new URL(name, FOLDER), 'utf8')), { compress: stored })
     const chain = createChainBuilder()
-    let header = inSnapshot(store, (snapshot) => snapshot.header(3)) as Header
+    let header = withView(store, (storeView) => storeView.header(3)) as Header
     const balances = [5n, 5n, 6n, 6n]
     for (let number = 4; number <= 300; number++) {
       const logs = [[{ address: CONTRACT, topics: [], data: KEY }]]
@@ -159,25 +159,25 @@ for (const name of readdirSync(FOLDER)) {
       if (number % 20 !== 0) continue
       assert.equal(logsOfContract(store), number - 2)
       assert.deepEqual(
-        inSnapshot(store, (snapshot) => balances.map((_, at) => balanceAt(snapshot, at))),
+        withView(store, (storeView) => balances.map((_, at) => balanceAt(storeView, at))),
         balances,
       )
     }
   })
 }
 
-function balanceAt(snapshot: Snapshot, number: number): bigint {
+function balanceAt(storeView: StoreView, number: number): bigint {
   const out = new Uint8Array(72)
-  assert.equal(snapshot.stateAt(number).account(ALICE, out), Lookup.found)
+  assert.equal(storeView.stateAt(number).account(ALICE, out), Lookup.found)
   return bigintFrom(out.subarray(8, 40))
 }
 
 function logsOfContract(store: Store): number {
-  return inSnapshot(store, (snapshot) => {
+  return withView(store, (storeView) => {
     let count = 0
     const search = new LogSearch({ addresses: [CONTRACT], topics: [] })
-    for (const [from, to] of epochsOf(0, snapshot.indexed))
-      snapshot.indexedLogs(search, { from, to }, () => ++count > 0)
+    for (const [from, to] of epochsOf(0, storeView.indexed))
+      storeView.indexedLogs(search, { from, to }, () => ++count > 0)
     return count
   })
 }

@@ -47,14 +47,14 @@ test('a reorg is atomic: readers see either the old branch or the new one', () =
     writer.apply(a1)
     writer.apply(a2)
   })
-  const before = store.snapshot()
+  const before = store.view()
   store.commit((writer) => {
     assert.deepEqual(writer.undo(), a2)
     assert.deepEqual(writer.undo(), a1)
     writer.apply(b1)
     assert.equal(writer.head().hash, b1.block.header.hash)
   })
-  const after = store.snapshot()
+  const after = store.view()
   assert.equal(before.heads.head.hash, a2.block.header.hash)
   assert.equal(before.hashAt(1), a1.block.header.hash)
   assert.equal(after.heads.head.hash, b1.block.header.hash)
@@ -77,20 +77,20 @@ test('commit stores and replaces finality, fork-choice state and side-chain fram
     writer.putSide(utf8('a'), large)
     writer.putSide(utf8('a\0'), utf8('other'))
   })
-  const snapshot = store.snapshot()
-  assert.deepEqual(snapshot.heads, { head: ref, safe: ref, finalized: ref, verified: ref })
-  assert.equal(snapshot.position, 42)
-  assert.deepEqual(snapshot.machine(), large)
-  assert.deepEqual(snapshot.side(utf8('a')), large)
-  assert.deepEqual(snapshot.side(utf8('a\0')), utf8('other'))
-  snapshot.release()
+  const storeView = store.view()
+  assert.deepEqual(storeView.heads, { head: ref, safe: ref, finalized: ref, verified: ref })
+  assert.equal(storeView.position, 42)
+  assert.deepEqual(storeView.machine(), large)
+  assert.deepEqual(storeView.side(utf8('a')), large)
+  assert.deepEqual(storeView.side(utf8('a\0')), utf8('other'))
+  storeView.release()
   store.commit((writer) => {
     writer.setMachine(43, utf8('small'))
     writer.removeSide(utf8('a'))
     assert.equal(writer.side(utf8('a')), undefined)
     assert.deepEqual(writer.side(utf8('a\0')), utf8('other'))
   })
-  const later = store.snapshot()
+  const later = store.view()
   assert.deepEqual(later.machine(), utf8('small'))
   assert.equal(later.side(utf8('a')), undefined)
   later.release()
@@ -100,8 +100,8 @@ test('a stored receipt includes its gas used, first log index and contract addre
   const { store, builder } = started()
   const log = { address: makeAddress(1), topics: [], data: utf8('x') }
   store.commit((writer) => writer.apply(builder.next({ logs: [[log, log], [], [log]] })))
-  const snapshot = store.snapshot()
-  const receipts = snapshot.receipts(1) ?? []
+  const storeView = store.view()
+  const receipts = storeView.receipts(1) ?? []
   assert.deepEqual(
     receipts.map(({ gasUsed, firstLogIndex, logs }) => ({ gasUsed, firstLogIndex, logs: logs.length })),
     [
@@ -112,11 +112,11 @@ test('a stored receipt includes its gas used, first log index and contract addre
   )
   assert.equal(receipts[0]?.contractAddress?.length, 20)
   assert.equal(receipts[1]?.contractAddress, undefined)
-  assert.equal(snapshot.transactionHashes(1)?.length, 3 * 32)
-  snapshot.release()
+  assert.equal(storeView.transactionHashes(1)?.length, 3 * 32)
+  storeView.release()
 })
 
-test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', () => {
+test('StoreView.receipt agrees with StoreView.receipts for logs of any length', () => {
   const { store, builder } = started()
   const log = (bytes: number, topics: number) => ({
     address: makeAddress(bytes),
@@ -130,22 +130,22 @@ test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', ()
     [log(9, 2)],
   ]
   store.commit((writer) => writer.apply(builder.next({ logs })))
-  const snapshot = store.snapshot()
-  const all = snapshot.receipts(1) ?? []
+  const storeView = store.view()
+  const all = storeView.receipts(1) ?? []
   assert.deepEqual(
     all.map((receipt) => receipt.logs),
     logs,
   )
-  for (const [index, receipt] of all.entries()) assert.deepEqual(snapshot.receipt(1, index), receipt)
-  assert.equal(snapshot.receipt(1, all.length), undefined)
-  const context = snapshot.logContext(1)
-  assert.equal(context?.hash, snapshot.hashAt(1))
-  assert.equal(context?.timestamp, snapshot.header(1)?.timestamp)
+  for (const [index, receipt] of all.entries()) assert.deepEqual(storeView.receipt(1, index), receipt)
+  assert.equal(storeView.receipt(1, all.length), undefined)
+  const context = storeView.logContext(1)
+  assert.equal(context?.hash, storeView.hashAt(1))
+  assert.equal(context?.timestamp, storeView.header(1)?.timestamp)
   assert.deepEqual(
     concatBytes(...all.map((_, i) => context?.transactionHash(i) as Uint8Array)),
-    snapshot.transactionHashes(1),
+    storeView.transactionHashes(1),
   )
-  snapshot.release()
+  storeView.release()
 })
 
 test('transactions with the same hash prefix are both found, and undo removes only one', () => {
@@ -163,15 +163,15 @@ test('transactions with the same hash prefix are both found, and undo removes on
     writer.apply(first)
     writer.apply(alike)
   })
-  const snapshot = store.snapshot()
-  assert.deepEqual(snapshot.transaction(firstHash), {
+  const storeView = store.view()
+  assert.deepEqual(storeView.transaction(firstHash), {
     number: 1,
     index: 0,
   })
-  assert.deepEqual(snapshot.transaction(hash), { number: 2, index: 0 })
-  snapshot.release()
+  assert.deepEqual(storeView.transaction(hash), { number: 2, index: 0 })
+  storeView.release()
   store.commit((writer) => void writer.undo())
-  const later = store.snapshot()
+  const later = store.view()
   assert.deepEqual(later.transaction(firstHash), {
     number: 1,
     index: 0,

@@ -1,6 +1,6 @@
 /**
  * Implements `Store` on top of any `KeyValue`. Each commit is one transaction that also increments a stored
- * sequence number, so every snapshot identifies the commit that it shows.
+ * sequence number, so every view identifies the commit that it shows.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
@@ -57,7 +57,7 @@ import {
 } from './meta.ts'
 import { getParts } from './parts.ts'
 import { plainSlots } from './preimages.ts'
-import type { MaintenanceTask, LogContext, Snapshot } from './store-view.ts'
+import type { MaintenanceTask, LogContext, StoreView } from './store-view.ts'
 import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
 import {
@@ -160,9 +160,9 @@ export function openStore(
     finishTrieImport: () => builder.finishImport(),
     hasPartialState: () => reading(kv, hasPartialState),
     finishRestart: () => finishRestart(kv, compress),
-    snapshot() {
+    view() {
       const tx = kv.read()
-      return bindSnapshot(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
+      return bindView(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
     },
     commit(change, space) {
       try {
@@ -220,12 +220,12 @@ function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefine
   )
 }
 
-function bindSnapshot(
+function bindView(
   tx: ReadTx,
   status: Readonly<Status>,
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
   { layers, stateCache }: { readonly layers: BaseSources; readonly stateCache: StateCache },
-): Snapshot {
+): StoreView {
   const { head } = status.heads
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
   const chainFrom = status.chainFrom - status.olderBlocks
@@ -246,7 +246,7 @@ function bindSnapshot(
   }
   const { pageCache } = stateCache
   let blocks: DiffLayers | undefined
-  // These two are opened with blocking reads, of pages that are new or that every snapshot reads.
+  // These two are opened with blocking reads, of pages that are new or that every view reads.
   const diffLayers = (): DiffLayers => (blocks ??= pageCache.run(undefined, () => cache.at(tx, status)))
   let below: BaseLayers | undefined
   const baseLayers = (): BaseLayers => (below ??= pageCache.run(undefined, openBaseLayers))

@@ -15,7 +15,7 @@ import { addRange, resetSyncedState } from './base-state/synced-state.ts'
 import { FixedCache } from './fixed-cache.ts'
 import { openStore } from './open-store.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
-import type { Snapshot } from './store-view.ts'
+import type { StoreView } from './store-view.ts'
 import { stored } from './testing/stored.ts'
 import { memoryKeyValue } from './testing/memory-key-value.ts'
 import { blockRows } from './rows/block-rows.ts'
@@ -86,32 +86,32 @@ test('bulk apply on a partial-state store records deleted keys as absent, not mi
   const bulk = store.bulk()
   bulk.add(blockRows(frame, stored))
   bulk.finish(() => {})
-  const snapshot = store.snapshot()
-  const view = snapshot.stateAt(FIRST_NUMBER + 1)
+  const storeView = store.view()
+  const view = storeView.stateAt(FIRST_NUMBER + 1)
   assert.equal(view.account(makeAddress(0), new Uint8Array(72)), Lookup.absent)
   assert.equal(view.account(makeAddress(2), new Uint8Array(72)), Lookup.missing)
   assert.equal(view.slot(makeAddress(0), KEY, new Uint8Array(32)), Lookup.absent)
   assert.equal(view.slot(makeAddress(1), KEY, new Uint8Array(32)), Lookup.missing)
-  snapshot.release()
+  storeView.release()
 })
 
 test('a partial-state store has the header and ancestor hashes of its start block, but no body', () => {
   const { store, chain } = begin()
   const { header } = chain.genesis
-  const snapshot = store.snapshot()
-  assert.equal(snapshot.heads.head.hash, header.hash)
-  assert.equal(snapshot.header(FIRST_NUMBER)?.hash, header.hash)
-  assert.equal(snapshot.chainFrom, FIRST_NUMBER + 1)
-  assert.equal(snapshot.rawBlock(FIRST_NUMBER), undefined)
+  const storeView = store.view()
+  assert.equal(storeView.heads.head.hash, header.hash)
+  assert.equal(storeView.header(FIRST_NUMBER)?.hash, header.hash)
+  assert.equal(storeView.chainFrom, FIRST_NUMBER + 1)
+  assert.equal(storeView.rawBlock(FIRST_NUMBER), undefined)
   const hash = new Uint8Array(32)
-  const view = snapshot.stateAt(FIRST_NUMBER)
+  const view = storeView.stateAt(FIRST_NUMBER)
   assert.equal(view.blockHash(FIRST_NUMBER - 2, hash), Lookup.found)
   assert.equal(toHex(hash), toHex(bigintTo(1n, 32)))
   assert.equal(view.blockHash(FIRST_NUMBER - 3, hash), Lookup.absent)
-  snapshot.release()
+  storeView.release()
 })
 
-test('cached reads equal uncached ones, in old and new snapshots and at every block', () => {
+test('cached reads equal uncached ones, in old and new views and at every block', () => {
   const change = fc.record({ holder: fc.nat(3), value: fc.bigInt(0n, 3n) })
   const step = fc.oneof(
     change.map((each) => ({ kind: 'apply' as const, ...each })),
@@ -120,7 +120,7 @@ test('cached reads equal uncached ones, in old and new snapshots and at every bl
     change.map((each) => ({ kind: 'fetch' as const, ...each })),
     fc.constantFrom(...(['undo', 'merge', 'sync more'] as const).map((kind) => ({ kind }))),
   )
-  // After each step, a new snapshot is opened or not, and some of the open ones are read.
+  // After each step, a new view is opened or not, and some of the open ones are read.
   const round = fc.record({ step, opens: fc.boolean(), reads: fc.array(fc.nat(), { maxLength: 3 }) })
   fc.assert(
     fc.property(fc.array(round, { minLength: 6, maxLength: 12 }), (rounds) => {
@@ -130,10 +130,10 @@ test('cached reads equal uncached ones, in old and new snapshots and at every bl
         world.change(step)
         if (opens) opened.push(world.open())
         for (const read of reads) {
-          const { snapshot, expected } = opened.at(-1 - (read % opened.length)) as (typeof opened)[number]
-          // An old snapshot may already see a key that was fetched later.
+          const { storeView, expected } = opened.at(-1 - (read % opened.length)) as (typeof opened)[number]
+          // An old view may already see a key that was fetched later.
           for (const [i, state] of expected.entries())
-            for (const [k, found] of readAll(snapshot, i).entries())
+            for (const [k, found] of readAll(storeView, i).entries())
               if (state[k] !== `${Lookup.missing} 0` || found !== world.fetched.get(k))
                 assert.equal(found, state[k])
         }
@@ -228,15 +228,15 @@ function changingWorld() {
         }
       }
     },
-    /** Opens a snapshot, and reads what it must show at each block through stores whose caches are empty. */
+    /** Opens a view, and reads what it must show at each block through stores whose caches are empty. */
     open() {
       const expected = [FIRST, ...blocks].map((_, i) =>
-        readAll(openStore(kv, { compress: stored, copy, base }).snapshot(), i),
+        readAll(openStore(kv, { compress: stored, copy, base }).view(), i),
       )
-      const snapshot = store.snapshot()
-      // A snapshot opens its base layers at its first read.
-      snapshot.stateAt(FIRST_NUMBER).slot(makeAddress(HOLDERS.length), KEY, new Uint8Array(32))
-      return { snapshot, expected }
+      const storeView = store.view()
+      // A view opens its base layers at its first read.
+      storeView.stateAt(FIRST_NUMBER).slot(makeAddress(HOLDERS.length), KEY, new Uint8Array(32))
+      return { storeView, expected }
     },
   }
 }
@@ -259,8 +259,8 @@ function entriesOf({ balances, values }: State): Entry[] {
 }
 
 /** Reads the account and the slot of each holder after the store's `index`th block. */
-function readAll(snapshot: Snapshot, index: number): string[] {
-  const view = snapshot.stateAt(FIRST_NUMBER + index)
+function readAll(storeView: StoreView, index: number): string[] {
+  const view = storeView.stateAt(FIRST_NUMBER + index)
   return HOLDERS.map(makeAddress).flatMap((address) => {
     const [account, value] = [new Uint8Array(72), new Uint8Array(32)]
     return [
@@ -283,11 +283,11 @@ function compare(
   states: readonly State[],
   touched: Record<'balances' | 'values', ReadonlySet<number>>,
 ): void {
-  const snapshot = store.snapshot()
+  const storeView = store.view()
   const account = new Uint8Array(72)
   const word = new Uint8Array(32)
   states.forEach((state, i) => {
-    const view = snapshot.stateAt(FIRST_NUMBER + i)
+    const view = storeView.stateAt(FIRST_NUMBER + i)
     for (const holder of HOLDERS) {
       const balance = state.balances[holder] as bigint
       const value = state.values[holder] as bigint
@@ -299,7 +299,7 @@ function compare(
       if (slot === Lookup.found) assert.equal(bigintFrom(word), value)
     }
   })
-  snapshot.release()
+  storeView.release()
 }
 
 function lookupOf(value: bigint): Lookup {

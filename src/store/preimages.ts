@@ -91,7 +91,7 @@ export function prunePreimages(tx: WriteTx, history: Parameters<typeof valueBefo
   }
 }
 
-/** Implements `Snapshot.plainSlots`. */
+/** Implements `StoreView.plainSlots`. */
 export function plainSlots(tx: Reads, layers: DiffLayers, range: SlotRange): Uint8Array[] {
   const keys: Uint8Array[] = []
   const end = withTag(KNOWN, range.to)

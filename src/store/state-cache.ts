@@ -4,7 +4,7 @@
  *
  * Entries are never invalidated. Instead, their keys include the block number and a *revision*, which stands
  * for one commit of the store together with one marker of the synced state. Anything that changes a value
- * changes one of the two, so views of different snapshots can be read in any order. A missing key is not
+ * changes one of the two, so the states of different store views can be read in any order. A missing key is not
  * cached, because fetching it changes neither.
  *
  * In a trial (base/io/storage/page-cache.ts), a view guesses the accounts and slots that are on cold pages, without caching them.
@@ -45,7 +45,7 @@ export class StateCache {
   }
 
   /**
-   * Returns the revision of a snapshot.
+   * Returns the revision of a view.
    *
    * @param status is compared by identity (see `createStatusReader`)
    */
@@ -61,7 +61,7 @@ export class StateCache {
   /**
    * Returns a cached view of `state`, the state after block `number`.
    *
-   * @param revision returns the result of `revisionOf` for the view's snapshot
+   * @param revision returns the result of `revisionOf` for the store view that this state belongs to
    */
   view(state: StateView, number: number, revision: () => number): StateView {
     const { pageCache } = this

@@ -1,5 +1,5 @@
 /**
- * The read interface of the store. A `Snapshot` is a consistent view of one commit: the canonical chain, and
+ * The read interface of the store. A `StoreView` is a consistent view of one commit: the canonical chain, and
  * the state of each block within the state history window.
  */
 import type { Part } from '#ethereum/chain/part.ts'
@@ -31,10 +31,10 @@ import type { BaseMarker } from './chunks/base-marker.ts'
 
 export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
 
-export interface Snapshot {
+export interface StoreView {
   identity(): StoreIdentity
   /**
-   * The sequence number of the commit that this snapshot shows. Each commit stores the next number in its own
+   * The sequence number of the commit that this view shows. Each commit stores the next number in its own
    * transaction.
    */
   readonly sequence: number

@@ -1,7 +1,7 @@
 /**
  * The interface of the store, a replica's versioned database on top of `KeyValue`. It contains the latest
  * state, recent state history, the canonical chain, side-chain frames and the fork-choice state. A single
- * writer applies each block in one transaction, and readers use snapshots.
+ * writer applies each block in one transaction, and readers use views.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
@@ -12,7 +12,7 @@ import type { RepairMarker } from './base-state/repair-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
-import type { Snapshot } from './store-view.ts'
+import type { StoreView } from './store-view.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
 
@@ -67,8 +67,8 @@ export interface Store {
    * An interrupted attempt is repeated by the next call.
    */
   finishRestart(): void
-  /** A snapshot of the last commit. The caller must release it within a second. */
-  snapshot(): Snapshot
+  /** A view of the last commit. The caller must release it within a second. */
+  view(): StoreView
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
   commit(change: (writer: StoreWriter) => void, space?: WriteSpace): number
   /** Merges all diff layers, in several transactions. Call it before reading the state tables directly. */
@@ -207,12 +207,12 @@ export interface StoreWriter {
   widenHistory(rowsMax: number): boolean
 }
 
-/** Runs `read` on a new snapshot and releases the snapshot afterwards, even if `read` throws. */
-export function inSnapshot<T>(store: Pick<Store, 'snapshot'>, read: (snapshot: Snapshot) => T): T {
-  const snapshot = store.snapshot()
+/** Runs `read` on a new view and releases the view afterwards, even if `read` throws. */
+export function withView<T>(store: Pick<Store, 'view'>, read: (storeView: StoreView) => T): T {
+  const storeView = store.view()
   try {
-    return read(snapshot)
+    return read(storeView)
   } finally {
-    snapshot.release()
+    storeView.release()
   }
 }

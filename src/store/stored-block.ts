@@ -49,7 +49,7 @@ export function readRawBlock(
   return { ...block, hashes: hashes.slice(0, block.transactions.length), size: blockSize(block) }
 }
 
-/** Implements `Snapshot.blockSummary`. */
+/** Implements `StoreView.blockSummary`. */
 export function readBlockSummary(tx: Reads, number: number, compress: Compressor): BlockSummary | undefined {
   const summary = readBodySummary(tx, number, compress)
   if (summary === undefined) {

@@ -22,7 +22,7 @@ import { runBackfill, type BackfillDeps } from '#replica/backfill/backfill.ts'
 import type { CallClient } from '#replica/backfill/fetch-block.ts'
 import { createRangePreparer } from '#replica/backfill/prepare-range.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { dumpTables } from '#store/testing/dump.ts'
@@ -65,13 +65,13 @@ function attached() {
   const chain = (executed ??= suiteChain())
   const whole = openStore(chain.kv, { compress })
   whole.commit((writer) => void writer.index(1e9))
-  while (inSnapshot(whole, (snapshot) => snapshot.nextMaintenanceTask()) === 'joinPostings')
+  while (withView(whole, (storeView) => storeView.nextMaintenanceTask()) === 'joinPostings')
     whole.commit((writer) => writer.joinPostings(1e9))
   const clock = createVirtualClock()
   const { handle } = chain.rpcHandler(clock)
   const kv = memoryKeyValue()
   const store = openStore(kv, { compress })
-  const known = whole.snapshot()
+  const known = whole.view()
   const start = { header: known.header(BASE) ?? assert.fail(), hashesBelow: new Uint8Array() }
   store.initialise(known.identity(), start)
   known.release()
@@ -93,7 +93,7 @@ function attached() {
             ? item.json
             : assert.fail()
       const block = String(params[method === 'eth_feeHistory' ? 1 : 0])
-      const byHash = inSnapshot(whole, (one) =>
+      const byHash = withView(whole, (one) =>
         block.length === 66 ? one.numberOf(block as never) : undefined,
       )
       return JSON.parse(tamper(json, method, byHash ?? Number(block)))
@@ -175,9 +175,9 @@ function attached() {
  */
 function chainOf(kv: KeyValue) {
   const { headers, blockHashes, hashes, transactions, receipts, logs, postings } = dumpTables(kv)
-  const snapshot = openStore(kv, { compress }).snapshot()
-  const blocks = Array.from({ length: BASE + 1 }, (_, number) => snapshot.block(number))
-  snapshot.release()
+  const storeView = openStore(kv, { compress }).view()
+  const blocks = Array.from({ length: BASE + 1 }, (_, number) => storeView.block(number))
+  storeView.release()
   return { headers, blockHashes, hashes, transactions, receipts, logs, postings, blocks }
 }
 
@@ -366,7 +366,7 @@ test('backfill goes as far as the best source, and continues when a better one a
   const stops: number[] = []
   const after = (ms: number, change: () => unknown): void =>
     void clock.after(ms, () => {
-      stops.push(inSnapshot(store, ({ chainFrom }) => chainFrom))
+      stops.push(withView(store, ({ chainFrom }) => chainFrom))
       change()
     })
   after(100_000, () => lies.push(prunedBelow(10)))

@@ -59,11 +59,16 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       const senders = read.transactions.map((one) => recoverSender(one) ?? assert.fail('a sender'))
       const block = { ...read, senders }
       const { number, timestamp } = block.header
-      const snapshot = store.snapshot()
-      const executed = executeBlock(block, config.rulesAt(number, timestamp), snapshot.stateAt(head.number), {
-        trie: snapshot.trieRows(),
-      })
-      snapshot.release()
+      const storeView = store.view()
+      const executed = executeBlock(
+        block,
+        config.rulesAt(number, timestamp),
+        storeView.stateAt(head.number),
+        {
+          trie: storeView.trieRows(),
+        },
+      )
+      storeView.release()
       if (executed.kind === 'rejected') assert.fail(executed.reason)
       const { receipts, delta, deltaHash } = executed
       const proof = { senders: 'recovered', source: 'file', level: 'receipts' } as const

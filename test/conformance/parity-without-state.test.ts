@@ -106,9 +106,9 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   const header = headerFromJson((await full('eth_getBlockByNumber', ['latest', false])).result)
   const store = openStore(memoryKeyValue(), { compress: stored, base: openBaseStore(memoryKeyValue()) })
   store.initialise(createChainBuilder().identity, { header, hashesBelow: new Uint8Array(0) })
-  const snapshot = store.snapshot()
+  const storeView = store.view()
   const context = {
-    ...{ snapshot, config, head: { ...snapshot.heads, position: 0 }, announcedNumber: HEAD, pace: unpaced },
+    ...{ storeView, config, head: { ...storeView.heads, position: 0 }, announcedNumber: HEAD, pace: unpaced },
     ...{
       cache: createResultCache(0, createMeterRegistry()),
       gasMax: 100_000n,
@@ -128,7 +128,7 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   })
   return async (method, params) => {
     const call = { idText: '1', method, params, requestText: '', notification: false }
-    const supply = createSupplier({ client: undefined, fetches: 0 })
+    const supply = createSupplier({ callerKey: undefined, fetches: 0 })
     for (let supplied: SuppliedState | undefined = { kind: 'nothing' }; ; ) {
       const attempt = runCall(call, { ...context, supplied }, methods, silent)
       assert.ok('item' in attempt)

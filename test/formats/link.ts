@@ -96,7 +96,7 @@ const TO_SERVER = messages(
   { encode: encodeToServer, decode: (bytes) => decodeToServer(bytes), kinds: inLink('TO_SERVER') },
   {
     request: { ...request, head: undefined },
-    'request.full': { ...request, head: HEAD, traceparent: '00-ab-cd-01', client: 3 },
+    'request.full': { ...request, head: HEAD, traceparent: '00-ab-cd-01', callerKey: 3 },
     cancel: { kind: 'cancel', id: 1 },
     requestFeedEnd: { kind: 'requestFeedEnd', nonce: 1 },
     consumed: { kind: 'consumed', id: 1, bytes: 2 },
@@ -314,7 +314,7 @@ const filters: Sample = {
     for (const kind of ['find', 'keep', 'end', 'find'])
       results.push(
         JSON.parse(
-          responseText((await store(partOf(parts, kind), { client: 1 } as never)) as RpcResponse) ?? '',
+          responseText((await store(partOf(parts, kind), { callerKey: 1 } as never)) as RpcResponse) ?? '',
         ).result,
       )
     assertSame(results, [null, record, record, 'ended'])

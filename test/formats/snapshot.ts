@@ -15,7 +15,7 @@ import { verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import { restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import { openDirectoryStorage } from '#cluster/snapshot/storage/directory.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { liveStore, step } from '#test/e2e/snapshot/live-store.ts'
@@ -52,7 +52,7 @@ const state: Sample = {
       )
       const store = openStore(kv, { compress: stored })
       assert.equal(store.trieStatus().kind, 'verified')
-      inSnapshot(store, (view) => {
+      withView(store, (view) => {
         assertSame(view.heads.head, refOf(block.header))
         assertSame(valuesIn(view.stateAt(block.header.number)), valuesIn(viewOf(block)))
       })

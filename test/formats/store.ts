@@ -31,7 +31,7 @@ import { putPlan, readPlan } from '#store/progress/commit-plan.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { removedFrame, retainRemoved } from '#store/progress/removed-blocks.ts'
 import { readRetained, retainBlocks } from '#store/retained-blocks.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { baseView } from '#store/testing/base-view.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -164,7 +164,7 @@ const chain = rows(
     const [store, { builder, worlds, frames }] = [open(kv), sampleChain()]
     assertSame(store.identity(), builder.identity)
     assertState(store, BLOCKS)
-    inSnapshot(store, (view) => {
+    withView(store, (view) => {
       assertSame([view.indexed, view.stateAt(FIRST + BLOCKS).code(keccak256(CODE))], [FIRST + BLOCKS, CODE])
       for (const { block, receipts } of frames.slice(0, BLOCKS)) {
         const { number, hash } = block.header
@@ -189,7 +189,7 @@ const chain = rows(
     /** Compares the state and its proofs at every busy block up to the head. */
     function assertState(from: Store, blocks: number): void {
       for (const [i, world] of [...worlds.entries()].filter(([at]) => at <= blocks && isBusy(at + 1)))
-        inSnapshot(from, (view) => {
+        withView(from, (view) => {
           const [state, out] = [view.stateAt(FIRST + i), new Uint8Array(ACCOUNT_BYTES)]
           const proofs = view.proofsAt(FIRST + i) ?? assert.fail(`block ${FIRST + i} has no proofs`)
           for (const [who, address] of ADDRESSES.slice(0, 9).entries()) {
@@ -246,7 +246,7 @@ const progress = rows(
   (kv) => {
     const [store, lastDigest] = [openStore(kv, { compress: stored }), keccak256(PROGRESS.lastRecord)]
     assertSame([store.forks(), reading(kv, readRetained)], [FORKS, [{ from: 5, to: 5, indexed: 5 }]])
-    inSnapshot(store, (view) => {
+    withView(store, (view) => {
       assertSame([view.position, readPlan(view), removedFrame(view, hashOf(8))], [5_000, PLAN, bytesOf(10)])
       assertSame(decodeFeedProgress(view.machine() ?? assert.fail()), {
         decidedAt: 2,
@@ -274,7 +274,7 @@ const sideChain = rows(
     store.commit((writer) => side.write(writer, new Set()))
   },
   (kv) =>
-    inSnapshot(openStore(kv, { compress: stored }), (view) => {
+    withView(openStore(kv, { compress: stored }), (view) => {
       const side = new SideChainStore(view, [hashOf(3)], new Map([['m1', 1]]))
       assertSame(
         [side.frame(hashOf(1), view), side.rejectionReason(hashOf(3)), side.takeParts('m1')],
@@ -301,7 +301,7 @@ const cleared = rows(
     store.flushDiffLayers()
   },
   (kv) =>
-    inSnapshot(openStore(kv, { compress: stored }), (view) =>
+    withView(openStore(kv, { compress: stored }), (view) =>
       assertSame([view.hasPartialState, view.isCleared(keccak256(LOG.address))], [true, true]),
     ),
 )

@@ -56,8 +56,8 @@ import { createSubscriptionChecker } from '#sim/user/subscriber.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView } from '#store/store.ts'
 import { createDriver } from './runner/in-process.ts'
 
 /** Feeds a history to a checker. `deps` is the idle cluster, with a new world at time 0. */
@@ -459,9 +459,9 @@ function serveTwoBlocks(checker: Checker, isReversed: boolean): void {
 }
 
 /** Reports the replica's last commit, with some members of its snapshot replaced. */
-function commit(checker: Checker, tamper: (snapshot: Snapshot) => Partial<Snapshot>): void {
-  inSnapshot(openStore(replica.disk.kv, { compress: noCompression }), (snapshot) =>
-    checker.onCommit?.(replica.process.name, override(snapshot, tamper(snapshot))),
+function commit(checker: Checker, tamper: (storeView: StoreView) => Partial<StoreView>): void {
+  withView(openStore(replica.disk.kv, { compress: noCompression }), (storeView) =>
+    checker.onCommit?.(replica.process.name, override(storeView, tamper(storeView))),
   )
 }
 

@@ -142,7 +142,7 @@ export class LinkCaller {
     const reason = handler === undefined ? 'failed' : this.#rejectReason(id)
     if (reason !== undefined || handler === undefined)
       return this.#sendMessage({ kind: 'rejected', id, reason: reason ?? 'failed' })
-    const request = new InFlightRequest(head, message.client, this.#deps.clock.nowMs() + deadlineMs)
+    const request = new InFlightRequest(head, message.callerKey, this.#deps.clock.nowMs() + deadlineMs)
     try {
       const response = traced(handler, message, this.#deps.tracer)(body, request)
       if (!(response instanceof Promise)) return this.#send(id, response)

@@ -11,12 +11,12 @@ const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
 function filterStore() {
   const clock = createVirtualClock()
   const response = createFilterStore(clock)
-  const request = (requested: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
+  const request = (requested: FilterRequest, callerKey = 1): FilterStatus | 'overloaded' => {
     const { signal } = new AbortController()
     const responded = response(utf8(JSON.stringify(requested)), {
       head: undefined,
       signal,
-      client,
+      callerKey,
       holdPermit: () => {},
     })
     if (responded instanceof Promise || 'kind' in responded) return 'overloaded'

@@ -24,7 +24,7 @@ interface Entry {
   readonly dueMs: number
   readonly bytes: number
   /** The caller that first stored the record, and whose quota it uses. */
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
 }
 
 /**
@@ -38,13 +38,13 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
 
   const drop = (id: string): void => {
     const entry = filters.get(id)
-    if (entry !== undefined) quota.release(entry.client, entry.bytes)
+    if (entry !== undefined) quota.release(entry.callerKey, entry.bytes)
     filters.delete(id)
   }
   const put = (id: string, entry: Omit<Entry, 'dueMs'>): void => {
     drop(id)
     filters.set(id, { ...entry, dueMs: clock.nowMs() + UNREAD_MS_MAX })
-    quota.forceAcquire(entry.client, entry.bytes)
+    quota.forceAcquire(entry.callerKey, entry.bytes)
   }
   const sweep = (): void => {
     for (const [id, { dueMs }] of filters) {
@@ -72,9 +72,9 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
       const isNewer = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
       const newest = isNewer ? fresh : known
       // An existing filter is always updated, even if its new position needs a few more bytes.
-      if (known === undefined && !quota.isAvailable(caller.client, newest.bytes))
+      if (known === undefined && !quota.isAvailable(caller.callerKey, newest.bytes))
         return { kind: 'overloaded' }
-      put(id, { ...newest, client: (known ?? caller).client })
+      put(id, { ...newest, callerKey: (known ?? caller).callerKey })
     }
     const status = request.request === 'keep' ? statusOf(id) : before
     return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(status)) }] }

@@ -8,7 +8,7 @@ import type { Clock, Timer } from '#base/io/clock.ts'
 /** @typeParam Head the head at which a replica serves the request; undefined on a master */
 export class InFlightRequest<Head> {
   readonly head: Head
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   /** The caller's deadline, on this member's clock. */
   readonly untilMs: number
   isAborted = false
@@ -18,9 +18,9 @@ export class InFlightRequest<Head> {
   #deadline: Timer | undefined
   #release: (() => void) | undefined
 
-  constructor(head: Head, client: CallerKey, untilMs: number) {
+  constructor(head: Head, callerKey: CallerKey, untilMs: number) {
     this.untilMs = untilMs
-    this.client = client
+    this.callerKey = callerKey
     this.head = head
   }
 

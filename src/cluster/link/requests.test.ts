@@ -82,10 +82,10 @@ test('PendingRequests drops a long response under memory pressure and cancels th
 test("PendingRequests queues a burst for a master, and lets a transaction and another caller's read pass it", async () => {
   const clock = createVirtualClock()
   const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(65_536, 1) })
-  const send = (client: number, isTransaction = false) =>
+  const send = (callerKey: number, isTransaction = false) =>
     requests.send(
       { body: new Uint8Array(1), deadlineMs: 1_000, isTransaction },
-      { signal: new AbortController().signal, client },
+      { signal: new AbortController().signal, callerKey },
     )
   const burst = Array.from({ length: 1_100 }, () => send(1))
   const inFlight = requests.count()

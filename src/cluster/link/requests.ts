@@ -60,7 +60,7 @@ export interface Caller {
   readonly signal: AbortSignal
   /** Set if the request is traced. */
   readonly traceparent?: string | undefined
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   /** Set if the user requested the route of the request. Each call records one step. */
   readonly explain?: ((step: string) => void) | undefined
   /** If true, this caller's transactions go only to private relays. */
@@ -161,13 +161,13 @@ export class PendingRequests {
   /** A request without a head is meant for this member, so it waits for room on the link. */
   async #sendInTurn(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
     const { clock } = this.#deps
-    const { client } = caller
+    const { callerKey } = caller
     const permits = request.isTransaction ? this.#transactions : this.#calls
     let { deadlineMs } = request
-    if (!permits.tryAcquire(client)) {
+    if (!permits.tryAcquire(callerKey)) {
       const untilMs = clock.nowMs() + deadlineMs
       const turn = await permits.acquire({
-        caller: client,
+        caller: callerKey,
         signal: caller.signal,
         deadline: { clock, untilMs },
       })
@@ -177,7 +177,7 @@ export class PendingRequests {
     try {
       return await this.#sendNow({ ...request, deadlineMs }, caller)
     } finally {
-      permits.release(client)
+      permits.release(callerKey)
     }
   }
 
@@ -207,8 +207,8 @@ export class PendingRequests {
     })
     this.#deadlines.schedule(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
-    const { traceparent, client } = caller
-    const message = { kind: 'request', id, head, body, deadlineMs, traceparent, client } as const
+    const { traceparent, callerKey } = caller
+    const message = { kind: 'request', id, head, body, deadlineMs, traceparent, callerKey } as const
     this.#connection.send(encodeRequestEnvelope(message, this.#memo), body)
     return promise
   }

@@ -32,7 +32,7 @@ export type LinkHandler<Head> = (
   body: Uint8Array,
   context: {
     readonly head: Head
-    readonly client?: CallerKey
+    readonly callerKey?: CallerKey
     readonly signal: AbortSignal
     /** The caller's deadline, on this member's clock. */
     readonly untilMs?: number

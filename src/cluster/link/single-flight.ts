@@ -29,8 +29,8 @@ export class SingleFlight<T> implements Caller {
   get burst(): Caller['burst'] {
     return this.#first.burst
   }
-  get client(): Caller['client'] {
-    return this.#first.client
+  get callerKey(): Caller['callerKey'] {
+    return this.#first.callerKey
   }
   get traceparent(): Caller['traceparent'] {
     return this.#first.traceparent

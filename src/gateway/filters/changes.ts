@@ -79,7 +79,7 @@ export async function logChanges(
   { from, until }: ChangeRange,
   wanted: { readonly criteria: LogCriteria; readonly bounds: Pick<NewLogsCriteria, 'fromBlock' | 'toBlock'> },
   { heads, events, request }: ChangesDeps,
-  { signal, client }: Caller,
+  { signal, callerKey }: Caller,
 ): Promise<Changes | undefined> {
   const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = wanted.bounds
   const texts: string[] = []
@@ -104,7 +104,7 @@ export async function logChanges(
     if (blocks.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_PER_BATCH)) {
       const lists = await readLogs(blocks.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
-        request: (body) => request(body, signal, client),
+        request: (body) => request(body, signal, callerKey),
         signal,
       })
       if (lists === undefined) return undefined

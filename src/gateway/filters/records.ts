@@ -111,11 +111,11 @@ export function createFilterRecords({
     return isRuledOut ? null : 'unknown'
   }
   /** Nothing waits for these copies, because a master may be busy with a block. */
-  const copyToMasters = (id: string, record: FilterRecord | 'ended', { client }: Caller): void => {
+  const copyToMasters = (id: string, record: FilterRecord | 'ended', { callerKey }: Caller): void => {
     const request: FilterRequest =
       record === 'ended' ? { request: 'end', id } : { request: 'keep', id, record }
     for (const link of holdersOf(id, responsive('master')).slice(0, COPIES))
-      void query(link, request, { client, signal: new AbortController().signal })
+      void query(link, request, { callerKey, signal: new AbortController().signal })
   }
   const keep: FilterRecords['keep'] = async (id, record, caller) => {
     const rest = holdersOf(id, alive())

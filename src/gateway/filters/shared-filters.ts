@@ -24,7 +24,7 @@ type Operation =
     }
 
 export type FilterMessage =
-  | (Operation & { readonly id: string; readonly timeMs: number; readonly client: CallerKey })
+  | (Operation & { readonly id: string; readonly timeMs: number; readonly callerKey: CallerKey })
   | { readonly kind: 'sent'; readonly id: string; readonly end: CachedFilter }
   /** Has no effect, but its reply arrives after every earlier message of that worker. */
   | { readonly kind: 'flush' }
@@ -97,7 +97,7 @@ export class SharedFilters implements FilterService {
     const { index, count } = this.#peers
     const id = filterIdOf({ params })
     if (id === undefined || ownerOf(id, count) === index) return undefined
-    const message = { ...operation, id, timeMs: untilMs - this.#clock.nowMs(), client: caller.client }
+    const message = { ...operation, id, timeMs: untilMs - this.#clock.nowMs(), callerKey: caller.callerKey }
     const reply = await this.#peers.send(ownerOf(id, count), message)
     if (reply !== undefined && 'error' in reply) throw new RpcFailure(reply.error)
     return reply
@@ -119,7 +119,7 @@ export class SharedFilters implements FilterService {
       if (this.#sending.peek(id) === from) this.#sending.delete(id)
       return this.#own.sentElsewhere(id, message.end)
     }
-    const caller = { signal: new AbortController().signal, client: message.client }
+    const caller = { signal: new AbortController().signal, callerKey: message.callerKey }
     const limits = { untilMs: this.#clock.nowMs() + message.timeMs, caller }
     if (message.kind !== 'changes') return this.#own[message.kind]([id], limits)
     await this.#flush(id, from)

@@ -73,8 +73,8 @@ export class Endpoint {
     { untilMs, caller, mayStream }: CallLimits & Pick<ForwardRequest, 'mayStream'>,
   ): Promise<ForwardResponse | undefined> {
     const { http, clock, metrics, sizeLimits } = this.#deps
-    const { client, signal } = caller
-    const turn = await this.#permits.acquire({ caller: client, signal, deadline: { clock, untilMs } })
+    const { callerKey, signal } = caller
+    const turn = await this.#permits.acquire({ caller: callerKey, signal, deadline: { clock, untilMs } })
     if (turn !== 'acquired') return undefined
     try {
       const timeoutMs = Math.ceil(untilMs - clock.nowMs())
@@ -105,7 +105,7 @@ export class Endpoint {
       this.#problem.report({ error: messageOf(error) })
       return undefined
     } finally {
-      this.#permits.release(client)
+      this.#permits.release(callerKey)
     }
   }
 

@@ -150,7 +150,7 @@ export class Hold implements HoldBudget {
   }
 
   close(): void {
-    if (this.#hasSlot) this.#deps.slots.release(this.#limits.caller.client)
+    if (this.#hasSlot) this.#deps.slots.release(this.#limits.caller.callerKey)
   }
 
   isOver(): boolean {
@@ -166,7 +166,7 @@ export class Hold implements HoldBudget {
     const nowMs = clock.nowMs()
     if (this.#endMs === undefined) {
       metrics.heldRequests.add(1)
-      this.#hasSlot = slots.tryAcquire(caller.client)
+      this.#hasSlot = slots.tryAcquire(caller.callerKey)
       const endMs = untilMs - Math.min(LAST_ATTEMPT.maxMs, LAST_ATTEMPT.share * (untilMs - nowMs))
       this.#endMs = this.#hasSlot ? endMs : Math.min(endMs, nowMs + OVERFLOW_WAIT_MS)
     }

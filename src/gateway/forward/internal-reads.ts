@@ -43,9 +43,9 @@ export class InternalReader {
     if (typeof calls === 'string') return undefined
     const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
     const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
-    const { signal, client, isShared } = options.caller // without the burst, which is bound to the old head
+    const { signal, callerKey, isShared } = options.caller // without the burst, which is bound to the old head
     if (isStale && headId(head.served()) !== headId(routed.head))
-      return this.read(body, { ...options, caller: { signal, client, isShared } })
+      return this.read(body, { ...options, caller: { signal, callerKey, isShared } })
     return { ...routed, response: { ...own, batch: calls.batch, items } }
   }
 
@@ -91,9 +91,9 @@ export class InternalReader {
      * the busiest replica, which the balancer would never pick.
      */
     const servedBy = new WeakMap<Uint8Array, readonly Link[]>()
-    return async (body, signal, client, part) => {
+    return async (body, signal, callerKey, part) => {
       const avoided = servedBy.get(body)
-      const caller = { signal, client, isShared }
+      const caller = { signal, callerKey, isShared }
       const [needs, untilMs] = [part ? { ...BLOCK_READS, part } : BLOCK_READS, clock.nowMs() + timeMaxMs]
       const { from, response } =
         (await this.read(body, { minBlock: 0, untilMs, caller, needs, avoided })) ?? {}

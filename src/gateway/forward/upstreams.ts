@@ -205,7 +205,7 @@ export class Upstream {
     const { clock, links, log, metrics } = this.#deps
     if (this.#info && !this.#hasFailed && clock.nowMs() - this.#info.atMs < INFO_TTL_MS) return this.#info
     if (!this.#breaker.admits(clock.nowMs())) return undefined
-    const caller = { signal: new AbortController().signal, client: limits.caller.client }
+    const caller = { signal: new AbortController().signal, callerKey: limits.caller.callerKey }
     const request = (method: string, ...params: unknown[]) =>
       this.endpoint.request(method, params, { untilMs: clock.nowMs() + PROBE_TIMEOUT_MS, caller })
     // A proxy answers eth_chainId itself, even if the nodes behind it hang.

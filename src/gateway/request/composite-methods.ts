@@ -36,7 +36,7 @@ export const compose: Composite = (route, context) => {
   const { call } = route
   const { transactions, limits } = context
   if (Object.hasOwn(COMPOSITES, call.method)) return (COMPOSITES[call.method] as Composite)(route, context)
-  return route.fromAnyone({ search: transactions.planPoolSearch(call, limits.caller.client) })
+  return route.fromAnyone({ search: transactions.planPoolSearch(call, limits.caller.callerKey) })
 }
 
 const withNextNonce: Composite = async (route, { transactions, limits }) => {

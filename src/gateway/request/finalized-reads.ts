@@ -130,8 +130,8 @@ function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, 
   const lookups = new Map<string, Promise<boolean>>()
   const readField = async (method: string, param: string, field: string): Promise<unknown> => {
     const call = readCalls(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))) as Calls
-    const { signal, client } = caller
-    const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, client } })
+    const { signal, callerKey } = caller
+    const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, callerKey } })
     if (typeof found === 'string' || found.jsons[0] === undefined) return undefined
     const bytes = await collectBody({ body: found.jsons[0] }).catch(() => undefined) // the replica failed midway
     const value: unknown = bytes && JSON.parse(fromUtf8(bytes)).result?.[field]

@@ -75,7 +75,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     rewrite,
     settings,
     condition: publicCondition.now,
-    clientOf: gate.clientOf,
+    callerKeyOf: gate.callerKeyOf,
   })
   const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
     (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined

@@ -57,7 +57,7 @@ export interface RpcHandlerDeps {
   readonly rate: Rate
   readonly failures: Rate
   readonly topics: UsageSampler
-  readonly clientOf: (request: HttpRequest) => CallerKey
+  readonly callerKeyOf: (request: HttpRequest) => CallerKey
   readonly condition?: () => string | undefined
   readonly health: Pick<Health, 'ready'>
   readonly shutdown: Shutdown
@@ -214,7 +214,7 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
     if (typeof pin === 'string')
       return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
     const span = deps.tracer?.begin(request.headers['traceparent'])
-    const caller = new HttpCaller(request, deps.clientOf(request), span?.traceparent)
+    const caller = new HttpCaller(request, deps.callerKeyOf(request), span?.traceparent)
     caller.pin = pin
     const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
     caller.explain = explanation?.add
@@ -278,13 +278,13 @@ function failAll(input: MethodScan | Calls, error: RpcError): DispatchResult | s
 class HttpCaller implements Caller {
   pin: Pin | undefined
   explain: Caller['explain']
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly traceparent: string | undefined
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, client: CallerKey, traceparent: string | undefined) {
+  constructor(request: HttpRequest, callerKey: CallerKey, traceparent: string | undefined) {
     this.#request = request
-    this.client = client
+    this.callerKey = callerKey
     this.traceparent = traceparent
   }
 

@@ -10,11 +10,11 @@ function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
   const admission = new Admission({ inFlightMax, queuedMax }, clock)
   const running: AdmissionRequest[] = []
-  const enter = (client: number, bodyBytes = 100) => {
+  const enter = (callerKey: number, bodyBytes = 100) => {
     const request = {
       bodyBytes,
       untilMs: clock.nowMs() + 1_000,
-      caller: { client, signal: new AbortController().signal },
+      caller: { callerKey, signal: new AbortController().signal },
     }
     const queued = admission.queued()
     const outcome = admission.acquire(request)
@@ -23,7 +23,7 @@ function rig(inFlightMax: number, queuedMax: number) {
     void outcome.then((late) => late === 'admitted' && running.push(request))
     return admission.queued() > queued ? 'waits' : 'rejected'
   }
-  const flood = (client: number, count: number) => Array.from({ length: count }, () => enter(client))
+  const flood = (callerKey: number, count: number) => Array.from({ length: count }, () => enter(callerKey))
   return { clock, admission, running, enter, flood }
 }
 
@@ -35,7 +35,7 @@ test('admission lets in a small body while large bodies use the whole byte budge
 
 test('admission keeps a slot for a third caller while two callers flood', () => {
   const { enter, flood } = rig(1_024, 4_096)
-  for (const client of [1, 2]) flood(client, 512)
+  for (const callerKey of [1, 2]) flood(callerKey, 512)
   assert.equal(enter(3), 'runs')
 })
 
@@ -48,7 +48,7 @@ test('a flooding caller neither fills the admission queue nor delays the next ca
     await clock.advance(1)
   }
   assert.deepEqual(
-    running.map(({ caller }) => caller.client),
+    running.map(({ caller }) => caller.callerKey),
     [1, 1, 2],
   )
 })

@@ -49,34 +49,34 @@ export class Admission {
   acquire(request: AdmissionRequest): AdmissionOutcome | Promise<AdmissionOutcome> {
     const { bodyBytes, caller } = request
     const isLarge = bodyBytes > LARGE_BODY_BYTES
-    if (isLarge && !this.#bodyBytes.isAvailable(caller.client, bodyBytes)) return this.#queue(request)
-    if (!this.#slots.tryAcquire(caller.client)) return this.#queue(request)
-    if (isLarge) this.#bodyBytes.forceAcquire(caller.client, bodyBytes)
+    if (isLarge && !this.#bodyBytes.isAvailable(caller.callerKey, bodyBytes)) return this.#queue(request)
+    if (!this.#slots.tryAcquire(caller.callerKey)) return this.#queue(request)
+    if (isLarge) this.#bodyBytes.forceAcquire(caller.callerKey, bodyBytes)
     return 'admitted'
   }
 
   release({ bodyBytes, caller }: AdmissionRequest): void {
-    if (bodyBytes > LARGE_BODY_BYTES) this.#bodyBytes.release(caller.client, bodyBytes)
-    this.#slots.release(caller.client)
+    if (bodyBytes > LARGE_BODY_BYTES) this.#bodyBytes.release(caller.callerKey, bodyBytes)
+    this.#slots.release(caller.callerKey)
   }
 
   async #queue({
     bodyBytes,
     untilMs,
-    caller: { client, signal },
+    caller: { callerKey, signal },
   }: AdmissionRequest): Promise<AdmissionOutcome> {
     const isLarge = bodyBytes > LARGE_BODY_BYTES
     const places = isLarge ? 1 : Math.ceil(bodyBytes / PLACE_BYTES)
-    if (this.#places?.tryAcquire(client, places) !== true) return 'full'
-    const claim = { caller: client, signal, deadline: { clock: this.#clock, untilMs } }
+    if (this.#places?.tryAcquire(callerKey, places) !== true) return 'full'
+    const claim = { caller: callerKey, signal, deadline: { clock: this.#clock, untilMs } }
     try {
       if (isLarge && (await this.#bodyBytes.acquire({ ...claim, weight: bodyBytes })) !== 'acquired')
         return 'late'
       if ((await this.#slots.acquire(claim)) === 'acquired') return 'admitted'
-      if (isLarge) this.#bodyBytes.release(client, bodyBytes)
+      if (isLarge) this.#bodyBytes.release(callerKey, bodyBytes)
       return 'late'
     } finally {
-      this.#places.release(client, places)
+      this.#places.release(callerKey, places)
     }
   }
 }

@@ -138,8 +138,8 @@ export class Attempts {
   ): Promise<ByteStream | undefined> {
     const holder = this.#balancer.pick(request.needs, (link) => isApart(link, failed.link))
     if (holder === undefined) return undefined
-    const { client, traceparent, isShared } = request.caller
-    const caller = { signal, client, traceparent, isShared }
+    const { callerKey, traceparent, isShared } = request.caller
+    const caller = { signal, callerKey, traceparent, isShared }
     // The deadline applies to the start of a response, so it begins anew.
     const untilMs = this.#deps.clock.nowMs() + request.untilMs - sentMs
     const attempt = this.begin({ ...request, caller, untilMs }, { holder, head }, 'unhedged')
@@ -170,10 +170,10 @@ export class Attempts {
     if (holder === undefined) return
     this.#credit -= HEDGE_PRICE
     this.#deps.metrics.hedgedRequests.add(1)
-    const { client, traceparent, explain, isShared } = request.caller
+    const { callerKey, traceparent, explain, isShared } = request.caller
     explain?.(`${slow.link.member.name}: slow`)
     const over = new AbortController()
-    const caller = { signal: over.signal, client, traceparent, explain, isShared }
+    const caller = { signal: over.signal, callerKey, traceparent, explain, isShared }
     const attempt = this.begin({ ...request, caller }, { holder, head }, 'unhedged')
     const cancel = (taken: Outcome): void => {
       over.abort()

@@ -148,14 +148,17 @@ class Run<T> {
   send(source: Server<T>): void {
     assert(source.send !== undefined, 'a source that is up has a connection')
     const { untilMs, caller } = this.#task.limits
-    const { client, explain, traceparent, isShared, surcharge } = caller
+    const { callerKey, explain, traceparent, isShared, surcharge } = caller
     const sentMs = this.#deps.clock.nowMs()
     const attempt: Sent<T> = { source, sentMs, endedMs: sentMs, outcome: { kind: 'inFlight' } }
     const cancel = new AbortController()
     this.#attempts.push(attempt)
     this.#cancels.add(cancel)
     source
-      .send({ untilMs, caller: { signal: cancel.signal, client, explain, traceparent, isShared, surcharge } })
+      .send({
+        untilMs,
+        caller: { signal: cancel.signal, callerKey, explain, traceparent, isShared, surcharge },
+      })
       .then(
         (reply) => {
           this.#cancels.delete(cancel)
@@ -204,7 +207,7 @@ class Run<T> {
   close(): void {
     this.#isClosed = true
     for (const cancel of this.#cancels) cancel.abort()
-    if (this.#hasPlace) this.#places.release(this.#task.limits.caller.client)
+    if (this.#hasPlace) this.#places.release(this.#task.limits.caller.callerKey)
   }
 
   readonly #wake = (): void => this.#woken?.resolve()
@@ -215,7 +218,7 @@ class Run<T> {
     const until = this.#waitsUntilMs
     if (hold !== undefined && reasons.includes('head')) until.head = hold.enter()
     if (!followsHead && reasons.includes('recovery')) {
-      this.#hasPlace ||= this.#places.tryAcquire(limits.caller.client)
+      this.#hasPlace ||= this.#places.tryAcquire(limits.caller.callerKey)
       until.recovery = this.#hasPlace
         ? Infinity
         : (until.recovery ?? this.#deps.clock.nowMs() + OVERFLOW_WAIT_MS)

@@ -49,7 +49,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
   )
   const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
   /** For each distinct subscription, its readers and the caller whose permit it holds. */
-  const usage = new Map<string, { readers: number; readonly client: PendingReader['client'] }>()
+  const usage = new Map<string, { readers: number; readonly callerKey: PendingReader['callerKey'] }>()
   return {
     has: (name, keyLists = {}) =>
       deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
@@ -58,8 +58,9 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
       // A node may close its connection for a large message, and with it everybody's subscriptions.
       if (params.length > PARAMS_BYTES_MAX)
         throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
-      if (!usage.has(params) && !permits.tryAcquire(consumer.client)) throw retryFailure('subscription_limit')
-      const used = usage.get(params) ?? { readers: 0, client: consumer.client }
+      if (!usage.has(params) && !permits.tryAcquire(consumer.callerKey))
+        throw retryFailure('subscription_limit')
+      const used = usage.get(params) ?? { readers: 0, callerKey: consumer.callerKey }
       usage.set(params, used)
       used.readers++
       const { promise: started, resolve, reject } = Promise.withResolvers<void>()
@@ -78,7 +79,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
         reader.line = undefined
         close()
         resolve()
-        if (--used.readers === 0 && usage.delete(params)) permits.release(used.client)
+        if (--used.readers === 0 && usage.delete(params)) permits.release(used.callerKey)
       }
       return { started, stop }
     },

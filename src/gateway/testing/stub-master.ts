@@ -89,7 +89,7 @@ export async function startStubMaster(
             items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json: 'false' }) }],
           }
         master.received.push(method)
-        master.callers.add(work.client)
+        master.callers.add(work.callerKey)
         const response = (await master.respond(method, params)) ?? { retry: 'lost' }
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
         const item: ResponseItem =

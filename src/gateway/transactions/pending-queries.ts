@@ -45,7 +45,7 @@ export async function pendingNonce(
   const free = { from: address.toLowerCase() as Hex, nonce }
   const uncounted = tracker.pendingAt(free)
   if (uncounted !== undefined) await checkDropped(uncounted, limits, deps)
-  const next = tracker.nextNonce(free, limits.caller.client)
+  const next = tracker.nextNonce(free, limits.caller.callerKey)
   const source = responses.find(({ kind, json }) => kind === 'result' && Number(JSON.parse(json)) === nonce)
   return { ...result(quantityText(next)), clientHead: source?.clientHead }
 }
@@ -63,7 +63,7 @@ async function checkDropped(one: PendingEntry, limits: CallLimits, deps: Deps): 
   )
   const isGone =
     responses.length >= clients && responses.every((reply) => reply.kind === 'result' && isAbsent(reply))
-  const isUnchanged = one.rejection === undefined && deps.tracker.find(one.hash, one.client) === one
+  const isUnchanged = one.rejection === undefined && deps.tracker.find(one.hash, one.callerKey) === one
   if (isGone && isUnchanged) await deps.commit({ kind: 'end', hash: one.hash, status: 'dropped' })
 }
 
@@ -78,7 +78,7 @@ export async function transactionStatus(
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
-  const find = () => tracker.find(hash.toLowerCase(), limits.caller.client)
+  const find = () => tracker.find(hash.toLowerCase(), limits.caller.callerKey)
   const tracked = find()
   if (
     tracked?.status === 'pending' &&

@@ -94,7 +94,7 @@ async function resend(open: readonly PendingEntry[], deps: Deps, signal: AbortSi
   for (const one of due) {
     if (signal.aborted) return
     // Its sender or a block may have replaced it during this round.
-    if (tracker.find(one.hash, one.client) !== one) continue
+    if (tracker.find(one.hash, one.callerKey) !== one) continue
     one.sentMs = clock.nowMs()
     deps.metrics.transactionsRebroadcast.add(1)
     const sending = resendOne(one, due, deps)

@@ -46,7 +46,7 @@ export async function isUnmined(
   const { head, finalized } = searched.head
   const query: AbsenceQuery = { hash, chainFrom: searched.chainFrom, head, finalized: finalized.number }
   // This teaches a restarted master the transaction before the next rebroadcast does.
-  const senderNonce = deps.tracker.find(hash, limits.caller.client)?.senderNonce
+  const senderNonce = deps.tracker.find(hash, limits.caller.callerKey)?.senderNonce
   const body = encodeCall(PROVE_ABSENCE, [query], { transaction: senderNonce && { hash, senderNonce } })
   const isProven = await anyMasterConfirms(body, limits, deps)
   deps.metrics.receiptPolls.add(1, { outcome: isProven ? 'proven' : 'forwarded' })
@@ -88,7 +88,7 @@ async function anyMasterConfirms(
   const timeout = clock.after(waitMs, giveUp)
   let grace: Timer | undefined
   const requests = links.map(async (link) => {
-    const each = { untilMs, clock, caller: { signal, client: caller.client } }
+    const each = { untilMs, clock, caller: { signal, callerKey: caller.callerKey } }
     const { value: response } = await requestMaster(link, body, each)
     if (response?.json === 'true') resolve(true)
     else if (response !== undefined && !over.signal.aborted) grace ??= clock.after(slowAfterMs(links), giveUp)

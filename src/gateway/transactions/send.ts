@@ -116,10 +116,17 @@ export function createTransactionSender(deps: {
     method?: string,
   ): Promise<Sent | undefined> => {
     const { untilMs, caller } = limits
-    const { client, explain } = caller
+    const { callerKey, explain } = caller
     const transaction = identifyTransaction(params)
     // A WebSocket may pass one batch on in several parts, which share their burst.
-    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method, transaction }
+    const sender = {
+      callerKey,
+      explain,
+      batch: caller.burst ?? caller,
+      reportHeadFrom: 0,
+      method,
+      transaction,
+    }
     const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
     const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
     const deliver = () => deps.lanes[lane](params, untilMs, { ...sender, isIncluded: true })
@@ -132,7 +139,7 @@ export function createTransactionSender(deps: {
     const known = reply && isKnown(reply) ? transactionHash(params) : undefined
     const hash = reply?.kind === 'result' ? String(JSON.parse(reply.json)).toLowerCase() : known
     if (method === undefined && hash !== undefined && typeof raw === 'string') {
-      const accepted = { hash, senderNonce: transaction?.senderNonce, lane, client }
+      const accepted = { hash, senderNonce: transaction?.senderNonce, lane, callerKey }
       await deps.commit({ kind: 'accept', accepted, raw })
     }
     // That the pool has a transaction reveals no block.

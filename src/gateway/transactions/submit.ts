@@ -67,7 +67,7 @@ interface Submitted extends ForwardResponse {
 /** Submits a transaction. Resolves to undefined if no master is available or the outcome is unknown. */
 export type Submit = (params: unknown, untilMs: number, sender: Sender) => Promise<Submitted | undefined>
 
-export interface Sender extends Pick<Caller, 'client' | 'explain'> {
+export interface Sender extends Pick<Caller, 'callerKey' | 'explain'> {
   /** Identifies the transactions that each server must receive in order. */
   readonly batch: object
   /** Masters record it for the polls of its receipt. Undefined if the bytes are not a transaction. */
@@ -131,7 +131,7 @@ class Submission {
   ) {
     this.#params = params
     this.#sender = sender
-    this.#limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
+    this.#limits = { untilMs, caller: { signal: new AbortController().signal, callerKey: sender.callerKey } }
     this.#deps = deps
   }
 
@@ -307,14 +307,14 @@ export function createPrivateSubmit(
   return async (
     params,
     untilMs,
-    { client, explain, batch, reportHeadFrom: from, transaction, isIdempotent, method = SEND },
+    { callerKey, explain, batch, reportHeadFrom: from, transaction, isIdempotent, method = SEND },
   ) => {
     if (relays.length === 0) return NO_RELAY
     if (transaction === undefined) return UNSIGNED
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transaction.hash)
-    const limits = { untilMs, caller: { signal: new AbortController().signal, client } }
+    const limits = { untilMs, caller: { signal: new AbortController().signal, callerKey } }
     // Masters would look up a transaction of an unknown type by its hash, which their nodes must not see.
     const recorded = transaction.senderNonce && record(transaction, limits)
     const requests = relays.map((relay) =>

@@ -20,7 +20,7 @@ interface Accepted {
   readonly hash: string
   readonly senderNonce: SenderNonce | undefined
   readonly lane: Visibility
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
 }
 
 export interface PendingEntry extends Accepted {
@@ -105,7 +105,8 @@ export class TransactionTracker {
     const { hash, senderNonce, lane } = accepted
     // Any caller can resend a public transaction. That must not change its owner or revive a replaced one.
     const known = this.#pending.get(hash) ?? this.#ended.get(hash)
-    if (known?.lane === 'public' && known.status !== 'dropped' && known.client !== accepted.client) return
+    if (known?.lane === 'public' && known.status !== 'dropped' && known.callerKey !== accepted.callerKey)
+      return
     const nowMs = this.#clock.nowMs()
     const one: PendingEntry = {
       ...accepted,
@@ -130,8 +131,8 @@ export class TransactionTracker {
   #end(hash: string, status: FinishedEntry['status'] | 'included', replacedBy?: string): void {
     const one = this.#remove(hash)
     if (one === undefined || status === 'included') return
-    const { senderNonce, lane, client } = one
-    this.#ended.set(hash, { hash, senderNonce, lane, client, status, replacedBy })
+    const { senderNonce, lane, callerKey } = one
+    this.#ended.set(hash, { hash, senderNonce, lane, callerKey, status, replacedBy })
     if (this.#ended.size > ENDED_MAX) this.#ended.delete(this.#ended.keys().next().value as string)
   }
 
@@ -140,10 +141,10 @@ export class TransactionTracker {
     return [...this.#pending.values()]
   }
 
-  find(hash: string, client: CallerKey): PendingEntry | FinishedEntry | undefined {
+  find(hash: string, callerKey: CallerKey): PendingEntry | FinishedEntry | undefined {
     this.#trim()
     const one = this.#pending.get(hash) ?? this.#ended.get(hash)
-    return one && isVisibleTo(one, client) ? one : undefined
+    return one && isVisibleTo(one, callerKey) ? one : undefined
   }
 
   pendingAt(senderNonce: SenderNonce): PendingEntry | undefined {
@@ -154,12 +155,12 @@ export class TransactionTracker {
    * Returns the first nonce from `nonce` on that has no pending transaction. A rejected transaction leaves
    * its nonce free.
    */
-  nextNonce({ from, nonce }: SenderNonce, client: CallerKey): number {
+  nextNonce({ from, nonce }: SenderNonce, callerKey: CallerKey): number {
     this.#trim()
     let next = nonce
     for (; Number.isSafeInteger(next); next++) {
       const one = this.#bySenderNonce.get(keyOf({ from, nonce: next }))
-      if (one === undefined || one.rejection !== undefined || !isVisibleTo(one, client)) break
+      if (one === undefined || one.rejection !== undefined || !isVisibleTo(one, callerKey)) break
     }
     return next
   }
@@ -183,22 +184,24 @@ export class TransactionTracker {
 
   /** Returns the oldest transaction of the caller that uses the largest share of the two limits. */
   #evictionCandidate(): PendingEntry {
-    const shares = [...Map.groupBy(this.#pending.values(), ({ client }) => client).values()].map((own) => ({
-      oldest: own[0] as PendingEntry,
-      share: own.reduce((sum, { raw }) => sum + 1 / PENDING_MAX + raw.length / BYTES_MAX, 0),
-    }))
+    const shares = [...Map.groupBy(this.#pending.values(), ({ callerKey }) => callerKey).values()].map(
+      (own) => ({
+        oldest: own[0] as PendingEntry,
+        share: own.reduce((sum, { raw }) => sum + 1 / PENDING_MAX + raw.length / BYTES_MAX, 0),
+      }),
+    )
     return shares.reduce((a, b) => (b.share > a.share ? b : a)).oldest
   }
 }
 
-function acceptedOf({ hash, senderNonce, lane, client }: Accepted): Accepted {
-  return { hash, senderNonce, lane, client }
+function acceptedOf({ hash, senderNonce, lane, callerKey }: Accepted): Accepted {
+  return { hash, senderNonce, lane, callerKey }
 }
 
 function keyOf({ from, nonce }: SenderNonce): string {
   return `${from} ${nonce}`
 }
 
-function isVisibleTo(one: Accepted, client: CallerKey): boolean {
-  return one.lane === 'public' || one.client === client
+function isVisibleTo(one: Accepted, callerKey: CallerKey): boolean {
+  return one.lane === 'public' || one.callerKey === callerKey
 }

@@ -317,20 +317,20 @@ test('a fast rejection does not mask a slow acceptance', async () => {
 test('a public transaction replaces a private one, and another caller can neither take it over nor evict it', () => {
   const tracker = new TransactionTracker(createVirtualClock())
   const senderNonce = { from: wallet.address, nonce: 0 }
-  tracker.accept({ hash: 'swap', senderNonce, lane: 'private', client: 1 }, '0x')
-  tracker.accept({ hash: 'cancel', senderNonce, lane: 'public', client: 1 }, '0x')
+  tracker.accept({ hash: 'swap', senderNonce, lane: 'private', callerKey: 1 }, '0x')
+  tracker.accept({ hash: 'cancel', senderNonce, lane: 'public', callerKey: 1 }, '0x')
   assert.equal(tracker.find('swap', 1)?.status, 'replaced')
-  tracker.accept({ hash: 'cancel', senderNonce, lane: 'private', client: 2 }, '0x')
+  tracker.accept({ hash: 'cancel', senderNonce, lane: 'private', callerKey: 2 }, '0x')
   for (let i = 0; i < 1_100; i++)
-    tracker.accept({ hash: `${i}`, senderNonce: undefined, lane: 'public', client: 2 }, '0x')
+    tracker.accept({ hash: `${i}`, senderNonce: undefined, lane: 'public', callerKey: 2 }, '0x')
   assert.deepEqual([tracker.find('cancel', 1)?.status, tracker.count], ['pending', 1_024])
 })
 
 test('the status of a public transaction does not reveal the private one that replaced it', () => {
   const tracker = new TransactionTracker(createVirtualClock())
   const senderNonce = { from: wallet.address, nonce: 0 }
-  tracker.accept({ hash: 'open', senderNonce, lane: 'public', client: 1 }, '0x')
-  tracker.accept({ hash: 'secret', senderNonce, lane: 'private', client: 1 }, '0x')
+  tracker.accept({ hash: 'open', senderNonce, lane: 'public', callerKey: 1 }, '0x')
+  tracker.accept({ hash: 'secret', senderNonce, lane: 'private', callerKey: 1 }, '0x')
   const shown = tracker.find('open', 2)
   assert(shown?.status === 'replaced')
   assert.equal(shown.replacedBy, undefined)
@@ -394,7 +394,7 @@ test('TransactionTracker evicts the oldest finished transaction over its limit',
   const tracker = new TransactionTracker(createVirtualClock())
   const senderNonce = { from: wallet.address, nonce: 0 }
   for (let i = 0; i < ENDED_MAX + 2; i++)
-    tracker.accept({ hash: `${i}`, senderNonce, lane: 'public', client: 1 }, '0x')
+    tracker.accept({ hash: `${i}`, senderNonce, lane: 'public', callerKey: 1 }, '0x')
   assert.deepEqual([tracker.find('0', 1)?.status, tracker.find('1', 1)?.status], [undefined, 'replaced'])
 })
 
@@ -402,7 +402,7 @@ test('the snapshot of a TransactionTracker restores statuses, rejections, owners
   const clock = createVirtualClock()
   const tracker = new TransactionTracker(clock)
   const accept = (hash: string, nonce: number, lane: 'public' | 'private') =>
-    tracker.accept({ hash, senderNonce: { from: wallet.address, nonce }, lane, client: 1 }, `0x${hash}`)
+    tracker.accept({ hash, senderNonce: { from: wallet.address, nonce }, lane, callerKey: 1 }, `0x${hash}`)
   accept('replaced', 0, 'public')
   accept('public', 0, 'public')
   accept('private', 1, 'private')
@@ -414,9 +414,12 @@ test('the snapshot of a TransactionTracker restores statuses, rejections, owners
   for (const change of tracker.snapshot()) copy.apply(change)
 
   const viewOf = (one: TransactionTracker) =>
-    [1, 2].map((client) => [
-      one.nextNonce({ from: wallet.address, nonce: 0 }, client),
-      ['replaced', 'public', 'private', 'rejected'].map((hash) => ({ ...one.find(hash, client), sentMs: 0 })),
+    [1, 2].map((callerKey) => [
+      one.nextNonce({ from: wallet.address, nonce: 0 }, callerKey),
+      ['replaced', 'public', 'private', 'rejected'].map((hash) => ({
+        ...one.find(hash, callerKey),
+        sentMs: 0,
+      })),
     ])
   assert.deepEqual(viewOf(copy), viewOf(tracker))
 })
@@ -425,7 +428,7 @@ test('TransactionTracker drops an expired transaction and frees its nonce', asyn
   const clock = createVirtualClock()
   const tracker = new TransactionTracker(clock)
   const senderNonce = { from: wallet.address, nonce: 0 }
-  tracker.accept({ hash: 'old', senderNonce, lane: 'public', client: 1 }, '0x')
+  tracker.accept({ hash: 'old', senderNonce, lane: 'public', callerKey: 1 }, '0x')
   await clock.advance(gatewayLimits.trackedTransactionTtlMs.value)
   assert.equal(tracker.pending().length, 1)
   await clock.advance(1)

@@ -73,7 +73,7 @@ function createOwnTracking(clock: Clock): Tracking {
 /**
  * Decides whether a lookup searches all pools. Call it once per lookup, because a search may spend budget.
  */
-type PlanPoolSearch = (call: ForwardRequest, client: CallerKey) => ForwardOptions['search']
+type PlanPoolSearch = (call: ForwardRequest, callerKey: CallerKey) => ForwardOptions['search']
 
 /**
  * Decides which transaction lookups search the pools of all masters' nodes. Pools differ, because
@@ -84,9 +84,9 @@ type PlanPoolSearch = (call: ForwardRequest, client: CallerKey) => ForwardOption
 function createPoolSearch(tracker: TransactionTracker, clock: Clock): PlanPoolSearch {
   let sinceMs = Number.NEGATIVE_INFINITY
   let searches = 0
-  return ({ method, params }, client) => {
+  return ({ method, params }, callerKey) => {
     if (!hasTrait(method, 'lookup') || !Array.isArray(params)) return undefined
-    const own = tracker.find(String(params[0]).toLowerCase(), client)
+    const own = tracker.find(String(params[0]).toLowerCase(), callerKey)
     if (own?.status === 'pending' && own.lane === 'public') return 'recent'
     if (clock.nowMs() - sinceMs >= 1_000) {
       sinceMs = clock.nowMs()

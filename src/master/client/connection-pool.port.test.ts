@@ -139,7 +139,7 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     const limits = {
       responseBytesMax: 1e9,
       bytesMax: 1e9,
-      clientBytesMax: 1e9,
+      callerBytesMax: 1e9,
       freeBytesMin: 0,
       ageMaxMs: 1e9,
     }

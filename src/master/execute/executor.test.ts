@@ -17,7 +17,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, fromHex } from '#base/lib/bytes.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { decodeFrame, encodeFrame, frameDigestOf } from '#cluster/feed/codec/frame.ts'
@@ -187,8 +187,8 @@ async function withLocalStore(damage: (state: StateView) => Partial<StateView>, 
   }
   const codes = [{ hash: keccak256(code), code }]
   store.initialise(identity, { ...world.view.contents(), codes, config, header })
-  const snapshot = (): Snapshot => {
-    const real = store.snapshot()
+  const view = (): StoreView => {
+    const real = store.view()
     const state = real.stateAt(0)
     const damaged: StateView = {
       account: (at, out) => state.account(at, out),
@@ -205,7 +205,7 @@ async function withLocalStore(damage: (state: StateView) => Partial<StateView>, 
   }
   let warnings = 0
   const log = { ...silent, warn: () => void warnings++ }
-  const local = startExecutor({ log, openStore: () => ({ store: { snapshot }, close() {} }) })
+  const local = startExecutor({ log, openStore: () => ({ store: { view }, close() {} }) })
   const start = { base: refOf(header), blocks: [] }
   await begin(local, start)
   assert.equal(await local.request('checkStore', undefined), undefined)

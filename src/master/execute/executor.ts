@@ -41,7 +41,7 @@ export interface ExecutorDeps {
 }
 
 interface OpenStore {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   close(): void
 }
 

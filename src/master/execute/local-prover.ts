@@ -40,8 +40,8 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
 import { stateAfter } from '#store/branch-view.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { changesOfRows } from '#store/trie/state-changes.ts'
 import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
@@ -81,40 +81,40 @@ const UNLISTED_SLOTS: StoreObstacle = {
 }
 
 export class LocalProver {
-  readonly #store: Pick<Store, 'snapshot'>
+  readonly #store: Pick<Store, 'view'>
   readonly #compress: Compressor
   /** In the order of their last use. */
   readonly #layers = new Map<BlockHash, Layer>()
 
-  constructor(store: Pick<Store, 'snapshot'>, compress: Compressor) {
+  constructor(store: Pick<Store, 'view'>, compress: Compressor) {
     this.#store = store
     this.#compress = compress
   }
 
   /** Returns why no child of `head` can be proven now, or undefined if one can. */
   check(head: BlockRef): StoreObstacle | undefined {
-    return this.#read((snapshot) => {
-      const branch = this.#branchTo(head, snapshot)
+    return this.#read((storeView) => {
+      const branch = this.#branchTo(head, storeView)
       return 'obstacle' in branch ? branch : undefined
     })
   }
 
   /** Executes a block on the state of `parent`, and checks it against its header, including the state root. */
   prove(block: Block, rules: Rules, parent: BlockRef): Proof {
-    return this.#read((snapshot): Proof => {
-      const branch = this.#branchTo(parent, snapshot)
+    return this.#read((storeView): Proof => {
+      const branch = this.#branchTo(parent, storeView)
       if ('obstacle' in branch) return branch
-      if (snapshot.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
-      const below = snapshot.trieRows(branch.ancestor) ?? rewoundTrie(snapshot, branch.ancestor)
+      if (storeView.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
+      const below = storeView.trieRows(branch.ancestor) ?? rewoundTrie(storeView, branch.ancestor)
       if ('obstacle' in below) return below
       // anvil's block 0 has the wrong root.
-      const { number, stateRoot } = snapshot.header(branch.ancestor) as Header
+      const { number, stateRoot } = storeView.header(branch.ancestor) as Header
       if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
         return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
-      const { pageCache } = snapshot
+      const { pageCache } = storeView
       const trie = trieAfter({ get: (key) => below.get(key), pageCache }, branch.layers)
       if ('obstacle' in trie) return trie
-      const stored = snapshot.stateAt(branch.ancestor)
+      const stored = storeView.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
       const view = withVerifiedCode(layered, trie)
       prefetchBlock(block, rules, { view, pageCache })
@@ -136,13 +136,13 @@ export class LocalProver {
    */
   reexecute(block: Block, rules: Rules): PayloadExtras | { readonly reason: string } {
     const parent = { number: block.header.number - 1, hash: block.header.parentHash }
-    return this.#read((snapshot) => {
-      if (parent.number < snapshot.historyFrom || snapshot.isInGap(parent.number))
+    return this.#read((storeView) => {
+      if (parent.number < storeView.historyFrom || storeView.isInGap(parent.number))
         return { reason: `the store has no state as old as block ${parent.number}` }
-      if (snapshot.catchingUpTo !== undefined || snapshot.hashAt(parent.number) !== parent.hash)
+      if (storeView.catchingUpTo !== undefined || storeView.hashAt(parent.number) !== parent.hash)
         return { reason: 'the store is catching up with the feed' }
-      const view = withVerifiedCode(snapshot.stateAt(parent.number), snapshot.trieRows(parent.number))
-      prefetchBlock(block, rules, { view, pageCache: snapshot.pageCache })
+      const view = withVerifiedCode(storeView.stateAt(parent.number), storeView.trieRows(parent.number))
+      prefetchBlock(block, rules, { view, pageCache: storeView.pageCache })
       const checked = checkBlock(block, rules, { parent, view })
       if (checked.kind !== 'different') return checked
       const { missing, difference } = checked
@@ -151,7 +151,7 @@ export class LocalProver {
   }
 
   trieNodes(request: TrieNodesRequest): ReturnType<typeof readTrieNodes> {
-    return this.#read((snapshot) => readTrieNodes(snapshot, request))
+    return this.#read((storeView) => readTrieNodes(storeView, request))
   }
 
   /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */
@@ -159,49 +159,49 @@ export class LocalProver {
     this.#keep({ block: { header }, delta })
   }
 
-  /** Runs `read` on a snapshot. A corrupt store can cause any error, and none of them may stop the master. */
-  #read<T>(read: (snapshot: Snapshot) => T): T | StoreObstacle {
+  /** Runs `read` on a view. A corrupt store can cause any error, and none of them may stop the master. */
+  #read<T>(read: (storeView: StoreView) => T): T | StoreObstacle {
     try {
-      return inSnapshot(this.#store, read)
+      return withView(this.#store, read)
     } catch (error) {
       if (faultCode(error) === 'wasm/trap') throw error // the EVM has failed, not the store
       return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
     }
   }
 
-  #branchTo(head: BlockRef, snapshot: Snapshot): Branch | StoreObstacle {
+  #branchTo(head: BlockRef, storeView: StoreView): Branch | StoreObstacle {
     for (const [hash, { block }] of this.#layers)
-      if (block.header.number < snapshot.historyFrom || snapshot.hashAt(block.header.number) === hash)
+      if (block.header.number < storeView.historyFrom || storeView.hashAt(block.header.number) === hash)
         this.#layers.delete(hash)
-    if (snapshot.proofsFrom() === undefined)
+    if (storeView.proofsFrom() === undefined)
       return { obstacle: 'unproven', reason: "the store's state is not proven yet" }
-    if (snapshot.catchingUpTo !== undefined)
+    if (storeView.catchingUpTo !== undefined)
       return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
     // A reorg below the block at which the state was copied invalidates the copy, but not the trie.
-    const hasBase = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined
-    if (!hasBase && !isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY))
+    const hasBase = !storeView.hasPartialState || storeView.baseMarker() !== undefined
+    if (!hasBase && !isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY))
       return { obstacle: 'unproven', reason: "the store's state is being copied again" }
     const layers: Layer[] = []
     let { number, hash } = head
-    for (let changes = 0; snapshot.hashAt(number) !== hash; number--) {
-      const layer = this.#layers.get(hash) ?? this.#readSideBlock(hash, snapshot)
+    for (let changes = 0; storeView.hashAt(number) !== hash; number--) {
+      const layer = this.#layers.get(hash) ?? this.#readSideBlock(hash, storeView)
       if (layer === undefined || layers.length === LAYERS_MAX || changes > LAYER_CHANGES_MAX) {
-        const reason = `the store is at block ${snapshot.heads.head.number}, and lacks block ${number} of this branch`
+        const reason = `the store is at block ${storeView.heads.head.number}, and lacks block ${number} of this branch`
         return { obstacle: 'distant', reason }
       }
       layers.push(layer)
       changes += layer.delta.accounts.count + layer.delta.slots.count
       hash = layer.block.header.parentHash
     }
-    if (number < snapshot.historyFrom)
+    if (number < storeView.historyFrom)
       return { obstacle: 'distant', reason: `the store has no state as old as block ${number}` }
     for (const layer of layers.reverse()) this.#keep(layer)
     return { ancestor: number, layers }
   }
 
   /** Reads a block that has left the store's chain, because the feed has followed another master's node. */
-  #readSideBlock(hash: BlockHash, snapshot: Snapshot): Layer | undefined {
-    const bytes = snapshot.side(fromHex(hash))
+  #readSideBlock(hash: BlockHash, storeView: StoreView): Layer | undefined {
+    const bytes = storeView.side(fromHex(hash))
     const frame = bytes && decodeFrame(bytes.slice(), this.#compress)
     return frame && { block: { header: frame.block.header }, delta: frame.delta }
   }
@@ -289,23 +289,23 @@ function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateV
  * Returns the trie of a block from before the store was proven, for a reorg that comes soon afterwards. The
  * keys that have changed since are set back in memory, from the state history.
  */
-function rewoundTrie(snapshot: Snapshot, number: number): TrieReader | StoreObstacle {
-  const from = snapshot.proofsFrom() as number
+function rewoundTrie(storeView: StoreView, number: number): TrieReader | StoreObstacle {
+  const from = storeView.proofsFrom() as number
   const obstacle = { obstacle: 'block', reason: `the store has no trie as old as block ${number}` } as const
   const changed = new Map<string, Row>()
   for (let at = number + 1; at <= from; at++) {
-    const { keys, cleared } = snapshot.changedBy(at)
+    const { keys, cleared } = storeView.changedBy(at)
     // The store does not list the slots that a cleared account had in the base state.
     if (cleared.length > 0) return obstacle
     for (const tagged of keys) {
-      const value = snapshot.valueAt(number, tagged)
+      const value = storeView.valueAt(number, tagged)
       if (value === undefined || changed.size > LAYER_CHANGES_MAX) return obstacle
       changed.set(toHex(tagged), { key: tagged.subarray(1), value })
     }
   }
-  const rows = stagedRows(snapshot.trieRows(from) as TrieReader)
+  const rows = stagedRows(storeView.trieRows(from) as TrieReader)
   const root = updateHashedState(rows, changesOfRows([...changed.values()]))
-  return equalBytes(root, (snapshot.header(number) as Header).stateRoot) ? rows : obstacle
+  return equalBytes(root, (storeView.header(number) as Header).stateRoot) ? rows : obstacle
 }
 
 /** Returns the trie after a branch. Each layer is checked against its header before its rows are used. */

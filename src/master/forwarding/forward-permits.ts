@@ -57,12 +57,12 @@ export class ForwardPermits {
 
   async #acquireOne(
     method: string,
-    client: CallerKey,
+    callerKey: CallerKey,
     signal: AbortSignal,
   ): Promise<(() => void) | undefined> {
     const pools = this.#poolsFor(method)
     const isLight = pools.length === 1 && methodOf(method)?.costClass === 'light'
-    const caller = isLight && client !== undefined ? ~client >>> 0 : client
+    const caller = isLight && callerKey !== undefined ? ~callerKey >>> 0 : callerKey
     const pool = pools.find((each) => each.tryAcquire(caller)) ?? (await acquireAny(pools, caller, signal))
     return pool && (() => pool.release(caller))
   }

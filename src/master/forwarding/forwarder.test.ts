@@ -37,10 +37,10 @@ function forwarderTo(request: SendRequest, state: ClientState = 'connected', poo
   return async (
     body: unknown,
     signal = new AbortController().signal,
-    client?: number,
+    callerKey?: number,
   ): Promise<ForwardResult> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
-    const response = await forwarder(text, { head: undefined, client, signal, holdPermit() {} })
+    const response = await forwarder(text, { head: undefined, callerKey, signal, holdPermit() {} })
     if ('kind' in response) return { kind: response.kind }
     const [item] = response.items
     assert(item?.kind === 'responded' || item?.kind === 'retry')
@@ -353,7 +353,7 @@ test('concurrent proofs reach a node without any only once, but all reach one th
     const body = utf8(JSON.stringify(call('eth_getProof', ['0x11', [], 'latest'])))
     const work = { head: undefined, signal: new AbortController().signal, holdPermit() {} }
     const responses = await Promise.all(
-      Array.from({ length: 8 }, async (_, client) => forwarder(body, { ...work, client })),
+      Array.from({ length: 8 }, async (_, callerKey) => forwarder(body, { ...work, callerKey })),
     )
     for (const response of responses) assert.match(JSON.stringify(response), text)
     assert.equal(calls, expectedCalls)
@@ -375,7 +375,7 @@ test('a refusal of a proof in unknown words counts although the node has also le
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   const body = utf8(JSON.stringify(call('eth_getProof', ['0x11', [], { blockHash: `0x${'ab'.repeat(32)}` }])))
-  const work = { head: undefined, signal: new AbortController().signal, holdPermit() {}, client: 0 }
+  const work = { head: undefined, signal: new AbortController().signal, holdPermit() {}, callerKey: 0 }
   for (let i = 0; i < 8; i++) await forwarder(body, work)
   assert.equal(proofs, 1)
 })

@@ -281,7 +281,7 @@ export function createForwarder(
   }
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
-    const { client: key, signal } = caller
+    const { callerKey: key, signal } = caller
     const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
     if (release === undefined)
       return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
@@ -302,7 +302,7 @@ export function createForwarder(
   const sendOrDeliver = (call: Call, caller: Caller): Promise<RpcResponse> => {
     const { transaction } = call
     if (transaction === undefined) return send(call, caller)
-    return sent.deliver(transaction, caller.client, async (delivery) =>
+    return sent.deliver(transaction, caller.callerKey, async (delivery) =>
       transaction.isRebroadcast && delivery.isDuplicate
         ? toLinkResponse({ kind: 'result', json: JSON.stringify(transaction.hash) })
         : send({ ...call, delivery }, caller),
@@ -310,7 +310,7 @@ export function createForwarder(
   }
 
   /** A simulation's size is up to its caller, and a gateway would not stream it. */
-  const spoolFor = (method: string, caller: Caller['client'], onWritten: () => void) =>
+  const spoolFor = (method: string, caller: Caller['callerKey'], onWritten: () => void) =>
     deps.spools && method !== 'eth_simulateV1' ? new ResponseSpool(deps.spools, caller, onWritten) : undefined
 
   return async (body, work) => {
@@ -324,7 +324,7 @@ export function createForwarder(
     // Use geth's message, because other execution clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
-    const checkSent = given.transaction && sent.record(given.transaction, work.client)
+    const checkSent = given.transaction && sent.record(given.transaction, work.callerKey)
     if (method === PROVE_ABSENCE)
       return verdict(await orAborted(sent.provesAbsence(list[0] as AbsenceQuery), work.signal))
     if (method === RECORD_TRANSACTION) {
@@ -348,7 +348,7 @@ export function createForwarder(
       return failure(methodNotFound(method))
     const { throttle, beforeSending, release } = memory.reserve()
     work.holdPermit(release)
-    const spool = spoolFor(method, work.client, release)
+    const spool = spoolFor(method, work.callerKey, release)
     try {
       const gated = gate.classify(method, list, {
         ...given,

@@ -33,7 +33,7 @@ import {
   retains,
   suggestsRewind,
 } from './history-rules.ts'
-import type { MasterStatusSnapshot } from './status-tracker.ts'
+import type { TrackedStatus } from './status-tracker.ts'
 
 /** The share of the cache for the block numbers of hashes, and the largest share for one response. */
 const HASHES_SHARE = 1 / 8
@@ -48,7 +48,7 @@ const RETURNS_BLOCK = /^eth_get(Block|Header)By/
 const RETURNS_POSITIONS = /^(eth_get(BlockReceipts|Transaction|Logs)|trace_(block|transaction|filter)$)/
 
 export interface HistoryDeps {
-  readonly client: () => Pick<MasterStatusSnapshot, 'finality' | 'profile' | 'clientNumber'> | undefined
+  readonly client: () => Pick<TrackedStatus, 'finality' | 'profile' | 'clientNumber'> | undefined
   readonly clock: Clock
   readonly metrics: Pick<MasterMetrics, 'historyReads' | 'historyCacheBytes'>
 }
@@ -253,7 +253,7 @@ export class HistoryCache {
   }
 
   /** Returns the current finality, after it has dropped the entries of an earlier epoch. */
-  #finality(): MasterStatusSnapshot['finality'] {
+  #finality(): TrackedStatus['finality'] {
     const finality = this.#deps.client()?.finality
     if (finality !== undefined && finality.epoch !== this.#epoch) {
       this.#epoch = finality.epoch

@@ -14,14 +14,14 @@ import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
 import type { Outcome } from '#ethereum/rpc/client/revealed-head.ts'
 import { oldestAt } from '#master/profile/profile.ts'
 import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
-import type { MasterStatusSnapshot } from './status-tracker.ts'
+import type { TrackedStatus } from './status-tracker.ts'
 
 export interface HistoryCall {
   readonly method: string
   readonly params: readonly unknown[]
 }
 
-type ClientData = Pick<MasterStatusSnapshot, 'profile' | 'clientNumber'>
+type ClientData = Pick<TrackedStatus, 'profile' | 'clientNumber'>
 
 const EMPTY = /^0x0*$/
 const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i

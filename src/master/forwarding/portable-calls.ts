@@ -31,7 +31,7 @@ import {
   isMissingData,
   toGethError,
 } from '#ethereum/rpc/dialect/client-errors.ts'
-import type { MasterStatusSnapshot } from './status-tracker.ts'
+import type { TrackedStatus } from './status-tracker.ts'
 
 /**
  * The budget, in units per second. A call costs one, and one more for each million gas. Each use has its own share, so
@@ -68,7 +68,7 @@ export interface PortableDeps {
   readonly isBusy: () => boolean
   readonly isEnabled: () => boolean
   readonly status: () =>
-    | Pick<MasterStatusSnapshot, 'clientChain' | 'rules' | 'profile' | 'forks' | 'setCondition'>
+    | Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'forks' | 'setCondition'>
     | undefined
   /** Changes when the node may have been replaced. */
   readonly connectionId: () => number | undefined

@@ -57,7 +57,7 @@ async function forward({
   }
   const response = await forwarder(utf8(JSON.stringify(body)), {
     head: undefined,
-    client: 1,
+    callerKey: 1,
     signal: new AbortController().signal,
     holdPermit() {},
   })

@@ -29,21 +29,21 @@ interface SpoolFile {
 /** The spool of one call. In the call's outcome, it takes the place of the result. */
 export class ResponseSpool {
   readonly #spools: Spools
-  readonly #client: CallerKey
+  readonly #callerKey: CallerKey
   readonly #onWritten: () => void
   #file: SpoolFile | undefined
 
   /** @param onWritten called whenever the disk has caught up, so that the response takes almost no memory */
-  constructor(spools: Spools, client: CallerKey, onWritten: () => void) {
+  constructor(spools: Spools, callerKey: CallerKey, onWritten: () => void) {
     this.#spools = spools
-    this.#client = client
+    this.#callerKey = callerKey
     this.#onWritten = onWritten
   }
 
   /** Implements `PooledCall.overflow`. */
   readonly open = (onResult: (result: unknown) => void): MessageSink => {
     this.drop() // the call may be repeated
-    const file: SpoolFile = { spool: this.#spools.create(this.#client), pieces: [], heldBytes: 0 }
+    const file: SpoolFile = { spool: this.#spools.create(this.#callerKey), pieces: [], heldBytes: 0 }
     this.#file = file
     const write = (piece: Uint8Array): void => {
       if (file.failure !== undefined) throw file.failure

@@ -25,12 +25,12 @@ export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
   readonly joined: Promise<StoreIdentity>
   /** Returns the current status, or undefined until the master has joined its feed. */
-  now(): MasterStatusSnapshot | undefined
+  now(): TrackedStatus | undefined
   /** Subscribes to status changes and returns a function that unsubscribes. */
   onChange(changed: StatusListener): () => void
 }
 
-export interface MasterStatusSnapshot {
+export interface TrackedStatus {
   readonly isDraining: boolean
   readonly applied: number
   /** The newest heads that fork choice decided, in order. */
@@ -135,7 +135,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
   }
 }
 
-function clientChainOf(session: Session, readBack: ReadBack): MasterStatusSnapshot['clientChain'] {
+function clientChainOf(session: Session, readBack: ReadBack): TrackedStatus['clientChain'] {
   const { polledChain: polled, unpolledHead, options, stopped, finality, conditions } = session
   const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, unpolledHead) }
   const heads = readBack.heads()

@@ -42,7 +42,7 @@ function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = fa
   const spools = createSpools(dir, {
     responseBytesMax: 1e9,
     bytesMax,
-    clientBytesMax: bytesMax,
+    callerBytesMax: bytesMax,
     freeBytesMin,
     ageMaxMs: Infinity,
   })

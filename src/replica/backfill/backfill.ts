@@ -20,8 +20,8 @@ import type { BlockRange, BlockSource } from '#cluster/link/codec/state-sync.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { OlderRows } from '#store/rows/older-rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
 import type { RangeFailure, RangeJob, PreparedRange } from './prepare-range.ts'
 import { createProgress } from './progress.ts'
@@ -57,7 +57,7 @@ export interface RangeWorkers {
 }
 
 export interface BackfillDeps {
-  readonly store: Pick<Store, 'snapshot' | 'blockBytes'>
+  readonly store: Pick<Store, 'view' | 'blockBytes'>
   readonly sharedStatus: SharedStatus
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
@@ -107,11 +107,11 @@ class Backfill {
   readonly #progress: ReturnType<typeof createProgress>
   readonly #conditions: Conditions<BackfillCondition>
   readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
-  readonly #oldestWanted = (snapshot: Snapshot): number =>
+  readonly #oldestWanted = (storeView: StoreView): number =>
     Math.max(
       this.#oldestMin,
-      oldestWanted(this.#window, snapshot, this.#deps.store),
-      this.#fillsOnlyGaps ? (snapshot.retainedTo() ?? snapshot.chainFrom) : 0,
+      oldestWanted(this.#window, storeView, this.#deps.store),
+      this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
     )
   readonly #window: Horizon
   readonly #fillsOnlyGaps: boolean
@@ -273,7 +273,7 @@ class Backfill {
     }
     // Left to compaction, the merging of the new index entries would be outside the duty cycle.
     const shouldMerge = (): boolean =>
-      inSnapshot(store, (snapshot) => snapshot.nextMaintenanceTask() === 'joinPostings')
+      withView(store, (storeView) => storeView.nextMaintenanceTask() === 'joinPostings')
     while (count > 0 && !this.#signal.aborted && shouldMerge()) {
       if (!commit((writer) => writer.joinPostings(MERGED_POSTINGS_MAX))) break
       await this.#sleep(0)
@@ -382,18 +382,18 @@ interface Missing {
 /** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
 function findMissing(
   store: BackfillDeps['store'],
-  targetOf: (snapshot: Snapshot) => number,
+  targetOf: (storeView: StoreView) => number,
 ): Missing | undefined {
-  return inSnapshot(store, (snapshot) => {
-    const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
+  return withView(store, (storeView) => {
+    const { chainFrom: oldest, headersFrom: base, catchingUpTo } = storeView
     if (catchingUpTo !== undefined) return undefined
-    const left = Math.max(0, oldest - targetOf(snapshot))
-    const isOldestWithoutRules = snapshot.isWithoutRules(oldest)
+    const left = Math.max(0, oldest - targetOf(storeView))
+    const isOldestWithoutRules = storeView.isWithoutRules(oldest)
     // A retained block that is not on the chain is replaced.
-    const gap = Math.min(left, Math.max(1, oldest - 1 - (snapshot.retainedTo() ?? -1)))
+    const gap = Math.min(left, Math.max(1, oldest - 1 - (storeView.retainedTo() ?? -1)))
     const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
     if (left === 0) return counts
-    const hash = snapshot.hashAt(oldest - 1)
+    const hash = storeView.hashAt(oldest - 1)
     assertStored(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }
   })

@@ -152,7 +152,7 @@ export const replicaRpcLimits = {
 
 /** Largest batch that still gets a first time slice while long-running bodies are active. */
 export const CONTENDED_BATCH_CALLS_MAX = 8
-/** Age at which a read snapshot is renewed. Old ones block page reuse, so the store allows one second. */
-export const SNAPSHOT_MS_MAX = 500
+/** Age at which a store view is renewed. Old ones block page reuse, so the store allows one second. */
+export const VIEW_MS_MAX = 500
 /** How long a resumable call runs on an RPC thread before it yields to the event loop. */
 export const SLICE_MS = 1

@@ -34,7 +34,7 @@ interface OverlayCursor {
 const NEW_OVERLAY: OverlayCursor = { first: undefined, next: FIRST_ROW }
 
 interface Deps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   readonly copy: KeyValue
 }
 

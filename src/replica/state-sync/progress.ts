@@ -4,10 +4,10 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
 import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
-import { type Store, inSnapshot } from '#store/store.ts'
+import { type Store, withView } from '#store/store.ts'
 import { compareBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { accountIn, Tag } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { EtaEstimator } from './eta.ts'
 import type { Source } from './source.ts'
 
@@ -24,7 +24,7 @@ export function createProgress({
   meter,
   store,
 }: {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -107,22 +107,22 @@ type SizeSampler = (source: Source, next: Uint8Array) => Promise<void>
  * Samples the storage size of contracts that are not synced yet, to improve the estimate of the remaining
  * time. The largest contracts are in active use, so the candidates are taken from new blocks.
  */
-function createSizeSampler(store: Pick<Store, 'snapshot'>, estimate: EtaEstimator): SizeSampler {
+function createSizeSampler(store: Pick<Store, 'view'>, estimate: EtaEstimator): SizeSampler {
   const seen = new Set<Hex>()
   let lastNumber = 0
-  const busiest = (snapshot: Snapshot): Uint8Array[] => {
-    const { number } = snapshot.heads.head
-    if (number === lastNumber || number <= snapshot.historyFrom || snapshot.catchingUpTo !== undefined)
+  const busiest = (storeView: StoreView): Uint8Array[] => {
+    const { number } = storeView.heads.head
+    if (number === lastNumber || number <= storeView.historyFrom || storeView.catchingUpTo !== undefined)
       return []
     lastNumber = number
-    const slots = snapshot.changedBy(number).keys.filter(([tag]) => tag === Tag.slot)
+    const slots = storeView.changedBy(number).keys.filter(([tag]) => tag === Tag.slot)
     return [...Map.groupBy(slots, (tagged) => toHex(accountIn(tagged)))]
       .sort(([, a], [, b]) => b.length - a.length)
       .map(([account]) => fromHex(account))
   }
   return async (source, next) => {
     if (seen.size >= CONTRACTS_MAX) return
-    const ahead = inSnapshot(store, busiest).filter(
+    const ahead = withView(store, busiest).filter(
       (account) => compareBytes(account, next) >= 0 && !seen.has(toHex(account)),
     )
     for (const account of ahead.slice(0, CONTRACTS_PER_BLOCK)) {

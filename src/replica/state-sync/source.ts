@@ -7,7 +7,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { assertStored } from '#base/lib/assert.ts'
 import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { notReady } from './store-reads.ts'
 
 /** Every method throws a Fault if the source fails. The syncer then opens the next source. */
@@ -57,26 +57,26 @@ const DEPTH_WITHOUT_FINALITY = 64
  *
  * @throws Fault state-sync/not-ready
  */
-export function blockToRead(snapshot: Snapshot): Header {
+export function blockToRead(storeView: StoreView): Header {
   let number = Math.max(
-    settledNumber(snapshot),
-    snapshot.historyFrom,
-    snapshot.stateSyncMarker()?.readAt.number ?? 0,
+    settledNumber(storeView),
+    storeView.historyFrom,
+    storeView.stateSyncMarker()?.readAt.number ?? 0,
   )
-  while (snapshot.isInGap(number)) number++
-  if (number > snapshot.heads.head.number) throw notReady('a gap in the feed is being healed')
-  const header = snapshot.header(number)
+  while (storeView.isInGap(number)) number++
+  if (number > storeView.heads.head.number) throw notReady('a gap in the feed is being healed')
+  const header = storeView.header(number)
   assertStored(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
 }
 
 /** Returns the number of the finalized block or, if finality is far behind, of a block deep below the head. */
-export function settledNumber({ heads: { head, finalized } }: Pick<Snapshot, 'heads'>): number {
+export function settledNumber({ heads: { head, finalized } }: Pick<StoreView, 'heads'>): number {
   const isFinalKept = head.number - finalized.number <= FINAL_DEPTH_MAX
   return isFinalKept ? finalized.number : head.number - DEPTH_WITHOUT_FINALITY
 }
 
 /** Describes the store's chain for the handshake with a peer. */
-export function ownChain(snapshot: Snapshot) {
-  return { genesisHash: snapshot.identity().genesisHash, header: blockToRead(snapshot) }
+export function ownChain(storeView: StoreView) {
+  return { genesisHash: storeView.identity().genesisHash, header: blockToRead(storeView) }
 }

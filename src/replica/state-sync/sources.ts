@@ -15,7 +15,7 @@ import type { Random } from '#base/io/random.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#cluster/link/codec/state-sync.ts'
 import { measureMaster } from '#cluster/link/measure.ts'
 import { nearestFirst } from '#cluster/net/distance.ts'
@@ -74,7 +74,7 @@ export interface CallDeps {
 }
 
 export interface SourceDeps extends CallDeps {
-  readonly store: Pick<Store, 'snapshot' | 'identity'>
+  readonly store: Pick<Store, 'view' | 'identity'>
   readonly dialer: PeerDialer
   readonly copy: KeyValue
   readonly dump: VerifiedDump
@@ -101,7 +101,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
   return () => {
     const { state } = deps.found?.() ?? {}
     const dump = deps.dump.exists() ? [imported] : []
-    const { attempts } = inSnapshot(deps.store, (snapshot) => snapshot.repairMarker())
+    const { attempts } = withView(deps.store, (storeView) => storeView.repairMarker())
     const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
     // A wrong copy probably came from the first replica. The next one comes with a node's proofs, or from another.
     // Nodes are used whatever `--state` says, because all replicas may have discarded the same wrong copy.
@@ -128,7 +128,7 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
   const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
-    const chain = inSnapshot(deps.store, ownChain)
+    const chain = withView(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
     const pivot = () => withSyncedState(deps.store, blockToRead)
     return {

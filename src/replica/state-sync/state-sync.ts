@@ -85,11 +85,11 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
       signal,
     )
   })
-  const snapshot: Store['snapshot'] = () => {
+  const view: Store['view'] = () => {
     if (opened === undefined) throw notReady('replica is catching up')
-    return opened.snapshot()
+    return opened.view()
   }
-  const serve = createStateServer({ snapshot }, deps.copy, {
+  const serve = createStateServer({ view }, deps.copy, {
     hasNoSource: () => conditions.has('state-sync/no-source'),
     extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(stallReporter('chunks')) },
   })

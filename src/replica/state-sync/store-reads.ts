@@ -7,27 +7,27 @@ import { Fault } from '#base/lib/fault.ts'
 import { decodeState } from '#cluster/feed/fork-choice/machine-state.ts'
 import { hasApplied, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /**
- * Runs `read` on a store snapshot for which the synced state is valid.
+ * Runs `read` on a store view for which the synced state is valid.
  * @throws Fault state-sync/not-ready during a multi-transaction commit, or if the synced state belongs to another
  *   chain
  */
 export function withSyncedState<T>(
-  store: Pick<Store, 'snapshot'>,
-  read: (snapshot: Snapshot, mark: StateSyncMarker) => T,
+  store: Pick<Store, 'view'>,
+  read: (storeView: StoreView, mark: StateSyncMarker) => T,
 ): T {
-  return inSnapshot(store, (snapshot) => {
-    if (snapshot.baseMarker() !== undefined)
+  return withView(store, (storeView) => {
+    if (storeView.baseMarker() !== undefined)
       throw notReady(
         'replica is based on a snapshot: fetch it with --snapshots peer:ADDRESS instead of --state-from',
       )
-    const mark = snapshot.stateSyncMarker()
+    const mark = storeView.stateSyncMarker()
     if (mark === undefined) throw notReady('replica has no synced state for its chain')
-    return read(snapshot, mark)
+    return read(storeView, mark)
   })
 }
 
@@ -35,8 +35,8 @@ export function withSyncedState<T>(
  * Keeps state that is known to be wrong from other members.
  * @throws Fault state-sync/not-ready
  */
-export function requireTrusted(snapshot: Snapshot): void {
-  if (!isTrusted(snapshot.repairMarker()))
+export function requireTrusted(storeView: StoreView): void {
+  if (!isTrusted(storeView.repairMarker()))
     throw notReady('replica has found its state to be wrong, and has not repaired it yet')
 }
 
@@ -45,20 +45,20 @@ export function requireTrusted(snapshot: Snapshot): void {
  * all blocks read before.
  * @throws Fault state-sync/not-ready
  */
-export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
-  withSyncedState(store, (snapshot, { since }) => {
-    if (snapshot.isInGap(block.number))
+export function requireApplied(store: Pick<Store, 'view'>, block: BlockRef): void {
+  withSyncedState(store, (storeView, { since }) => {
+    if (storeView.isInGap(block.number))
       throw notReady(
         `state was read at block ${block.number}, which is in a gap of the feed: use a later block`,
       )
-    if (block.number < since.number || !hasApplied(snapshot, block))
+    if (block.number < since.number || !hasApplied(storeView, block))
       throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
   })
 }
 
 /** Returns true if the store has read that two masters differ about a block, so that its own changes may be wrong. */
-export function hasMismatch(snapshot: Snapshot): boolean {
-  const stored = snapshot.machine()
+export function hasMismatch(storeView: StoreView): boolean {
+  const stored = storeView.machine()
   return stored !== undefined && decodeState(decodeFeedProgress(stored).machine).state.mismatch !== undefined
 }
 

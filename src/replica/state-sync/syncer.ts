@@ -24,7 +24,7 @@ import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-mar
 import { FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
 import { clearOverlay } from '#store/base-state/local-layer.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { createJoinPointUpdater, type JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { Failover, type SyncProblem } from './failover.ts'
 import { CODES_MAX, PIPELINE_DEPTH } from './limits.ts'
@@ -43,7 +43,7 @@ export interface StateSyncerDeps {
   /** Changes with each block and each condition of the replica. */
   readonly version?: () => string
   /** Must have caught up with its feed. It reads the synced state from `copy`. */
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   /** The database of the synced state. */
   readonly copy: KeyValue
   /** Lists the sources that are known now, best first. */
@@ -73,9 +73,9 @@ export async function runStateSyncer(
   const updateJoinPoint = createJoinPointUpdater(joinPointInterval, deps)
   const failover = new Failover(deps)
   const isIdle = (): boolean =>
-    inSnapshot(deps.store, (snapshot) => {
-      const isComplete = isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY)
-      return snapshot.baseMarker() !== undefined || (deps.sources().length === 0 && !isComplete)
+    withView(deps.store, (storeView) => {
+      const isComplete = isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY)
+      return storeView.baseMarker() !== undefined || (deps.sources().length === 0 && !isComplete)
     })
   for (;;) {
     while (isIdle()) {
@@ -134,15 +134,15 @@ async function waitForChange(
  * @throws Fault state-sync/not-ready
  */
 function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
-  const { valid, first, head, copyNumberMin } = inSnapshot(store, (snapshot) => {
-    if (snapshot.catchingUpTo !== undefined)
+  const { valid, first, head, copyNumberMin } = withView(store, (storeView) => {
+    if (storeView.catchingUpTo !== undefined)
       throw notReady('store is in the middle of a multi-transaction commit')
-    if (snapshot.baseMarker() !== undefined) throw notReady('store is based on a snapshot')
-    const { copyNumberMin } = snapshot.repairMarker()
+    if (storeView.baseMarker() !== undefined) throw notReady('store is based on a snapshot')
+    const { copyNumberMin } = storeView.repairMarker()
     return {
-      valid: snapshot.stateSyncMarker(),
-      first: snapshot.first(),
-      head: snapshot.heads.head,
+      valid: storeView.stateSyncMarker(),
+      first: storeView.first(),
+      head: storeView.heads.head,
       copyNumberMin,
     }
   })
@@ -209,7 +209,7 @@ async function syncFrom(
 
 /** Estimates the disk space that the copy needs from the key `next` on. Returns 0 if it is not known yet. */
 function bytesFrom(next: Uint8Array, progress: Progress, { store, needsTrie }: StateSyncerDeps): number {
-  const { genesisHash } = inSnapshot(store, (snapshot) => snapshot.identity())
+  const { genesisHash } = withView(store, (storeView) => storeView.identity())
   const { stateBytes, trieBytes } = estimateStore(genesisHash, progress.totalLeaves())
   return isEnd(next) ? 0 : (1 - fractionBelow(next)) * stateBytes + (needsTrie ? trieBytes : 0)
 }

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { markDamaged, repairReason } from '#store/lmdb/set-aside.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 
 const REASON = 'the store does not match the state root, and no new copy of the state has helped'
 const STAGES = ['refilling', 'repaired'] as const
@@ -22,10 +22,10 @@ export function replaceWrongStore(path: string): void {
 /** Withholds the state of an unverified replacement. Call it before the replica becomes ready. */
 export function distrustReplacement(
   path: string,
-  store: Pick<Store, 'snapshot'>,
+  store: Pick<Store, 'view'>,
   commit: (change: (writer: StoreWriter) => void) => unknown,
 ): void {
-  if (stagesAwaitingTrie(path).length > 0 && inSnapshot(store, (view) => isTrusted(view.repairMarker())))
+  if (stagesAwaitingTrie(path).length > 0 && withView(store, (view) => isTrusted(view.repairMarker())))
     commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: 1 }))
 }
 

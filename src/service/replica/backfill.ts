@@ -13,7 +13,7 @@ import { runBackfill, type BackfillDeps } from '#replica/backfill/backfill.ts'
 import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { createBackfillThreads } from './backfill-threads.ts'
 
 const POLL_INTERVAL_MS = 1_000
@@ -33,7 +33,7 @@ export function startBackfill(
   const { store, sharedStatus, clock } = deps
   const fillsOnlyGaps = !wantsBackfill(options)
   const hasGap = (): boolean =>
-    sharedStatus.isReady() && inSnapshot(store, (view) => view.retainedTo() !== undefined)
+    sharedStatus.isReady() && withView(store, (view) => view.retainedTo() !== undefined)
   const window = blockWindowOf(options, deps.store)
   const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters

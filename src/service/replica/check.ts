@@ -25,9 +25,9 @@ import { readState, type StateDeps } from '#cluster/snapshot/create/read-state.t
 import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
 import { proveRows } from '#store/chunks/state-root.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
-import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
+import { checkViewTrie } from '#store/trie/check-trie.ts'
 import { datadirOption } from '#service/options/datadir.ts'
 import { storesIn } from '#service/repair/repair.ts'
 import { type Scan, scanChunks, scanStoreAt } from '#service/repair/scrub.ts'
@@ -72,18 +72,18 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
         () => `${progressBar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`,
       ),
   }
-  const result = inSnapshot(store, (view) => view.baseMarker())
+  const result = withView(store, (view) => view.baseMarker())
     ? await checkSnapshotBacked(
         store,
         { kv, base: openLocalChunks(values), scratch: deps.scratch() },
         scope.signal,
       )
     : store.hasPartialState()
-      ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
+      ? withView(store, (storeView) => checkSyncedState(storeView, copy, deps))
       : reading(kv, (tx) => checkState(tx, deps))
   const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
   const difference = hasTrieToCheck
-    ? inSnapshot(store, (snapshot) => checkSnapshotTrie(snapshot, result.root, deps))
+    ? withView(store, (storeView) => checkViewTrie(storeView, result.root, deps))
     : undefined
   return difference ?? result
 }
@@ -114,8 +114,8 @@ async function checkSnapshotBacked(
   signal: AbortSignal,
 ): Promise<CheckResult> {
   const step = createProgressCallback(signal)
-  const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
-  const state = await readState(number, (read) => inSnapshot(store, read), {
+  const { number, stateRoot } = withView(store, (view) => view.header(view.heads.head.number)) as Header
+  const state = await readState(number, (read) => withView(store, read), {
     ...deps,
     copy: undefined,
     step,

@@ -35,7 +35,7 @@ import type { StateRoot } from '#store/trie/compute-root.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { repairReason } from '#store/lmdb/set-aside.ts'
@@ -103,9 +103,9 @@ function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
 
 /** Returns the share of the state that the replica has, from 0 to 1. */
 function loadedShare(store: Store): number {
-  return inSnapshot(store, (snapshot) => {
-    if (!snapshot.hasPartialState || snapshot.baseMarker() !== undefined) return 1
-    const marker = snapshot.stateSyncMarker()
+  return withView(store, (storeView) => {
+    if (!storeView.hasPartialState || storeView.baseMarker() !== undefined) return 1
+    const marker = storeView.stateSyncMarker()
     return marker === undefined ? 0 : fractionBelow(marker.next)
   })
 }
@@ -199,9 +199,9 @@ async function waitUntilFinalized(store: Store, state: StateRoot, values: Values
   const untilMs = performance.now() + values.waitMs
   let header = findDumpBlock(store, state, values.block)
   for (let isFirst = true; ; isFirst = false) {
-    const { hash, settled } = inSnapshot(store, (snapshot) => ({
-      hash: snapshot.hashAt(header.number),
-      settled: settledNumber(snapshot),
+    const { hash, settled } = withView(store, (storeView) => ({
+      hash: storeView.hashAt(header.number),
+      settled: settledNumber(storeView),
     }))
     if (hash !== header.hash) header = findDumpBlock(store, state, values.block)
     else if (header.number <= settled) return header
@@ -232,7 +232,7 @@ async function waitUntilLoaded(store: Store, values: Values): Promise<void> {
     // A store in the middle of a large commit reports no synced state.
     if (
       !isWaiting &&
-      inSnapshot(store, (snapshot) => snapshot.catchingUpTo === undefined && loadedShare(store) < 1)
+      withView(store, (storeView) => storeView.catchingUpTo === undefined && loadedShare(store) < 1)
     )
       throw new Fault(
         'state-import/not-loaded',

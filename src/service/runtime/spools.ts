@@ -20,7 +20,7 @@ export function openSpools(options: SpoolOptions): Spools {
   return createSpools(join(dataPath, DIRECTORY), {
     responseBytesMax,
     bytesMax,
-    clientBytesMax: bytesMax / 2,
+    callerBytesMax: bytesMax / 2,
     freeBytesMin: floorOf('spool', options),
     ageMaxMs: spoolLimits.spoolTtlMs.value,
   })
@@ -31,7 +31,7 @@ export function openWitnessSpools(options: SpoolOptions, bytesMax: number): Spoo
   return createSpools(join(options.dataPath, WITNESS_DIRECTORY), {
     responseBytesMax: options.responseBytesMax,
     bytesMax,
-    clientBytesMax: bytesMax,
+    callerBytesMax: bytesMax,
     freeBytesMin: floorOf('spool', options),
     ageMaxMs: Number.POSITIVE_INFINITY,
   })

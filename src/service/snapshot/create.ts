@@ -31,7 +31,7 @@ import { notReady } from '#cluster/snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#cluster/snapshot/create/take.ts'
 import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
 import {
   pruneAndReport,
@@ -168,7 +168,7 @@ async function prepareCheckpoint(
   store: Store,
   { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },
 ): Promise<TakeDeps['checkpointAt']> {
-  const { identity, position } = inSnapshot(store, (view) => ({
+  const { identity, position } = withView(store, (view) => ({
     identity: view.identity(),
     position: view.position,
   }))

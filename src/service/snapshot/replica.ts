@@ -22,7 +22,7 @@ import { importTrie, type TrieImportDeps } from '#cluster/snapshot/restore/impor
 import { restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import { oldestWanted } from '#replica/sync/follow/block-history.ts'
@@ -67,7 +67,7 @@ export function startSnapshotSync(
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
     if (!store.hasPartialState()) return
     const repository = await openReplicaRepository({ ...options, pausesMax: BUSY_RETRIES_MAX }, deps, signal)
-    const oldest = () => inSnapshot(store, (view) => oldestWanted(options.window, view, store))
+    const oldest = () => withView(store, (view) => oldestWanted(options.window, view, store))
     await runRebaseLoop({ ...all, chunks, repository, oldest }, signal)
   })
   return async (feed) => {
@@ -84,7 +84,7 @@ export function startSnapshotSync(
     const identity = store.identity()
     const cursor = identity && {
       feed: identity.feed,
-      position: inSnapshot(store, ({ position }) => position),
+      position: withView(store, ({ position }) => position),
     }
     const report = createProgressCallback(scope.signal, { log })
     const space = createSpaceClaim(options.dataPath, floorOf('snapshot', options))

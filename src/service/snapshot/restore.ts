@@ -13,7 +13,7 @@ import { storeBlocks } from '#cluster/snapshot/restore/rebase.ts'
 import { type RestoreDeps, restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { commonOptions, type SnapshotTask } from './task.ts'
 import type { OptionValues } from '#base/lib/options.ts'
 
@@ -53,7 +53,7 @@ export async function restoreFully(
   const feed = store.identity()?.feed
   if (
     feed !== undefined &&
-    (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
+    (feed !== snapshot.feed || withView(store, ({ position }) => position) !== snapshot.position)
   )
     throw new Fault(
       'snapshot/not-empty',

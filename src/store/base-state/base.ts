@@ -45,7 +45,7 @@ export interface ReadonlyBaseStore {
   reader(first: BlockHash): BaseReader
 }
 
-/** Reads base state from one database snapshot. The caller must release it within a second. */
+/** Reads base state from one read transaction. The caller must release it within a second. */
 export interface BaseReader {
   /** Reads a hashed key's value in its stored encoding: empty if it is absent, and undefined if it is missing. */
   value(key: Uint8Array): Uint8Array | undefined

@@ -5,7 +5,7 @@
 import { equalBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { reading } from '#base/io/storage/key-value.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { CheckDeps, CheckResult } from '#store/trie/check.ts'
 import { difference } from '#store/trie/check-trie.ts'
 import { computeStateRoot } from '#store/trie/compute-root.ts'
@@ -24,27 +24,27 @@ const PACKS_AT_ONCE = 256
  * @throws Fault check/incomplete if state sync has not finished
  */
 export function checkSyncedState(
-  snapshot: Snapshot,
+  storeView: StoreView,
   copy: BaseSources['copy'],
   deps: CheckDeps,
 ): CheckResult {
-  const block = snapshot.heads.head.number
-  if (snapshot.isInGap(block))
+  const block = storeView.heads.head.number
+  if (storeView.isInGap(block))
     throw new Fault('check/incomplete', 'cannot check a store within a gap: let the replica catch up first')
-  const state = snapshot.stateAt(block)
+  const state = storeView.stateAt(block)
   const result = computeStateRoot(
-    entriesAtHead(snapshot, copy, deps),
+    entriesAtHead(storeView, copy, deps),
     (hash) => state.code(hash) !== undefined,
   )
   if (result.kind === 'differs') return result
-  const expected = snapshot.header(block)?.stateRoot as Uint8Array
+  const expected = storeView.header(block)?.stateRoot as Uint8Array
   if (!equalBytes(result.root, expected))
     return difference(`the state root of block ${block}`, expected, result.root)
   return { ...result, kind: 'equal', block }
 }
 
-function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: CheckDeps): Generator<Entry> {
-  const marker = snapshot.stateSyncMarker()
+function* entriesAtHead(storeView: StoreView, copy: BaseSources['copy'], deps: CheckDeps): Generator<Entry> {
+  const marker = storeView.stateSyncMarker()
   if (copy === undefined || marker === undefined || !isEnd(marker.next))
     throw new Fault(
       'check/incomplete',
@@ -52,7 +52,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: Che
     )
   const scratch = deps.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
-    const { rows, next } = snapshot.localRows(snapshot.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
+    const { rows, next } = storeView.localRows(storeView.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
     scratch.write((tx) => putOverlay(tx, rows))
     from = next
   }

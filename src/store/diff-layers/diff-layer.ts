@@ -83,7 +83,7 @@ export class DiffLayer {
   }
 
   /**
-   * Reports whether the snapshot `tx` holds this same layer. It must have a diff layer with this block
+   * Reports whether the view `tx` holds this same layer. It must have a diff layer with this block
    * number.
    */
   isIn(tx: Pick<ReadTx, 'get'>): boolean {

@@ -20,8 +20,8 @@ import { openStore } from '#store/open-store.ts'
 import { slotsOf } from '#store/preimages.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
 import { Tag, withTag } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { dumpRows } from '#store/testing/dump.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import {
@@ -63,7 +63,7 @@ interface Expected {
 }
 
 for (const kind of KINDS)
-  test(`diff layers: with ${kind}, every snapshot reads the state of each block at any stage of a merge`, () => {
+  test(`diff layers: with ${kind}, every view reads the state of each block at any stage of a merge`, () => {
     for (let seed = 0; seed < SCRIPTS; seed++) {
       const prng = createPrng(`${kind} ${seed}`)
       const runBlocks = prng.pick([1, 2, 4])
@@ -88,7 +88,7 @@ test('apply writes no state rows, and an idle merge step merges few changes', ()
   pair.apply()
   pair.merge()
   assert.equal(pair.waiting().merge?.to, 15)
-  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'merge') pair.merge()
+  while (withView(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'merge') pair.merge()
   assert.equal(pair.waiting().blocks, 16)
 })
 
@@ -108,7 +108,7 @@ test('pruning and merging leave no stale rows', () => {
   for (let i = 0; i < 63; i++) pair.apply()
   pair.store.flushDiffLayers()
   do pair.store.commit((writer) => void writer.pruneHistory(63, 3))
-  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'prune')
+  while (withView(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'prune')
   const { history, changes, meta } = dumpRows(pair.kv)
   assert.deepEqual([history, changes, meta.length], [[], [], metaRows])
 })
@@ -152,7 +152,7 @@ test('a slot that was created by hash keeps the key that a later block names', (
   for (const frame of [withoutPreimages(write(1n)), write(2n)]) store.commit((writer) => writer.apply(frame))
   const hash = keccak256(address)
   const listed = () =>
-    inSnapshot(store, (view) => [view.hasHashOnlySlots(hash, 2), view.plainSlots(slotsOf(hash))])
+    withView(store, (view) => [view.hasHashOnlySlots(hash, 2), view.plainSlots(slotsOf(hash))])
   assert.deepEqual(listed(), [false, [concatBytes(hash, key)]])
   store.flushDiffLayers()
   assert.deepEqual(listed(), [false, [concatBytes(hash, key)]])
@@ -172,15 +172,15 @@ function runScript(pair: Pair, prng: Prng): void {
   ]
   // Acts as another thread that reads only occasionally.
   const reader = openStore(pair.kv, { compress: stored })
-  let held = { snapshot: reader.snapshot(), expected: pair.expected() }
+  let held = { storeView: reader.view(), expected: pair.expected() }
   for (let i = 0; i < 60; i++) {
     prng.pick(steps)()
     if (prng.chance(0.5)) continue
-    const now = { snapshot: reader.snapshot(), expected: pair.expected() }
-    // An old snapshot may read state for the first time after a newer one.
-    for (const { snapshot, expected } of prng.chance(0.5) ? [now, held] : [held])
-      compare(snapshot, expected, prng)
-    held.snapshot.release()
+    const now = { storeView: reader.view(), expected: pair.expected() }
+    // An old view may read state for the first time after a newer one.
+    for (const { storeView, expected } of prng.chance(0.5) ? [now, held] : [held])
+      compare(storeView, expected, prng)
+    held.storeView.release()
     held = now
   }
 }
@@ -311,12 +311,12 @@ function isListed(before: State, after: State, i: number): boolean {
   return after[i] !== before[i] && (KEYS[i]?.slot === undefined || after[ownerOf(i)] !== 0n)
 }
 
-function compare(snapshot: Snapshot, { states, known, clearedAt }: Expected, prng: Prng): void {
+function compare(storeView: StoreView, { states, known, clearedAt }: Expected, prng: Prng): void {
   const out = new Uint8Array(72)
   const isHidden = (i: number, number: number): boolean =>
     KEYS[i]?.slot !== undefined && (clearedAt[ownerOf(i)] as number) <= number
-  for (let number = snapshot.historyFrom; number < states.length; number++) {
-    const view = snapshot.stateAt(number)
+  for (let number = storeView.historyFrom; number < states.length; number++) {
+    const view = storeView.stateAt(number)
     KEYS.forEach(({ address, slot }, i) => {
       const found = slot ? view.slot(address, slot, out.subarray(8)) : view.account(address, out.fill(0))
       const value = found === Lookup.missing ? undefined : bigintFrom(out.subarray(8, 40))
@@ -324,21 +324,21 @@ function compare(snapshot: Snapshot, { states, known, clearedAt }: Expected, prn
       assert.equal(value, expected, `key ${i} at block ${number}`)
     })
   }
-  const number = prng.between(snapshot.historyFrom, states.length - 1)
+  const number = prng.between(storeView.historyFrom, states.length - 1)
   const state = states[number] as State
-  for (const address of snapshot.hasPartialState ? [] : ADDRESSES) {
+  for (const address of storeView.hasPartialState ? [] : ADDRESSES) {
     const filled = KEYS.filter((key, i) => key.slot && key.address === address && state[i] !== 0n)
-    const view = snapshot.stateAt(number)
+    const view = storeView.stateAt(number)
     assert.equal(view.hasStorage?.(address), filled.length > 0)
     assert.equal([...(view.slotKeys?.(address) ?? [])].length, filled.length)
-    if (snapshot.hasHashOnlySlots(keccak256(address), number)) continue
-    const listed = snapshot.plainSlots(slotsOf(keccak256(address))).map((key) => toHex(key, 32))
+    if (storeView.hasHashOnlySlots(keccak256(address), number)) continue
+    const listed = storeView.plainSlots(slotsOf(keccak256(address))).map((key) => toHex(key, 32))
     for (const { slot } of filled) assert.ok(listed.includes(toHex(slot as Uint8Array)))
   }
-  if (!snapshot.hasPartialState) return
+  if (!storeView.hasPartialState) return
   const listed: string[] = []
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
-    const { rows, next } = snapshot.localRows(number, { from, rowsMax: 3 })
+    const { rows, next } = storeView.localRows(number, { from, rowsMax: 3 })
     listed.push(...rows.map(({ key }) => toHex(key)))
     from = next
   }

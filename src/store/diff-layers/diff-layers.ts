@@ -11,7 +11,7 @@ import { hashOfKey, DiffLayer } from './diff-layer.ts'
 
 const SLOT_TAG = Uint8Array.of(Tag.slot)
 
-/** The diff layers of a snapshot, from the oldest up to the head. */
+/** The diff layers of a view, from the oldest up to the head. */
 export type DiffLayers = readonly DiffLayer[]
 
 /** Caches the diff layers that this thread has loaded. */
@@ -20,7 +20,7 @@ export class DiffLayerCache {
   #undone = 0
 
   /**
-   * Returns the diff layers of a snapshot, to which both `tx` and `status` must belong. The result is
+   * Returns the diff layers of a view, to which both `tx` and `status` must belong. The result is
    * immutable.
    */
   at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): DiffLayers {

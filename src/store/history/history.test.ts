@@ -8,7 +8,7 @@ import { refOf } from '#ethereum/chain/block/frame.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
@@ -149,9 +149,9 @@ class Pair {
 
   /** Compares the state at the edges of the history window and of segments, and at some blocks in between. */
   compare(): void {
-    const snapshot = this.store.snapshot()
-    assert.equal(snapshot.historyFrom, this.#historyFrom)
-    assert.equal(snapshot.heads.head.number, this.head())
+    const storeView = this.store.view()
+    assert.equal(storeView.historyFrom, this.#historyFrom)
+    assert.equal(storeView.heads.head.number, this.head())
     const edges = [0, 1, 2, 15, 16, 17, 127, 128, 129].flatMap((n) => [
       n,
       this.head() - n,
@@ -159,15 +159,15 @@ class Pair {
     ])
     const some = Array.from({ length: 12 }, () => Math.floor(this.#random() * (this.head() + 1)))
     for (const number of new Set([...edges, ...some]))
-      if (number >= this.#historyFrom && number <= this.head()) this.#compareAt(snapshot, number)
+      if (number >= this.#historyFrom && number <= this.head()) this.#compareAt(storeView, number)
     if (this.#historyFrom > 0)
-      assert.throws(() => snapshot.stateAt(this.#historyFrom - 1), /state history window/)
-    snapshot.release()
+      assert.throws(() => storeView.stateAt(this.#historyFrom - 1), /state history window/)
+    storeView.release()
   }
 
-  #compareAt(snapshot: Snapshot, number: number): void {
+  #compareAt(storeView: StoreView, number: number): void {
     const { state } = this.#chain[number] as { state: State }
-    const view = snapshot.stateAt(number)
+    const view = storeView.stateAt(number)
     const out = new Uint8Array(72)
     ADDRESSES.forEach((address, i) => {
       const balance = state.get(String(i))

@@ -1,5 +1,5 @@
 /**
- * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable snapshots in any
+ * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable read transactions in any
  * thread or process. Every page that is read is checked, and a power cut loses at most the commits since the last
  * checkpoint. Within a process, open the writer before any reader, because all threads share its memory map.
  */
@@ -372,7 +372,7 @@ function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx)
 }
 
 function bindReader(root: RootDatabase, context: Context): ReadTx {
-  root.resetReadTxn() // otherwise the snapshot may be up to one event loop turn old
+  root.resetReadTxn() // otherwise the read transaction may be up to one event loop turn old
   const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
   const tx = new Transaction(context, bound.address)
   return {

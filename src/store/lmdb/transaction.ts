@@ -1,5 +1,5 @@
 /**
- * An LMDB transaction over all tables: either a reader's snapshot, or the writer's transaction, which sees
+ * An LMDB transaction over all tables: either a reader's, or the writer's, which sees
  * its own writes.
  */
 import { assert, lastRead } from '#base/lib/assert.ts'
@@ -184,7 +184,7 @@ export class Transaction implements WriteTx {
   }
 }
 
-/** `meta` is read while a snapshot is being opened, which must not fail half-way. That also keeps it in memory. */
+/** `meta` is read while a read transaction is being opened, which must not fail half-way. That also keeps it in memory. */
 function beginReadOf(table: Table, readAhead = READ_AHEAD.get(table) ?? 0): void {
   if (table !== 'meta') beginRead(readAhead)
 }

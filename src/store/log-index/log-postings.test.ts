@@ -6,7 +6,7 @@ import { equalBytes } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { reading } from '#base/io/storage/key-value.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -24,11 +24,11 @@ function begin() {
     store.commit((writer) => (writer.apply(frames.at(-1) as Frame), writer.index(1)))
   }
   const search = (address: Uint8Array, first: number, last: number): string[] =>
-    inSnapshot(store, (snapshot) => {
+    withView(store, (storeView) => {
       const found: string[] = []
       const wanted = new LogSearch({ addresses: [address], topics: [] })
       for (const [from, to] of epochsOf(first, last))
-        snapshot.indexedLogs(
+        storeView.indexedLogs(
           wanted,
           { from, to },
           (number, log) => found.push(`${number} ${log.logIndex}`) > 0,

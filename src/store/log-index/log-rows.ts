@@ -19,7 +19,7 @@ const NEAR_LOGS = 8
 const TOPIC_BYTES = 32
 
 export class LogRow implements StoredLog {
-  /** Allocated on first use, because every snapshot has a `LogRow` but few of them read logs. */
+  /** Allocated on first use, because every view has a `LogRow` but few of them read logs. */
   bytes = new Uint8Array()
   dataTo = 0
   logIndex = 0

@@ -43,11 +43,11 @@ interface PlanWriter {
   setCatchingUpTo(number: number | undefined): void
 }
 
-/** Reads the plan that is in progress in a snapshot, or returns undefined if there is none. */
-export function readPlan(snapshot: PlanReader): CommitPlan | undefined {
+/** Reads the plan that is in progress in a view, or returns undefined if there is none. */
+export function readPlan(storeView: PlanReader): CommitPlan | undefined {
   // Fast path: the first reader of every commit calls this, and usually there is no plan.
-  if (snapshot.catchingUpTo === undefined) return undefined
-  const bytes = snapshot.side(PLAN_KEY)
+  if (storeView.catchingUpTo === undefined) return undefined
+  const bytes = storeView.side(PLAN_KEY)
   return bytes && (JSON.parse(fromUtf8(bytes)) as CommitPlan)
 }
 /** Stores a plan and marks the store as catching up, so that it is not served until the plan is removed. */

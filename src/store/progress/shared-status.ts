@@ -3,7 +3,7 @@
  * lives in a SharedArrayBuffer that the main thread creates, and any thread may read it at any time.
  *
  * Correctness depends on the commit sequence, which the applier increments *before* it commits. A reader
- * whose snapshot has an older sequence can therefore detect that a newer commit may exist.
+ * whose view has an older sequence can therefore detect that a newer commit may exist.
  */
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import {

@@ -148,12 +148,12 @@ export function readBody(
   return { body, provenance: decodeProvenance(value) }
 }
 
-/** Implements `Snapshot.isInGap`. */
+/** Implements `StoreView.isInGap`. */
 export function isInGap(tx: Gets, { healingTo }: Pick<Status, 'healingTo'>, number: number): boolean {
   return number <= healingTo && readProvenance(tx, number)?.level === 'healing'
 }
 
-/** Implements `Snapshot.provenance`. */
+/** Implements `StoreView.provenance`. */
 export function readProvenance(tx: Gets, number: number): Provenance | undefined {
   const row = tx.get('bodies', partKey(u32(number), 0))
   return row && decodeProvenance(row)

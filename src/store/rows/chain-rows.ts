@@ -155,7 +155,7 @@ export function readBlockHash(tx: Gets, number: number): Uint8Array | undefined 
   return tx.get('blockHashes', partKey(u32(number), 0))?.slice(0, HASH_BYTES)
 }
 
-/** Implements `Snapshot.transactionHashes`. */
+/** Implements `StoreView.transactionHashes`. */
 export function readJoinedHashes(tx: Gets, number: number): Uint8Array | undefined {
   return getParts(tx, 'blockHashes', u32(number))?.subarray(HASH_BYTES)
 }

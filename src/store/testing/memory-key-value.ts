@@ -1,6 +1,6 @@
 /**
  * An in-memory `KeyValue` for tests. Each table is a list of small sorted chunks that are immutable once
- * committed, so a snapshot is just a reference. Like LMDB's shared buffer, a returned value is overwritten by
+ * committed, so a read transaction is just a reference. Like LMDB's shared buffer, a returned value is overwritten by
  * the next call, so tests catch callers that hold on to one.
  */
 import { assert } from '#base/lib/assert.ts'

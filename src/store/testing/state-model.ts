@@ -15,7 +15,7 @@ import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#base/lib/byt
 import { faultCode } from '#base/lib/fault.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
 import { slotsOf } from '#store/preimages.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { createChainBuilder, headerOf, makeAddress, withoutPreimages } from './frame-builder.ts'
 
@@ -175,20 +175,20 @@ class Model {
   }
 
   compare(store: Store): void {
-    const snapshot = store.snapshot()
-    assert.equal(snapshot.sequence, this.#sequence)
-    assert.equal(snapshot.historyFrom, this.#historyFrom)
-    assert.equal(snapshot.heads.head.number, this.#head().number)
+    const storeView = store.view()
+    assert.equal(storeView.sequence, this.#sequence)
+    assert.equal(storeView.historyFrom, this.#historyFrom)
+    assert.equal(storeView.heads.head.number, this.#head().number)
     this.#blocks.forEach(({ made, state }) => {
-      compareChain(snapshot, made)
+      compareChain(storeView, made)
       const { number } = headerOf(made)
       if (number < this.#historyFrom) return
-      compareState(snapshot, number, state)
-      compareSlotKeys(snapshot, number, { state, hasHashedFrames: this.#hasHashedFrames })
+      compareState(storeView, number, state)
+      compareSlotKeys(storeView, number, { state, hasHashedFrames: this.#hasHashedFrames })
     })
-    assert.equal(snapshot.header(this.#head().number + 1), undefined)
-    assert.equal(snapshot.hashAt(FIRST_NUMBER - 1), undefined)
-    snapshot.release()
+    assert.equal(storeView.header(this.#head().number + 1), undefined)
+    assert.equal(storeView.hashAt(FIRST_NUMBER - 1), undefined)
+    storeView.release()
   }
 
   outcome(): Outcome {
@@ -304,8 +304,8 @@ function difference(
   return { accounts, slots, codes: [...codes.values()] }
 }
 
-function compareState(snapshot: Snapshot, number: number, state: State): void {
-  const view = snapshot.stateAt(number)
+function compareState(storeView: StoreView, number: number, state: State): void {
+  const view = storeView.stateAt(number)
   const out = new Uint8Array(72)
   ADDRESSES.forEach((address, i) => {
     const account = state.accounts.get(i)
@@ -332,11 +332,11 @@ function compareState(snapshot: Snapshot, number: number, state: State): void {
 
 /** Every slot is listed by its hash. It is also listed by its key, unless the store says that it cannot. */
 function compareSlotKeys(
-  snapshot: Snapshot,
+  storeView: StoreView,
   number: number,
   { state, hasHashedFrames }: { readonly state: State; readonly hasHashedFrames: boolean },
 ): void {
-  const view = snapshot.stateAt(number)
+  const view = storeView.stateAt(number)
   ADDRESSES.forEach((address, i) => {
     const slots = SLOTS.filter((_, j) => state.slots.has(`${i}/${j}`))
     assert.equal(view.hasStorage?.(address), slots.length > 0)
@@ -345,30 +345,30 @@ function compareSlotKeys(
       slots.map((slot) => toHex(keccak256(slot))).sort(),
     )
     const account = keccak256(address)
-    if (snapshot.hasHashOnlySlots(account, number)) return assert.ok(hasHashedFrames && slots.length > 0)
-    const listed = snapshot.plainSlots(slotsOf(account)).map((key) => toHex(key, 32))
+    if (storeView.hasHashOnlySlots(account, number)) return assert.ok(hasHashedFrames && slots.length > 0)
+    const listed = storeView.plainSlots(slotsOf(account)).map((key) => toHex(key, 32))
     for (const slot of slots) assert.ok(listed.includes(toHex(slot)))
   })
 }
 
-function compareChain(snapshot: Snapshot, made: Frame | Genesis): void {
+function compareChain(storeView: StoreView, made: Frame | Genesis): void {
   const header = headerOf(made)
   const { number } = header
-  assert.equal(snapshot.hashAt(number), header.hash)
-  assert.equal(snapshot.numberOf(header.hash), number)
-  assert.deepEqual(snapshot.header(number), header)
+  assert.equal(storeView.hashAt(number), header.hash)
+  assert.equal(storeView.numberOf(header.hash), number)
+  assert.deepEqual(storeView.header(number), header)
   if (!('block' in made)) return
   const hash = new Uint8Array(32)
-  const head = snapshot.heads.head.number
-  assert.equal(snapshot.stateAt(head).blockHash(number, hash), Lookup.found)
+  const head = storeView.heads.head.number
+  assert.equal(storeView.stateAt(head).blockHash(number, hash), Lookup.found)
   assert.deepEqual(hash, fromHex(header.hash))
-  const { size: _size, ...block } = snapshot.block(number) ?? { size: 0 }
+  const { size: _size, ...block } = storeView.block(number) ?? { size: 0 }
   assert.deepEqual(block, made.block)
   made.block.transactions.forEach((transaction, index) => {
-    assert.deepEqual(snapshot.transaction(transaction.hash), { number, index })
+    assert.deepEqual(storeView.transaction(transaction.hash), { number, index })
   })
   const logs: unknown[] = []
-  snapshot.logs(number, (log) => {
+  storeView.logs(number, (log) => {
     const { transactionIndex, logIndex } = log
     return logs.push({ ...copyLog(log), transactionIndex, logIndex }) > 0
   })

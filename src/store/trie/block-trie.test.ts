@@ -12,7 +12,7 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromHex, toHex, trimZeros } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
-import { branchSnapshot } from '#store/branch-view.ts'
+import { branchView } from '#store/branch-view.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { openStore } from '#store/open-store.ts'
 import { dumpTables } from '#store/testing/dump.ts'
@@ -85,11 +85,11 @@ test('the trie root matches the full state at the head, at past blocks and on a 
             store.commit((writer) => void (done = writer.pruneHistory(historyFrom, 10)))
         }
       }
-      const snapshot = store.snapshot()
-      assert.equal(snapshot.historyFrom, historyFrom)
+      const storeView = store.view()
+      assert.equal(storeView.historyFrom, historyFrom)
       chain.forEach(({ world }, i) => {
         if (FIRST + i < historyFrom) return
-        const proofs = snapshot.proofsAt(FIRST + i)
+        const proofs = storeView.proofsAt(FIRST + i)
         assert.ok(proofs)
         assert.equal(toHex(proofs.stateRoot()), toHex(rootOf(world)), `block ${FIRST + i}`)
         for (const [who, address] of ADDRESSES.entries()) proves(world, who, address, proofs)
@@ -97,8 +97,8 @@ test('the trie root matches the full state at the head, at past blocks and on a 
       for (const { world, made } of left) {
         if (made === undefined) continue
         const { number, parentHash } = made.block.header
-        if (number <= historyFrom || snapshot.numberOf(parentHash) !== number - 1) continue
-        const proofs = branchSnapshot(snapshot, [made]).proofsAt(number)
+        if (number <= historyFrom || storeView.numberOf(parentHash) !== number - 1) continue
+        const proofs = branchView(storeView, [made]).proofsAt(number)
         assert.ok(proofs)
         assert.equal(toHex(proofs.stateRoot()), toHex(rootOf(world)), `side-chain block ${number}`)
         for (const [who, address] of ADDRESSES.entries()) proves(world, who, address, proofs)
@@ -140,16 +140,16 @@ test('proofs stay valid while references move to trieHistory, and pruning remove
     roots.push(root)
   }
   const look = (i: number): void => {
-    const snapshot = store.snapshot()
-    const proofs = snapshot.proofsAt(FIRST + i)
+    const storeView = store.view()
+    const proofs = storeView.proofsAt(FIRST + i)
     assert.ok(proofs)
     assert.equal(toHex(proofs.stateRoot()), toHex(roots[i] as Uint8Array), `block ${FIRST + i}`)
     proves(worlds[i] as World, i % 24, ADDRESSES[i % 24] as Uint8Array, proofs)
-    snapshot.release()
+    storeView.release()
   }
-  const snapshot = store.snapshot()
-  const hash = snapshot.hashAt(FIRST + BLOCKS - FINAL)
-  snapshot.release()
+  const storeView = store.view()
+  const hash = storeView.hashAt(FIRST + BLOCKS - FINAL)
+  storeView.release()
   assert.ok(hash)
   const mark = { number: FIRST + BLOCKS - FINAL, hash }
   store.commit((writer) => writer.setFinality({ safe: mark, finalized: mark, verified: mark }))
@@ -189,7 +189,7 @@ function proves(
   world: World,
   who: number,
   address: Uint8Array,
-  proofs: NonNullable<ReturnType<ReturnType<ReturnType<typeof openStore>['snapshot']>['proofsAt']>>,
+  proofs: NonNullable<ReturnType<ReturnType<ReturnType<typeof openStore>['view']>['proofsAt']>>,
 ): void {
   const account = world.get(who)
   const storage = stateRootOfStorage(account?.slots)

@@ -99,7 +99,7 @@ test('bulk apply recovers from a kill at any transaction when the same and later
           if (!(error instanceof Killed)) throw error
           isDead = true
         }
-        const { head } = storeOf(kv, chain.builder).snapshot().heads
+        const { head } = storeOf(kv, chain.builder).view().heads
         const left = chain.frames.filter(({ block }) => block.header.number > head.number)
         if (left.length > 0) atOnce(kv, chain.builder, left)
         assert.deepEqual(rowsOf(kv), expected, `killed after ${transactions} transactions`)

@@ -27,7 +27,7 @@ import { storageRootIn } from '#ethereum/chain/trie/state-trie.ts'
 import { rootHash } from '#ethereum/chain/trie/update.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 
 /** Number of leaves between two progress reports. */
 const PROGRESS_INTERVAL = 10_000
@@ -60,13 +60,13 @@ export function checkTrie(
   })
 }
 
-/** Checks the trie at a snapshot's head, if it has a verified one, and reports progress as a fraction. */
-export function checkSnapshotTrie(
-  snapshot: Pick<Snapshot, 'trieRows'>,
+/** Checks the trie at a view's head, if it has a verified one, and reports progress as a fraction. */
+export function checkViewTrie(
+  storeView: Pick<StoreView, 'trieRows'>,
   stateRoot: Uint8Array,
   { onProgress }: { readonly onProgress: (done: number, of: number) => void },
 ): Difference | undefined {
-  const rows = snapshot.trieRows()
+  const rows = storeView.trieRows()
   let leaves = 0
   const onLeaf = (account: Uint8Array): void => {
     if (++leaves % PROGRESS_INTERVAL === 0) onProgress(fractionBelow(account), 1)

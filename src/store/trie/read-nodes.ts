@@ -8,7 +8,7 @@ import { trieRootOf } from '#ethereum/chain/trie/update.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { splitKey } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 /** Nodes in one request, which keeps the read short. */
@@ -30,20 +30,20 @@ export interface TrieNodes {
 
 /** Returns the root and the requested nodes of the trie after a block, or the reason why it cannot. */
 export function readTrieNodes(
-  snapshot: Snapshot,
+  storeView: StoreView,
   { block, wanted }: TrieNodesRequest,
 ): TrieNodes | { readonly reason: string } {
-  const isAtBlock = snapshot.hashAt(block.number) === block.hash
-  if (!isAtBlock || snapshot.catchingUpTo !== undefined)
+  const isAtBlock = storeView.hashAt(block.number) === block.hash
+  if (!isAtBlock || storeView.catchingUpTo !== undefined)
     return { reason: `the store has not applied block ${describeBlock(block)}` }
-  const rows = snapshot.trieRows(block.number)
+  const rows = storeView.trieRows(block.number)
   if (rows === undefined) return { reason: `the store has no trie for block ${block.number}` }
   const root = trieRootOf(rows, ACCOUNTS)
-  const isPlausible = snapshot.isInGap(block.number)
+  const isPlausible = storeView.isInGap(block.number)
     ? toHex(root) !== EMPTY_TRIE_ROOT
-    : equalBytes(root, (snapshot.header(block.number) as Header).stateRoot)
+    : equalBytes(root, (storeView.header(block.number) as Header).stateRoot)
   if (!isPlausible) return { reason: "the store's trie has the wrong root" }
-  return { root, nodes: findNodes(rows, wanted), head: snapshot.heads.head.number }
+  return { root, nodes: findNodes(rows, wanted), head: storeView.heads.head.number }
 }
 
 /** Returns those of the wanted nodes that a trie has. */

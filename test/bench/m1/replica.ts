@@ -17,7 +17,7 @@ import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { encodeFrame, splitFrame } from '#cluster/feed/codec/frame.ts'
 import { encodeRecord } from '#cluster/feed/codec/record.ts'
 import { genesis } from './preload.ts'
@@ -73,7 +73,7 @@ export interface BenchReplica {
    * there was none.
    */
   compactOnce(): boolean
-  snapshot(): Snapshot
+  view(): StoreView
 }
 
 /** Size of one read from the feed: a few blocks. */
@@ -104,9 +104,9 @@ export async function startReplica(
   }
   let applier = new Applier(options, deps, await prepareStore(store, genesis, feed, signal))
   const head = (): number => {
-    const snapshot = store.snapshot()
-    snapshot.release()
-    return snapshot.heads.head.number
+    const storeView = store.view()
+    storeView.release()
+    return storeView.heads.head.number
   }
   return {
     apply(records) {
@@ -127,6 +127,6 @@ export async function startReplica(
       while (applier.compact());
     },
     compactOnce: () => applier.compact(),
-    snapshot: () => store.snapshot(),
+    view: () => store.view(),
   }
 }

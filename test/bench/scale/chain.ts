@@ -28,7 +28,7 @@ import { unpaced } from '#base/lib/pace.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { stateAfter } from '#store/branch-view.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { firstHeader } from '#test/bench/m1/blocks.ts'
 import { CHAIN_ID } from '#test/bench/m1/preload.ts'
 import { record, recordsOf } from '#test/bench/m1/replica.ts'
@@ -74,13 +74,13 @@ export function drawSlot(slots: number, parity: 'even' | 'odd', prng: Prng): num
 }
 
 /** Builds `count` blocks on the head of a store that has a trie, and in which no account has changed yet. */
-export function buildBlocks(shape: Shape, count: number, snapshot: Snapshot): Frame[] {
+export function buildBlocks(shape: Shape, count: number, storeView: StoreView): Frame[] {
   const [prng, nonces, frames] = [createPrng('blocks'), new Map<number, bigint>(), [] as Frame[]]
-  const [trie, { number }] = [stagedRows(snapshot.trieRows() as TrieReader), snapshot.heads.head]
+  const [trie, { number }] = [stagedRows(storeView.trieRows() as TrieReader), storeView.heads.head]
   while (frames.length < count) {
-    const parent = frames.at(-1)?.block.header ?? (snapshot.header(number) as Header)
+    const parent = frames.at(-1)?.block.header ?? (storeView.header(number) as Header)
     const block = childOf(parent, drawTransactions(shape, prng, nonces))
-    const view = stateAfter(snapshot.stateAt(number), frames, unpaced)
+    const view = stateAfter(storeView.stateAt(number), frames, unpaced)
     frames.push(seal(block, view, (delta) => updateStateTrie(trie, delta)))
   }
   return frames

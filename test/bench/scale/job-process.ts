@@ -14,7 +14,7 @@ import { putSyncMarker, readSyncMarker, type StateSyncMarker } from '#store/base
 import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import '#test/support/wasm.ts'
 import { buildBlocks, RULES, startHeader } from './chain.ts'
 import { codeOf, generateState, type Shape } from './state.ts'
@@ -54,7 +54,7 @@ const jobs = {
 
   /** Returns the encoded frames of new blocks. */
   async build({ dataPath, shape, count }: { dataPath: string; shape: Shape; count: number }, scope: Scope) {
-    const frames = inSnapshot(storeIn(dataPath, scope), (snapshot) => buildBlocks(shape, count, snapshot))
+    const frames = withView(storeIn(dataPath, scope), (storeView) => buildBlocks(shape, count, storeView))
     return frames.map((frame) => encodeFrame(frame, createZstd()).slice())
   },
 

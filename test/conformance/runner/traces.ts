@@ -100,7 +100,7 @@ function traceOf(vector: Vector, tracer: string): unknown {
   }
   const bytes = ownJsonBytes((out) =>
     traceTransactions(
-      { nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: false } },
+      { nowMs: () => 0, pace: unpaced, storeView: { hasPartialState: false } },
       { block, rules, view: MapState.fromGenesis(state) },
       {
         tracer: (deps) => createTracer({ tracer, tracerConfig }, deps),

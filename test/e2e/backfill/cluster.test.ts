@@ -32,7 +32,7 @@ import { createRangePreparer } from '#replica/backfill/prepare-range.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -87,7 +87,7 @@ function createCluster(seed: number) {
       /** Whether it has received a block from the node. */
       hasFetched: false,
       lie: (response: BlockResponse, _range: BlockRange): BlockResponse => response,
-      oldest: () => inSnapshot(store, ({ chainFrom }) => chainFrom),
+      oldest: () => withView(store, ({ chainFrom }) => chainFrom),
       kill() {
         servers.set(name, undefined)
         end.abort()
@@ -326,9 +326,9 @@ test('a server limits its responses, and its callers share one duty cycle', asyn
   const { clock } = cluster
   const source = cluster.replica('a').start()
   await cluster.complete([source])
-  const { snapshot } = source.store
-  t.mock.method(source.store, 'snapshot', () => {
-    const view = snapshot()
+  const { view: open } = source.store
+  t.mock.method(source.store, 'view', () => {
+    const view = open()
     return { ...view, blockFrame: (number: number) => (clock.pause(10), view.blockFrame(number)) }
   })
   const serve = createBlockServer(10, {

@@ -14,11 +14,11 @@ import { storeBlocks } from '#cluster/snapshot/restore/rebase.ts'
 import { restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { type BodyRequester, createBlockReader } from '#ethereum/rpc/subscriptions/read-block.ts'
-import { branchSnapshot } from '#store/branch-view.ts'
+import { branchView } from '#store/branch-view.ts'
 import { openStore } from '#store/open-store.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import { trimFrame } from '#store/rows/trim-frame.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -89,14 +89,14 @@ test('a replica responds as the node does for a block of any unknown shape, and 
       const frame = await frameOf(client)
       assert.deepEqual(await fetchHeaderAt(clientOf(client), 1), frame.block.header)
       const store = storeAfter(frame)
-      assert.ok(inSnapshot(store, (snapshot) => snapshot.isWithoutRules(1) && !snapshot.isWithoutRules(0)))
+      assert.ok(withView(store, (storeView) => storeView.isWithoutRules(1) && !storeView.isWithoutRules(0)))
       await assertSameAnswers(replicaOn(store), client)
       store.commit((writer) => {
         const { block, receipts, withoutRules, clientJson } = writer.undo()
         assert.deepEqual({ ...frame, block, receipts, withoutRules, clientJson }, frame)
       })
-      const branch = () => ({ ...branchSnapshot(store.snapshot(), [frame]) })
-      await assertSameAnswers(replicaOn({ ...store, snapshot: branch }), client, 'side')
+      const branch = () => ({ ...branchView(store.view(), [frame]) })
+      await assertSameAnswers(replicaOn({ ...store, view: branch }), client, 'side')
     }),
     {
       ...runs,
@@ -145,7 +145,7 @@ test('a block of any unknown shape survives a snapshot, as a full restore and as
   await fc.assert(
     fc.asyncProperty(anyBlockShape, async (shape) => {
       const { take, store, repository } = await liveStore(1)
-      const parent = inSnapshot(store, (snapshot) => snapshot.header(1)) ?? assert.fail()
+      const parent = withView(store, (storeView) => storeView.header(1)) ?? assert.fail()
       const client = buildBlock(shape, parent)
       const frame = await frameOf(client)
       store.commit((writer) => {
@@ -167,7 +167,7 @@ test('a block of any unknown shape survives a snapshot, as a full restore and as
         }
         await storeBlocks(manifest, blockDeps, new AbortController().signal)
         assert.deepEqual(
-          inSnapshot(restored, (snapshot) => [1, 2].map((number) => snapshot.isWithoutRules(number))),
+          withView(restored, (storeView) => [1, 2].map((number) => storeView.isWithoutRules(number))),
           [false, true],
         )
         await assertSameAnswers(replicaOn(restored), client)
@@ -460,7 +460,7 @@ test('whatever would show a transaction outside the roots is forwarded, and subs
     )
     store.commit((writer) => assert.deepEqual(writer.undo().clientJson, frame.clientJson))
     assert.equal(
-      inSnapshot(store, (snapshot) => snapshot.transaction(fromHex(hash))),
+      withView(store, (storeView) => storeView.transaction(fromHex(hash))),
       undefined,
     )
   }

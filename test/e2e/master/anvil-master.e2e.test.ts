@@ -13,7 +13,7 @@ import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
@@ -102,16 +102,16 @@ function keptOpen(log: RecordLog, over: Partial<RecordLog> = {}): RecordLog {
 }
 
 function headOf(store: Store): BlockRef {
-  return inSnapshot(store, ({ heads }) => heads.head)
+  return withView(store, ({ heads }) => heads.head)
 }
 
 async function stateEqualsAnvil(store: Store, anvil: Anvil): Promise<void> {
   const { hash } = await anvil.block('latest')
   await waitFor('the head is committed', WAIT_MS, () => headOf(store).hash === hash || undefined)
-  const snapshot = store.snapshot()
-  const { number } = snapshot.heads.head
+  const storeView = store.view()
+  const { number } = storeView.heads.head
   const at = `0x${number.toString(16)}`
-  const view = snapshot.stateAt(number)
+  const view = storeView.stateAt(number)
   const account = new Uint8Array(72)
   for (const address of [...DEV_ACCOUNTS, HISTORY_CONTRACT, `0x${'00'.repeat(20)}`]) {
     account.fill(0)
@@ -137,7 +137,7 @@ async function stateEqualsAnvil(store: Store, anvil: Anvil): Promise<void> {
       `history slot ${slot}`,
     )
   }
-  snapshot.release()
+  storeView.release()
 }
 
 test(

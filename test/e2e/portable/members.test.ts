@@ -379,8 +379,8 @@ test('callers that name a new address in every call get a fixed budget, and star
   await settled(balanceOf(1))
   const [seconds, before] = [20, [...chain.calls]]
   for (let second = 0, sender = 5_000; second < seconds; second++) {
-    for (let i = 0; i < 200; i++) serve({ ...balanceOf(1), from: at(sender++) }, { client: 666 })
-    if (second === 10) assert.equal(serve(balanceOf(1, 1), { client: 2 }), 'call_unconfirmed')
+    for (let i = 0; i < 200; i++) serve({ ...balanceOf(1), from: at(sender++) }, { callerKey: 666 })
+    if (second === 10) assert.equal(serve(balanceOf(1, 1), { callerKey: 2 }), 'call_unconfirmed')
     await mine()
     assert.equal(serve(balanceOf(1)), word(1))
   }

@@ -91,12 +91,12 @@ export function startMembers(chain: Chain, clock: Clock) {
       const [own, main] = mailboxPair<ChannelMessage>()
       const evidence = new Evidence(own, { clock, random: { ...createRandom(), unit: () => prng.unit() } })
       confirmer.addThread(main)
-      const snapshot = { pageCache: { endIfMissed() {} } }
-      return (json: object, { client = 1, header = chain.header } = {}): Served => {
+      const storeView = { pageCache: { endIfMissed() {} } }
+      return (json: object, { callerKey = 1, header = chain.header } = {}): Served => {
         const context = {
           evidence,
-          client,
-          snapshot,
+          callerKey,
+          storeView,
           head: { head: chain.header },
           settings: DEFAULT_SETTINGS,
           pace() {},

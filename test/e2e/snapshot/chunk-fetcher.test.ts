@@ -64,7 +64,7 @@ async function replica(t: TestContext) {
     void runChunkFetcher(
       options,
       {
-        store: { snapshot: () => ({ ...store.snapshot(), stateSyncMarker: copied }) },
+        store: { view: () => ({ ...store.view(), stateSyncMarker: copied }) },
         repository: location.repository,
         base: own.repository,
         wanted: new Set(),

@@ -14,7 +14,7 @@ import { restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import { blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { liveStore, lock, step } from './live-store.ts'
@@ -26,17 +26,17 @@ async function attached(seed: number) {
   const live = await liveStore(seed)
   while (live.blocks.length <= 40) await live.grow()
   const encoded: number[] = []
-  const replica = (chainFrom: number, startBlockNumber: number): Pick<Store, 'snapshot'> => {
+  const replica = (chainFrom: number, startBlockNumber: number): Pick<Store, 'view'> => {
     live.store.commit((writer) => {
-      const { machine, position } = inSnapshot(live.store, (view) => ({ ...view, machine: view.machine() }))
+      const { machine, position } = withView(live.store, (view) => ({ ...view, machine: view.machine() }))
       const progress = decodeFeedProgress(machine ?? assert.fail())
       const decoded = decodeState(progress.machine)
       const changed = encodeState({ ...decoded, state: { ...decoded.state, startBlockNumber } })
       writer.setMachine(position, encodeFeedProgress({ ...progress, machine: changed }))
     })
     return {
-      snapshot() {
-        const view = live.store.snapshot()
+      view() {
+        const view = live.store.view()
         return { ...view, chainFrom, blockFrame: (number) => (encoded.push(number), view.blockFrame(number)) }
       },
     }
@@ -163,11 +163,11 @@ test('a restore stores the whole history, and can be repeated', async () => {
   const store = openStore(kv, { compress: stored })
   const restore = async (): Promise<number> => {
     await restoreHistory(snapshot, { ...deps, store, clock: { nowMs: () => 0, sleep: step } })
-    return inSnapshot(store, ({ chainFrom }) => chainFrom)
+    return withView(store, ({ chainFrom }) => chainFrom)
   }
   assert.deepEqual([await restore(), await restore()], [3, 3])
   assert.equal(
-    inSnapshot(store, (view) => view.hashAt(3)),
+    withView(store, (view) => view.hashAt(3)),
     blocks[3]?.header.hash,
   )
 })

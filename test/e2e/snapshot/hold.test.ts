@@ -13,7 +13,7 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -42,7 +42,7 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
       },
     )
     while (compactor.step(store.commit));
-    return inSnapshot(store, ({ historyFrom }) => historyFrom)
+    return withView(store, ({ historyFrom }) => historyFrom)
   }
   const until = (isSo: () => boolean) => waitFor(String(isSo), 60_000, () => isSo() || undefined)
   let bytes = 0

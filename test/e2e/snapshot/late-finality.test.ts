@@ -13,7 +13,7 @@ import { pinHead } from '#cluster/snapshot/create/pinned-block.ts'
 import { decodeJoinPoint, encodeJoinPoint } from '#store/base-state/join-point.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 
 async function follow(store: Store, { log }: Feed): Promise<void> {
@@ -50,7 +50,7 @@ test('a store restored 2,100 blocks above the finalized head tracks finality lik
   for (const store of [source, joined]) {
     await follow(store, feed)
     assert.deepEqual(
-      inSnapshot(store, ({ heads }) => heads.finalized),
+      withView(store, ({ heads }) => heads.finalized),
       refOf(final.block.header),
     )
   }

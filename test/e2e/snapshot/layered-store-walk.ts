@@ -16,8 +16,8 @@ import { openBaseStore } from '#store/base-state/base.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { Tag, withTag } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type StoreWriter } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder, makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -89,7 +89,7 @@ class Walk {
 
   block(): void {
     const { pick, between, chance } = this.#prng
-    const frame = inSnapshot(this.#flat, (view) => {
+    const frame = withView(this.#flat, (view) => {
       const state = view.stateAt(this.#frames.length)
       const [address, key, value] = [pick(ADDRESSES), pick(WORDS), pick(WORDS)]
       const exists = state.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
@@ -147,14 +147,14 @@ class Walk {
       scratch: this.#scratch,
       step: async () => {},
     }
-    const state = await readState(this.#final, (read) => inSnapshot(this.#top, read), parts)
+    const state = await readState(this.#final, (read) => withView(this.#top, read), parts)
     // The store's own markers would hide a cleared slot that the snapshot has kept.
     for await (const rows of state())
       for (const { key, value } of rows) {
         const tagged = withTag(key.length === 64 ? Tag.slot : Tag.account, key)
         assert.deepEqual(
           value,
-          inSnapshot(this.#flat, (view) => view.valueAt(this.#final, tagged)),
+          withView(this.#flat, (view) => view.valueAt(this.#final, tagged)),
         )
       }
     const layers = await writeLayers(state(), this.#snapshots.at(-1)?.layers ?? [], parts)
@@ -162,7 +162,7 @@ class Walk {
   }
 
   rebase(): void {
-    const next = inSnapshot(this.#top, (view) =>
+    const next = withView(this.#top, (view) =>
       this.#snapshots.slice(-4).find((one) => canRebaseOnto(one, view)),
     )
     if (next === undefined) return
@@ -179,20 +179,20 @@ class Walk {
   }
 
   read(): void {
-    const number = inSnapshot(this.#top, ({ historyFrom }) =>
+    const number = withView(this.#top, ({ historyFrom }) =>
       this.#prng.between(historyFrom, this.#frames.length),
     )
-    inSnapshot(this.#top, (top) => inSnapshot(this.#flat, (flat) => this.#compare(top, flat, number)))
+    withView(this.#top, (top) => withView(this.#flat, (flat) => this.#compare(top, flat, number)))
     this.counts.reads++
   }
 
-  #compare(top: Snapshot, flat: Snapshot, number: number): void {
+  #compare(top: StoreView, flat: StoreView, number: number): void {
     const base = top.baseMarker()?.block ?? assert.fail()
     // A snapshot from after a clearing lacks the cleared slots. Nothing else may be missing.
     const mayLackSlots = Math.min(top.lastClearedAt, base.number) > number
     for (const address of ADDRESSES)
       for (const slot of [undefined, ...WORDS]) {
-        const read = (view: Snapshot, at: number) => {
+        const read = (view: StoreView, at: number) => {
           const [state, out] = [view.stateAt(at), new Uint8Array(ACCOUNT_BYTES)]
           return { found: slot ? state.slot(address, slot, out) : state.account(address, out), out }
         }

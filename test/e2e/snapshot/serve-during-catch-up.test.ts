@@ -1,5 +1,5 @@
 /**
- * Checks which requests a replica serves after it has restored a snapshot, but before it has reached the
+ * Checks which requests a replica serves after it has restored a view, but before it has reached the
  * feed's end.
  */
 import assert from 'node:assert/strict'
@@ -22,7 +22,7 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { encodeAccount } from '#store/rows/rows.ts'
-import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { withView, type StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -37,7 +37,7 @@ const REJECTED = 'rejected'
 
 type Call = readonly [method: string, ...params: unknown[]]
 
-/** Restores a snapshot of block 16, whose finalized head is older. Alice's balance at block n is n. */
+/** Restores a view of block 16, whose finalized head is older. Alice's balance at block n is n. */
 async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
   const [chain, kv, { repository, chunks }] = [
     createChainBuilder({ number: 16 }),
@@ -77,11 +77,11 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     },
   )
   const grow = (): Frame => {
-    const number = inSnapshot(store, ({ heads }) => heads.head.number)
+    const number = withView(store, ({ heads }) => heads.head.number)
     const after = { nonce: 0n, balance: BigInt(number + 1), codeHash }
     const logs = [[{ address: ALICE, topics: [], data: new Uint8Array(0) }]]
     const frame = chain.next({ accounts: [{ address: ALICE, after }], logs })
-    const before = inSnapshot(store, (view) => valuesBefore(frame.delta, view.stateAt(number)))
+    const before = withView(store, (view) => valuesBefore(frame.delta, view.stateAt(number)))
     write((writer) => writer.apply({ ...frame, before }))
     return frame
   }
@@ -114,7 +114,7 @@ function resultOf(item: ResponseItem): unknown {
   return result
 }
 
-test("the state of the snapshot's block is served before any block is applied", async () => {
+test("the state of the view's block is served before any block is applied", async () => {
   const { first, request } = await restored()
   const calls: Call[] = [
     ['eth_getBalance', alice, '0x10'],

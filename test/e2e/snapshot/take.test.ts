@@ -24,7 +24,7 @@ import type { Chunk } from '#store/chunks/chunk.ts'
 import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { putPlan } from '#store/progress/commit-plan.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -40,7 +40,7 @@ function assertState(store: Store, block: TestBlock): void {
       ...slots.map((slot) => `${view.slot(address, slot, out)} ${out}`),
     ])
   assert.deepEqual(
-    inSnapshot(store, (view) => read(view.stateAt(block.header.number))),
+    withView(store, (view) => read(view.stateAt(block.header.number))),
     read(viewOf(block)),
   )
 }
@@ -77,7 +77,7 @@ test('a restored store lists the same slots by key, and knows which ones it has 
   const kv = memoryKeyValue()
   await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
   const slotsIn = (from: Store) =>
-    inSnapshot(from, (view) =>
+    withView(from, (view) =>
       KEYS.flatMap(({ address }) =>
         [...(view.stateAt(snapshot.block.number).slotKeys?.(address) ?? [])]
           .map(({ hash, key }) => `${toHex(hash)} ${key ? toHex(key) : 'unknown'}`)
@@ -134,7 +134,7 @@ test('a snapshot keeps reading during a large reorg above its block, but not dur
   await grow()
   const [own, above] = [refOf(point.header), refOf((blocks.at(-1) as TestBlock).header)]
   const readDuring = (...undo: (typeof own)[]): number => {
-    const from = inSnapshot(store, ({ heads }) => heads)
+    const from = withView(store, ({ heads }) => heads)
     store.commit((writer) => putPlan(writer, { undo, apply: [], dropped: [], from, decidedAt: 0 }))
     return read(({ heads }) => heads.head.number)
   }
@@ -166,14 +166,14 @@ test('a snapshot of a store with a wrong transaction is not published', async ()
 test('a snapshot of a store with an orphan among its blocks is not published', async () => {
   const { take, store, grow } = await liveStore(3)
   await grow()
-  const frame = inSnapshot(store, (view) => view.blockFrame(1)) ?? assert.fail()
+  const frame = withView(store, (view) => view.blockFrame(1)) ?? assert.fail()
   const header = headerFromFields({ ...frame.block.header, extraData: Uint8Array.of(1) })
   const orphan = { ...frame, block: { ...frame.block, header } }
-  const snapshot: Store['snapshot'] = () => {
-    const view = store.snapshot()
+  const view: Store['view'] = () => {
+    const view = store.view()
     return { ...view, blockFrame: (number) => (number === 1 ? orphan : view.blockFrame(number)) }
   }
-  await assert.rejects(take({ store: { snapshot } }), {
+  await assert.rejects(take({ store: { view } }), {
     code: 'snapshot/unproven',
     message: /block 2 is invalid: it does not follow the block before it/,
   })
@@ -183,7 +183,7 @@ test('old blocks survive damaged state chunks, and damaged block chunks need a r
   const { take, store, objects } = await liveStore(10)
   await take()
   const { blocks, layers, block } = await take()
-  const young = { snapshot: () => ({ ...store.snapshot(), chainFrom: block.number }) }
+  const young = { view: () => ({ ...store.view(), chainFrom: block.number }) }
   objects.readAll(chunkName(layers[0]?.[0]?.hash ?? ''))?.reverse()
   assert.deepEqual((await take({ store: young })).blocks[0], blocks[0])
   objects.readAll(chunkName(blocks[0]?.hash ?? ''))?.reverse()
@@ -483,7 +483,7 @@ test('a snapshot has only the blocks that its store has not pruned, and restores
   const [snapshot, kv] = [await take(), memoryKeyValue()]
   assert.equal(Number(snapshot.blocks[0]?.first), 14)
   await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
-  inSnapshot(openStore(kv, { compress: stored }), (view) => {
+  withView(openStore(kv, { compress: stored }), (view) => {
     assert.deepEqual([view.prunedBelow, view.first().number, view.block(13)], [14, 0, undefined])
     const hash = new Uint8Array(32)
     view.stateAt(snapshot.block.number).blockHash(3, hash)

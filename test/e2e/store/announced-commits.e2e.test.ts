@@ -1,5 +1,5 @@
 /**
- * Runs the production applier and an RPC thread's snapshots in two threads, and checks that a commit that one
+ * Runs the production applier and an RPC thread's views in two threads, and checks that a commit that one
  * thread has served is never missed by another.
  */
 import assert from 'node:assert/strict'
@@ -34,7 +34,7 @@ const PAUSE_MS = 5
 const directory = mkdtempSync(join(tmpdir(), 'drover-announced-'))
 after(() => rmSync(directory, { recursive: true }))
 
-test('shared snapshots never show an older commit than another thread has already served', async () => {
+test('shared views never show an older commit than another thread has already served', async () => {
   const path = join(directory, 'store')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)

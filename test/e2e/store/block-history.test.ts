@@ -13,7 +13,7 @@ import { fromUtf8, toHex } from '#base/lib/bytes.ts'
 import { runCall } from '#replica/rpc/call/run-call.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader } from '#replica/rpc/view/revision.ts'
-import { openRenewingSnapshot } from '#replica/rpc/view/renewing-view.ts'
+import { openRenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { requireDumpBlock } from '#replica/state-sync/import/dump-block.ts'
@@ -31,7 +31,7 @@ import { canRebaseOnto } from '#cluster/snapshot/restore/rebase.ts'
 import { recordReadBlock, resetSyncedState } from '#store/base-state/synced-state.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { dumpRows } from '#store/testing/dump.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -55,7 +55,7 @@ function replica({ start = 0, state = '128', finalityLag = 2 } = {}) {
   const [kv, copy] = [memoryKeyValue(), memoryKeyValue()]
   const store = openStore(kv, { compress: stored, copy, blockHistory: Number.POSITIVE_INFINITY })
   store.initialise(builder.identity, start === 0 ? builder.genesis : startAt(start))
-  const oldest = (): number => inSnapshot(store, ({ chainFrom }) => chainFrom)
+  const oldest = (): number => withView(store, ({ chainFrom }) => chainFrom)
   /** Applies the blocks up to `to`, and compacts the store. */
   const follow = (to: number, window: string): void => {
     store.commit((writer) => {
@@ -74,11 +74,11 @@ function replica({ start = 0, state = '128', finalityLag = 2 } = {}) {
     while (compactor.step(store.commit));
   }
   const fill = (window: string): void => {
-    while (oldest() > inSnapshot(store, (view) => oldestWanted(horizon(window), view, store))) {
+    while (oldest() > withView(store, (view) => oldestWanted(horizon(window), view, store))) {
       const number = oldest() - 1
       // Backfill and restores check each block against this hash.
       assert.equal(
-        inSnapshot(store, (view) => view.hashAt(number)),
+        withView(store, (view) => view.hashAt(number)),
         refAt(number).hash,
       )
       store.commit((writer) => writer.prepend(blockAt(number)))
@@ -171,7 +171,7 @@ test('no table grows with the chain, even after a gap, and the hashes that are s
   const syncAt = (readAt: ReturnType<typeof refAt>): boolean => {
     resetSyncedState(copy, refAt(50))
     copy.write((tx) => recordReadBlock(tx, readAt))
-    return inSnapshot(store, (view) => view.stateSyncMarker() !== undefined)
+    return withView(store, (view) => view.stateSyncMarker() !== undefined)
   }
   syncAt(refAt(60))
   const [earlier, later] = [2_444, 2_700].map((head) => {
@@ -183,7 +183,7 @@ test('no table grows with the chain, even after a gap, and the hashes that are s
   assert.deepEqual(later, earlier)
   assert.equal(later?.['headers'], 129)
   assert.deepEqual([refAt(60), { ...refAt(61), number: 60 }, refAt(70)].map(syncAt), [true, false, true])
-  inSnapshot(store, (view) => {
+  withView(store, (view) => {
     assert.deepEqual([view.first(), view.retainedTo()], [refAt(50), undefined])
     const hash = new Uint8Array(32)
     assert.equal(view.stateAt(view.historyFrom).blockHash(view.historyFrom - 256, hash), Lookup.found)
@@ -205,16 +205,16 @@ async function respond(
   [first, second = first]: [Store, Store?],
   { pauses = 0, ...more }: Partial<RpcContext> & { pauses?: number } = {},
 ) {
-  const store = { snapshot: () => (pauses < 0 ? second : first).snapshot() }
+  const store = { view: () => (pauses < 0 ? second : first).view() }
   const revisionOf = createRevisionReader({ forksRevision: () => 0 })
-  const view = openRenewingSnapshot(refAt(200), {
+  const view = openRenewingView(refAt(200), {
     store,
     clock: { ...clock, nowMs: () => -1_000 * pauses },
     revisionOf,
   })
   const context: RpcContext = {
-    snapshot: view.snapshot,
-    head: { ...view.snapshot.heads, position: 1 },
+    storeView: view.storeView,
+    head: { ...view.storeView.heads, position: 1 },
     announcedNumber: 0,
     cache: createResultCache(0, createMeterRegistry()),
     config: builder.genesis.config,

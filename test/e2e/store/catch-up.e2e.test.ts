@@ -29,9 +29,9 @@ test('catch-up that is killed repeatedly ends with the same rows as an uninterru
     const kv = openLmdb({ path, mode: 'writer', durable: false })
     const store = openStore(kv, { compress: stored })
     assert.ok(store.identity() !== undefined, 'the store was created before the kill')
-    const snapshot = store.snapshot()
-    if (snapshot.catchingUpTo !== undefined) betweenBlocks++
-    snapshot.release()
+    const storeView = store.view()
+    if (storeView.catchingUpTo !== undefined) betweenBlocks++
+    storeView.release()
     if (i === 8) {
       await syncToEnd(feed, kv, 8)
       assert.deepEqual(allRows(kv), expected)

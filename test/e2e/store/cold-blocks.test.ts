@@ -25,8 +25,8 @@ import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView } from '#store/store.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 
 /** Increments the slot that the caller's slot points to, so its second read depends on the first. */
@@ -90,7 +90,7 @@ function run(seed: number, share: number) {
   const traces = [
     ['debug_traceBlockByNumber', '0x1'] as const,
     ['debug_traceTransaction', toHex(frames[1]?.block.transactions.at(-1)?.hash as Uint8Array)] as const,
-  ].map(([method, of]) => phase(method, () => inSnapshot(store, (snapshot) => trace(snapshot, method, of))))
+  ].map(([method, of]) => phase(method, () => withView(store, (storeView) => trace(storeView, method, of))))
   phase('merge', () => store.flushDiffLayers())
   return {
     phases,
@@ -98,11 +98,11 @@ function run(seed: number, share: number) {
   }
 }
 
-function trace(snapshot: Snapshot, method: string, of: string) {
+function trace(storeView: StoreView, method: string, of: string) {
   const context = {
-    snapshot,
-    head: { position: 0, ...snapshot.heads },
-    announcedNumber: snapshot.heads.head.number,
+    storeView,
+    head: { position: 0, ...storeView.heads },
+    announcedNumber: storeView.heads.head.number,
     config: world.config,
     cache: createResultCache(1e6, createMeterRegistry()),
     settings: DEFAULT_SETTINGS,

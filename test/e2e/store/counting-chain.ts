@@ -9,7 +9,7 @@ import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
 import { type LmdbKeyValue, openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -41,14 +41,14 @@ export function countingBlock(parent: Pick<Genesis, 'header'>, extra = ''): Fram
   })
 }
 
-/** Returns the block of a snapshot. Fails if any slot belongs to another block. */
-export function checkConsistent(snapshot: Snapshot): number {
-  const { head } = snapshot.heads
-  assert.equal(snapshot.hashAt(head.number), head.hash)
-  assert.equal(snapshot.header(head.number)?.hash, head.hash)
-  assert.equal(snapshot.hashAt(head.number + 1), undefined)
+/** Returns the block of a view. Fails if any slot belongs to another block. */
+export function checkConsistent(storeView: StoreView): number {
+  const { head } = storeView.heads
+  assert.equal(storeView.hashAt(head.number), head.hash)
+  assert.equal(storeView.header(head.number)?.hash, head.hash)
+  assert.equal(storeView.hashAt(head.number + 1), undefined)
   for (const number of [head.number, Math.max(0, head.number - 1)]) {
-    const view = snapshot.stateAt(number)
+    const view = storeView.stateAt(number)
     const out = new Uint8Array(72)
     for (const address of ADDRESSES) {
       view.account(address, out)
@@ -59,6 +59,6 @@ export function checkConsistent(snapshot: Snapshot): number {
       }
     }
   }
-  if (head.number > 0) assert.equal(snapshot.receipts(head.number)?.flatMap(({ logs }) => logs).length, 3)
+  if (head.number > 0) assert.equal(storeView.receipts(head.number)?.flatMap(({ logs }) => logs).length, 3)
   return head.number
 }

@@ -1,5 +1,5 @@
 /**
- * Worker thread that opens snapshots until it is stopped, and reports each head. It fails if a servable head
+ * Worker thread that opens views until it is stopped, and reports each head. It fails if a servable head
  * is not one of `ends`.
  */
 import '#test/support/wasm.ts'
@@ -14,10 +14,10 @@ const kv = openLmdb({ path, mode: 'reader', durable: false })
 const store = openStore(kv, { compress: stored })
 let last = ''
 while (Atomics.load(stop, 0) === 0) {
-  const snapshot = store.snapshot()
-  const { head } = snapshot.heads
-  const isServed = snapshot.catchingUpTo === undefined
-  snapshot.release()
+  const storeView = store.view()
+  const { head } = storeView.heads
+  const isServed = storeView.catchingUpTo === undefined
+  storeView.release()
   if (!isServed || head.hash === last) continue
   assert.ok(
     ends.includes(head.hash),

@@ -150,9 +150,9 @@ test('the applier commits a single block above the row limit in one LMDB transac
   assert.ok(estimateRows(frame) > 45_000)
   const slot = new Uint8Array(32)
   const valueAt = (number: number, key: Uint8Array): bigint => {
-    const snapshot = store.snapshot()
-    snapshot.stateAt(number).slot(address, key, slot)
-    snapshot.release()
+    const storeView = store.view()
+    storeView.stateAt(number).slot(address, key, slot)
+    storeView.release()
     return bigintFrom(slot)
   }
   store.commit((writer) => writer.apply(frame))

@@ -44,7 +44,7 @@ test('every retained block reads correctly after LMDB is closed and reopened', a
   )
 })
 
-test('a reader in another thread only sees complete snapshots, in order', async () => {
+test('a reader in another thread only sees complete views, in order', async () => {
   const path = join(directory, 'threads')
   const { kv, store } = openCounting(path, 'writer')
   // A flag that stops the thread, and the number of commits that it has seen.
@@ -87,9 +87,9 @@ test('a writer killed at any moment leaves the store at a complete block, where 
     child.kill('SIGKILL')
     assert.deepEqual(await exited, [null, 'SIGKILL'])
     const { kv, store } = openCounting(path, 'writer')
-    const snapshot = store.snapshot()
-    highest = Math.max(highest, checkConsistent(snapshot))
-    snapshot.release()
+    const storeView = store.view()
+    highest = Math.max(highest, checkConsistent(storeView))
+    storeView.release()
     await kv.close()
   }
   assert.ok(highest > 10, `the writers reached block ${highest}`)

@@ -9,7 +9,7 @@ import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { openStore } from '#store/open-store.ts'
 import { CHAIN_TABLES } from '#store/retained-blocks.ts'
 import { readBlockHash } from '#store/rows/chain-rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
@@ -35,7 +35,7 @@ function startAt(number: number) {
 /** Backfills down to `oldest`, and returns the numbers of the blocks that it had to supply. */
 function backfill(store: Store, oldest: number): number[] {
   const supplied: number[] = []
-  const next = (): number => inSnapshot(store, ({ chainFrom }) => chainFrom - 1)
+  const next = (): number => withView(store, ({ chainFrom }) => chainFrom - 1)
   for (let number = next(); number >= oldest; number = next()) {
     store.commit((writer) => writer.prepend(blockAt(number)))
     store.commit((writer) => writer.joinPostings(5))
@@ -91,7 +91,7 @@ test('after any gaps and reorgs, backfill supplies each block once and ends with
     for (let gaps = prng.between(1, 3); gaps > 0; gaps--) {
       had.push(...backfill(store, start + 1 - prng.pick([0, 1, 3, 12])))
       for (let number = follow(store, start, prng); number > start; number--) had.push(number)
-      start = inSnapshot(store, ({ heads }) => heads.head.number) + prng.between(1, 7)
+      start = withView(store, ({ heads }) => heads.head.number) + prng.between(1, 7)
       reset(kv, store, start)
       const tx = kv.read()
       for (let number = start - ANCESTOR_HASHES; number < start; number++)
@@ -102,7 +102,7 @@ test('after any gaps and reorgs, backfill supplies each block once and ends with
         )
       tx.release()
       assert.equal(
-        inSnapshot(store, (view) => view.blockFrame(had.at(-1) ?? 0)),
+        withView(store, (view) => view.blockFrame(had.at(-1) ?? 0)),
         undefined,
       )
     }
@@ -123,7 +123,7 @@ test('a transaction is found in its canonical block, although a retained orphan 
   apply({ ...orphan, block: { ...orphan.block, transactions, senders }, receipts })
   reset(kv, store, 140)
   const hash = transactions[0]?.hash ?? assert.fail()
-  const find = () => inSnapshot(store, (view) => view.transaction(hash)?.number)
+  const find = () => withView(store, (view) => view.transaction(hash)?.number)
   assert.equal(find(), undefined)
   apply(blockAt(141))
   assert.equal(find(), 141)
@@ -137,7 +137,7 @@ test('a reset drops the blocks that --block-history will not reach', () => {
     backfill(store, 110)
     reset(kv, store, 130)
     assert.equal(
-      inSnapshot(store, (view) => view.retainedTo()),
+      withView(store, (view) => view.retainedTo()),
       retainedTo,
     )
     assert.equal(dumpTables(kv).bodies.length > 0, retainedTo !== undefined)
@@ -159,7 +159,7 @@ test('a store that the feed has left behind retains its blocks at a join point, 
     store.initialise(builder.identity, point)
     assert.equal(backfill(store, 110).length, 10)
     assert.equal(
-      inSnapshot(store, ({ position }) => position),
+      withView(store, ({ position }) => position),
       50,
     )
   }

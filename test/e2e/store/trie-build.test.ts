@@ -15,7 +15,7 @@ import { openStore } from '#store/open-store.ts'
 import { replaceParts } from '#store/parts.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
 import { encodeAccount } from '#store/rows/rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { Killed } from '#store/testing/kill-after.ts'
@@ -113,7 +113,7 @@ test('the build finds any changed, missing or extra entry, and its range alone r
     const from = keyOf(wrong)
     assert.equal(build(store).kind, 'mismatch', toHex(from))
     assert.equal(build(store).kind, 'mismatch', 'a second look must not accept the trie')
-    assert.ok(inSnapshot(store, (view) => !view.trieRows() && !view.proofsAt(FIRST)))
+    assert.ok(withView(store, (view) => !view.trieRows() && !view.proofsAt(FIRST)))
     fillSyncedState(copy, refOf(builder.genesis.header), entries)
     store.rebuildTrie({ from, to: entries.map(keyOf).find((key) => compareBytes(key, from) > 0) ?? END_KEY })
     let leaves = 0
@@ -142,7 +142,7 @@ test('building any range again keeps the slots of an account that was cleared an
       },
     ])
     const frame = builder.next({ ...difference(world, next), stateRoot: rootOf(next) })
-    const before = inSnapshot(flat, (view) => valuesBefore(frame.delta, view.stateAt(view.heads.head.number)))
+    const before = withView(flat, (view) => valuesBefore(frame.delta, view.stateAt(view.heads.head.number)))
     for (const each of [flat, store]) each.commit((writer) => writer.apply({ ...frame, before }))
     world = next
   }
@@ -165,7 +165,7 @@ test('a mismatched trie follows blocks, and is verified only while a block hides
   assert.equal(build(store).kind, 'mismatch')
   const world = after(genesisWorld, [{ who: 3, balance: 5, slots: [[1, 2]] }])
   const frame = builder.next({ ...difference(genesisWorld, world), stateRoot: rootOf(world) })
-  const before = inSnapshot(flat, (view) => valuesBefore(frame.delta, view.stateAt(FIRST)))
+  const before = withView(flat, (view) => valuesBefore(frame.delta, view.stateAt(FIRST)))
   store.commit((writer) => writer.apply({ ...frame, before: { ...before, slotValues: bigintTo(8n, 32) } }))
   assert.deepEqual(build(store), { kind: 'verified', from: FIRST + 1 })
   // The frame's previous value was wrong too.
@@ -268,7 +268,7 @@ test('a trie is built again if an older release wrote it or wrote to its store, 
     })
     const store = openStore(kv, { compress: stored })
     assert.equal(
-      inSnapshot(store, (view) => view.trieRows()),
+      withView(store, (view) => view.trieRows()),
       undefined,
     )
     store.initialise(builder.identity, builder.genesis)

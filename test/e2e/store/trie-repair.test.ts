@@ -15,7 +15,7 @@ import { chunksOf } from '#store/testing/trie-bases.ts'
 import { canRebaseOnto } from '#cluster/snapshot/restore/rebase.ts'
 import { removeParts, replaceParts } from '#store/parts.ts'
 import { decodeAccount, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { codeOf, KEYS, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
@@ -99,7 +99,7 @@ for (const [name, damage] of Object.entries({
   test(`${name} code is never served, and the trie's build replaces it`, async () => {
     const { world, r1 } = await synced()
     const hash = reading(r1.copy, (tx) => tx.seek('code', FIRST_KEY)?.key.slice(0, 32)) ?? assert.fail()
-    const read = () => inSnapshot(r1.store, (snapshot) => snapshot.stateAt(0).code(hash))
+    const read = () => withView(r1.store, (storeView) => storeView.stateAt(0).code(hash))
     r1.copy.write((tx) => damage(tx, hash))
     assert.equal(read(), undefined)
     r1.buildTrie()
@@ -199,7 +199,7 @@ test('after a repair, no state from before a change that a delta omitted is serv
   await r1.buildTrie().untilVerdict('wrongBase')
   await r1.untilVerdict('trusted')
   assert.equal(repairsOf(r1), 1)
-  const window = () => inSnapshot(r1.store, ({ historyFrom, prunedTo }) => [historyFrom, prunedTo])
+  const window = () => withView(r1.store, ({ historyFrom, prunedTo }) => [historyFrom, prunedTo])
   assert.deepEqual(window(), [world.chain.length - 1, 0])
 
   // A reorg can still undo that block, which makes the new copy wrong in turn.
@@ -282,7 +282,7 @@ for (const name of ['a wrong slot', 'a missing contract', 'a slot without an acc
     )
     await world.blocks(3)
     const usable = world.chain.map(({ header }) =>
-      inSnapshot(r1.store, (view) =>
+      withView(r1.store, (view) =>
         canRebaseOnto({ block: refOf(header), feed: '', hasPlainKeys: false }, view),
       ),
     )
@@ -299,7 +299,7 @@ test('a rebase does not return a replica with wrong rows to service', () => {
   r1.store.commit((writer) => writer.repair({ verdict: 'wrongRows' }))
   rebase(world, r1, world.builder.first, entriesAt(world.builder.first))
   assert.equal(
-    inSnapshot(r1.store, (view) => view.repairMarker().verdict),
+    withView(r1.store, (view) => view.repairMarker().verdict),
     'wrongRows',
   )
 })

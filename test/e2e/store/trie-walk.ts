@@ -17,8 +17,8 @@ import { addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { withoutPreimages } from '#store/testing/frame-builder.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
@@ -37,7 +37,7 @@ import {
   worldBuilder,
 } from '#store/testing/trie-world.ts'
 import { rowsWithoutHistory } from '#store/trie/block-trie.ts'
-import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
+import { checkViewTrie } from '#store/trie/check-trie.ts'
 import { changesOfEntries } from '#store/trie/state-changes.ts'
 
 export type Base = 'genesis' | 'synced state' | 'snapshot'
@@ -176,7 +176,7 @@ class Walk {
     }
     const root = rootOf(this.#top().world)
     assert.equal(
-      inSnapshot(this.#store, (view) => checkSnapshotTrie(view, root, { onProgress() {} })),
+      withView(this.#store, (view) => checkViewTrie(view, root, { onProgress() {} })),
       undefined,
     )
     this.#check()
@@ -202,7 +202,7 @@ class Walk {
   }
 
   import(): void {
-    const id = inSnapshot(this.#store, (view) => view.baseMarker()?.id)
+    const id = withView(this.#store, (view) => view.baseMarker()?.id)
     if (id === undefined) return
     const rows = trieRowsOf(entriesOf(this.#snapshots.get(id)?.world as World), this.#prng.between(1, 20))
     const run = (store: Store): void => {
@@ -224,7 +224,7 @@ class Walk {
 
   /** Adds a range that is read at the head, as state sync does, and sometimes starts again. */
   #sync(): void {
-    let marker = inSnapshot(this.#store, (view) => view.stateSyncMarker())
+    let marker = withView(this.#store, (view) => view.stateSyncMarker())
     if (marker === undefined || this.#prng.chance(0.1)) {
       this.#note('new base')
       marker = resetSyncedState(this.#copy, this.#head())
@@ -241,7 +241,7 @@ class Walk {
   }
 
   #rebase(): void {
-    const marker = inSnapshot(this.#store, (view) => view.baseMarker())
+    const marker = withView(this.#store, (view) => view.baseMarker())
     const [block, { world }] = [this.#refAt(this.#final), this.#chain[this.#final] as Link]
     if (marker !== undefined && (marker.next.length > 0 || block.number < marker.sweptAt)) return
     if (marker !== undefined) this.#note('new base')
@@ -282,9 +282,7 @@ class Walk {
     const extra = String(this.#prng.between(0, 1e9))
     const made = this.#builder.next({ ...difference(before, world), parent, stateRoot: rootOf(world), extra })
     if (made.delta.cleared.length > 0) this.#note('wipe')
-    const values = inSnapshot(this.#flat, (view) =>
-      valuesBefore(made.delta, view.stateAt(this.#head().number)),
-    )
+    const values = withView(this.#flat, (view) => valuesBefore(made.delta, view.stateAt(this.#head().number)))
     const plain = this.#base === 'genesis' ? made : { ...made, before: values }
     const frame = this.#prng.chance(0.3) ? withoutPreimages(plain) : plain
     this.#flat.commit((writer) => writer.apply(made))
@@ -307,7 +305,7 @@ class Walk {
   }
 
   #check(): void {
-    inSnapshot(this.#store, (view) => {
+    withView(this.#store, (view) => {
       const { kind } = view.trieStatus()
       assert.notEqual(kind, 'mismatch')
       assert.equal(view.trieRows() !== undefined, kind === 'verified', 'only a verified trie is used')
@@ -334,7 +332,7 @@ class Walk {
   }
 
   /** Compares one account's slots at one block. They may be missing, but never wrong. */
-  #checkState(view: Snapshot): void {
+  #checkState(view: StoreView): void {
     const number = this.#prng.between(view.historyFrom, view.heads.head.number)
     const [who, out] = [this.#prng.between(0, 15), new Uint8Array(32)]
     const [state, account] = [view.stateAt(number), this.#chain[number - FIRST]?.world.get(who)]

@@ -11,10 +11,10 @@ for (let turn = 0; ; turn++) {
   store.commit((writer) => {
     if (turn % 5 === 4 && writer.head().number > 0) writer.undo()
     const { hash, number } = writer.head()
-    const snapshot = store.snapshot()
-    const parent = number === snapshot.heads.head.number ? number : snapshot.heads.head.number - 1
-    const header = snapshot.header(parent)
-    snapshot.release()
+    const storeView = store.view()
+    const parent = number === storeView.heads.head.number ? number : storeView.heads.head.number - 1
+    const header = storeView.header(parent)
+    storeView.release()
     if (header?.hash !== hash) throw new Error('the parent differs from the one in the store')
     writer.apply(countingBlock({ header }, String(turn)))
   })

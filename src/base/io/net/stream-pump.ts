@@ -1,15 +1,15 @@
-/** Pumps a ByteStream to an HTTP client with backpressure, for real and simulated servers. */
+/** Pumps a ByteStream to an HTTP caller with backpressure, for real and simulated servers. */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
 
-/** The destination of a stream: one client's response. */
+/** The destination of a stream: one caller's response. */
 export interface StreamSink {
   /** Called before the first bytes or the end. Until then, the server can still send a different response, and cancel. */
   begin(): void
   /**
    * Writes parts.
    *
-   * @param taken to be called asynchronously, once the client has consumed the parts
+   * @param taken to be called asynchronously, once the caller has consumed the parts
    */
   send(parts: ByteParts, taken: () => void): void
   end(): void

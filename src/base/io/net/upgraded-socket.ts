@@ -5,7 +5,7 @@
 import type { ByteParts } from '#base/lib/bytes.ts'
 
 export interface UpgradedSocket {
-  /** The client's address, as in HttpRequest. */
+  /** The caller's address, as in HttpRequest. */
   readonly remote: string
   /**
    * Writes bytes, which must not be modified afterwards. Ignored once the connection has closed.
@@ -14,12 +14,12 @@ export interface UpgradedSocket {
    *   disconnected.
    */
   readonly write: (parts: ByteParts) => boolean
-  /** Returns the bytes that were written but not yet accepted by the client. */
+  /** Returns the bytes that were written but not yet accepted by the caller. */
   readonly unreadBytes: () => number
   /** Suspends `onBytes` until `resume`. A disconnect may go unnoticed while the socket is paused. */
   pause(): void
   resume(): void
-  /** Flushes the written bytes, then closes. From now on `onClosed` is the only event from the client. */
+  /** Flushes the written bytes, then closes. From now on `onClosed` is the only event from the caller. */
   end(): void
   /** Closes the connection immediately. */
   cut(): void
@@ -37,7 +37,7 @@ export interface SocketOwner {
    */
   onDraining(): void
   /**
-   * Called once when the connection closes for any reason. A half-close by the client closes both directions.
+   * Called once when the connection closes for any reason. A half-close by the caller closes both directions.
    */
   onClosed(): void
 }

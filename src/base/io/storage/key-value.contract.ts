@@ -29,7 +29,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
     }
   }
 
-  test(`${name}: a snapshot does not change while later transactions commit`, () =>
+  test(`${name}: a read transaction does not change while later transactions commit`, () =>
     using((kv) => {
       kv.write((tx) => tx.put('meta', bytes('a'), bytes('1')))
       const before = kv.read()
@@ -85,7 +85,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       assert.equal(result, 'done')
     }))
 
-  test(`${name}: clear empties one table and affects neither other tables nor older snapshots`, () =>
+  test(`${name}: clear empties one table and affects neither other tables nor older read transactions`, () =>
     using((kv) => {
       kv.write((tx) => {
         for (let i = 0; i < 1_000; i++) tx.put('logs', filled(20, i), filled(500, i))

@@ -2,7 +2,7 @@
  * An ordered, transactional, synchronous key-value store with a fixed set of tables: LMDB in production,
  * in-memory in tests and the simulation.
  *
- * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 3
+ * There is one writer, and readers use stable read transactions. Keys are 1 to 480 bytes long. Values are at most 3
  * KB; the store above splits larger ones. Any call throws Fault store/damaged if it meets a damaged page.
  */
 import type { PageCache } from './page-cache.ts'
@@ -18,7 +18,7 @@ export type WriteSpace = 'reserve'
 export interface KeyValue {
   /** Present if the store is on disk. During its trials, a read of any table but `meta` may throw WOULD_BLOCK. */
   readonly pageCache?: PageCache
-  /** Opens a stable snapshot of the last committed transaction. Release it within a second. */
+  /** Opens a read transaction, which stays at the last commit. Release it within a second. */
   read(): ReadTx
   /**
    * Runs `change` in one transaction. If `change` throws, nothing is written.
@@ -84,7 +84,7 @@ export interface WriteTx extends Omit<ReadTx, 'release'> {
   remove(table: Table, key: Uint8Array): boolean
 }
 
-/** Runs `read` on a snapshot and releases the snapshot afterwards, even if `read` throws. */
+/** Runs `read` in a read transaction and releases it afterwards, even if `read` throws. */
 export function reading<T>(kv: Pick<KeyValue, 'read'>, read: (tx: ReadTx) => T): T {
   const tx = kv.read()
   try {

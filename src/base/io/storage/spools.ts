@@ -20,7 +20,7 @@ export interface Spools {
   /** The size of the largest response, which its writer enforces. */
   readonly responseBytesMax: number
   /** Creates an empty spool that counts against this caller's quota. It does no I/O, so it cannot fail. */
-  create(client?: CallerKey): Spool
+  create(callerKey?: CallerKey): Spool
   /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
   append(spool: Spool, bytes: Uint8Array): boolean
   /** Like `append`, for a thread that must not wait for the disk. Await it before any other use of the spool. */

@@ -93,7 +93,7 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
     id: u32,
     head: fc.option(head, { nil: undefined }),
     deadlineMs: u32,
-    client: fc.option(u32, { nil: undefined }),
+    callerKey: fc.option(u32, { nil: undefined }),
     body: bytes,
   }),
   record({
@@ -102,7 +102,7 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
     head: fc.constant(undefined),
     deadlineMs: u32,
     body: bytes,
-    client: u32,
+    callerKey: u32,
     traceparent: fc.string({ minLength: 1 }),
   }),
   record({ kind: fc.constant('cancel'), id: u32 }),
@@ -200,7 +200,7 @@ test('requests that share a HeadMemo round-trip, whichever heads preceded them',
     id: u32,
     head: fc.nat(2),
     deadlineMs: u32,
-    client: u32,
+    callerKey: u32,
     body: bytes,
   })
   fc.assert(

@@ -69,7 +69,7 @@ export interface LinkRequest {
   /** The caller's span (W3C Trace Context), if the request is traced. */
   readonly traceparent?: string | undefined
   /** Identifies the end user, for fair-share quotas (base/lib/fairness/caller-key.ts). */
-  readonly client?: number | undefined
+  readonly callerKey?: number | undefined
 }
 
 export type ToCaller =
@@ -189,7 +189,7 @@ export type RejectReason = (typeof REJECT_REASONS)[number]
 /** Bit flags for the optional fields of a request. */
 const HAS_HEAD = 1
 const IS_TRACED = 2
-const HAS_CLIENT = 4
+const HAS_CALLER = 4
 
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
@@ -229,11 +229,11 @@ export function encodeRequestEnvelope(message: ToServer & { kind: 'request' }, m
     .u8(
       (message.head === undefined ? 0 : HAS_HEAD) +
         (message.traceparent === undefined ? 0 : IS_TRACED) +
-        (message.client === undefined ? 0 : HAS_CLIENT),
+        (message.callerKey === undefined ? 0 : HAS_CALLER),
     )
   if (message.head !== undefined) writeCachedHead(out, message.head, memo)
   if (message.traceparent !== undefined) out.text(message.traceparent)
-  if (message.client !== undefined) out.u32(message.client)
+  if (message.callerKey !== undefined) out.u32(message.callerKey)
   return out.u32(message.body.length).done()
 }
 
@@ -278,11 +278,11 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
       const id = reader.u32()
       const deadlineMs = reader.u32()
       const flags = reader.u8()
-      if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`unknown request flags ${flags}`)
+      if (flags > HAS_HEAD + IS_TRACED + HAS_CALLER) throw malformed(`unknown request flags ${flags}`)
       const head = (flags & HAS_HEAD) === 0 ? undefined : readCachedHead(reader, memo)
       const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
-      const client = (flags & HAS_CLIENT) === 0 ? undefined : reader.u32()
-      return { kind, id, deadlineMs, head, client, body: reader.sized(), ...traced }
+      const callerKey = (flags & HAS_CALLER) === 0 ? undefined : reader.u32()
+      return { kind, id, deadlineMs, head, callerKey, body: reader.sized(), ...traced }
     }
     case 'cancel':
     case 'unsubscribe':

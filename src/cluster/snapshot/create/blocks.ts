@@ -7,7 +7,7 @@ import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { u32 } from '#store/codec/bytes.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import type { LayerDeps } from './layers.ts'
@@ -54,7 +54,7 @@ export async function* blockRows(
   }
 }
 
-function frameOf(view: Snapshot, number: number): Uint8Array {
+function frameOf(view: StoreView, number: number): Uint8Array {
   const frame = view.blockFrame(number)
   if (frame === undefined) throw storeMoved(`block ${number} was pruned`)
   return encodeBlockFrame(frame, view.compress)

@@ -10,8 +10,8 @@ import type { JoinPoint } from '#store/base-state/join-point.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import { commonAncestorNumber, readPlan } from '#store/progress/commit-plan.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 export interface PinnedBlock {
@@ -20,20 +20,20 @@ export interface PinnedBlock {
    * Runs `read` in a short transaction.
    * @throws Fault snapshot/aborted if the pinned block is no longer valid
    */
-  read<T>(read: (view: Snapshot) => T): T
+  read<T>(read: (view: StoreView) => T): T
 }
 
 /**
  * Pins the store's head, the only block for which the store has the fork-choice state.
  * @throws Fault snapshot/not-ready
  */
-export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
-  const point = inSnapshot(store, pointOf)
+export function pinHead(store: Pick<Store, 'view'>): PinnedBlock {
+  const point = withView(store, pointOf)
   const { number, hash } = point.header
   return {
     point,
     read: (read) =>
-      inSnapshot(store, (view) => {
+      withView(store, (view) => {
         // Each transaction of a large reorg leaves complete blocks, so the blocks below its fork point can be
         // read.
         const plan = readPlan(view)
@@ -48,7 +48,7 @@ export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
   }
 }
 
-function pointOf(view: Snapshot): JoinPoint {
+function pointOf(view: StoreView): JoinPoint {
   if (view.holds !== 'all')
     throw new Fault(
       'store/part',
@@ -73,7 +73,7 @@ function pointOf(view: Snapshot): JoinPoint {
 }
 
 /** Decodes the store's fork-choice state. */
-export function readForkChoiceState(view: Snapshot) {
+export function readForkChoiceState(view: StoreView) {
   return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
 }
 

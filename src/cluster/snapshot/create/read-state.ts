@@ -31,7 +31,7 @@ import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sort
 import { getParts } from '#store/parts.ts'
 import { withPreimage } from '#store/preimages.ts'
 import { Tag } from '#store/rows/rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { storeMoved, type PinnedBlock } from './pinned-block.ts'
 
 /** Rows read per transaction of the replica's store. */
@@ -99,7 +99,7 @@ async function copyLocalLayer(
   const seen = new Set<BlockHash | undefined>()
   // A full-state store drops the row of a key that a later block deletes. That block's change list still has
   // the key.
-  const nextRows = (view: Snapshot, from: Uint8Array): ReturnType<Snapshot['localRows']> => {
+  const nextRows = (view: StoreView, from: Uint8Array): ReturnType<StoreView['localRows']> => {
     let later = view.heads.head.number + 1
     while (!hasPartialState && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
     let rows: Row[] = []

@@ -19,7 +19,7 @@ import type { Blob, Chunk } from '#store/chunks/chunk.ts'
 import { chunkFinder } from '#store/chunks/lookup.ts'
 import { allBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
 import { writeHistory } from './history.ts'
 import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
@@ -36,7 +36,7 @@ const POLL_INTERVAL_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
 export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   /**
    * Requests that the replica keep the state of this block and all later ones. Undefined releases the hold.
    */
@@ -78,7 +78,7 @@ export async function takeSnapshot(
   for (let attempt = 1, longAttempts = 0; ; attempt++) {
     const startMs = deps.clock.nowMs()
     try {
-      await deps.holdHistory(inSnapshot(deps.store, ({ prunedTo }) => prunedTo))
+      await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
       const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)

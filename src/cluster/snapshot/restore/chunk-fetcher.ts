@@ -13,7 +13,7 @@ import { collectFault, type Repository } from '#cluster/snapshot/repository/repo
 import { isEnd } from '#store/base-state/entries.ts'
 import { localBlobsOf, chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { fetchChunks } from './fetch.ts'
 import { canRebaseOnto } from './rebase.ts'
 import { waitForTick } from '#base/io/ticks.ts'
@@ -26,7 +26,7 @@ const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
 const READER_GRACE_MS = 5_000
 
 export interface ChunkFetcherDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   readonly repository: Repository
   readonly base: Repository
   /**
@@ -65,7 +65,7 @@ export async function runChunkFetcher(
   const backoff = new Backoff(REBASE_INTERVAL)
   let [lastId, completeId]: (string | undefined)[] = []
   for (let nextCheckMs = clock.nowMs(); ; ) {
-    const id = inSnapshot(store, (view) => view.baseMarker()?.id)
+    const id = withView(store, (view) => view.baseMarker()?.id)
     if (id !== lastId) {
       nextCheckMs = clock.nowMs() + READER_GRACE_MS
       backoff.reset()
@@ -97,7 +97,7 @@ async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal)
   let start: { readonly share: number; readonly atMs: number } | undefined
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
-    if (inSnapshot(deps.store, (view) => view.baseMarker()?.id) !== id)
+    if (withView(deps.store, (view) => view.baseMarker()?.id) !== id)
       throw new Fault('snapshot/aborted', 'store is no longer based on this snapshot')
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
@@ -147,7 +147,7 @@ async function prepareRebase(
   const stays = rebaseState.keepsCopy && hasFullState(store)
   const own = await base.list()
   const offered = stays ? { found: [], faults: [] } : await repository.list()
-  const now = inSnapshot(store, (view) => ({
+  const now = withView(store, (view) => ({
     isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
     isSweeping: Boolean(view.baseMarker()?.next.length),
     next: [...own.found, ...offered.found].find((one) => canRebaseOnto(one, view)),
@@ -169,7 +169,7 @@ async function prepareRebase(
 }
 
 function hasFullState(store: ChunkFetcherDeps['store']): boolean {
-  const copied = inSnapshot(store, (view) => view.stateSyncMarker())
+  const copied = withView(store, (view) => view.stateSyncMarker())
   return copied !== undefined && isEnd(copied.next)
 }
 

@@ -12,7 +12,7 @@ import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Manifest, Run, Segment } from '#store/chunks/manifest.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { storeBlocks } from './rebase.ts'
 
 /** Age at which the list of snapshots is read again, and at which a damaged chunk gets another chance. */
@@ -148,7 +148,7 @@ export async function restoreHistory(
   },
 ): Promise<void> {
   const { store, repository, step } = deps
-  const next = (): number => inSnapshot(store, ({ chainFrom }) => chainFrom - 1)
+  const next = (): number => withView(store, ({ chainFrom }) => chainFrom - 1)
   const commit: Parameters<typeof storeBlocks>[1]['commit'] = (change) => store.commit(change) > 0
   const [newest, oldest] = [next(), history[0]?.first ?? 0]
   for (let number = newest; ; number = next()) {

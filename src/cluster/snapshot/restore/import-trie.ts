@@ -8,13 +8,13 @@ import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 
 /** Rows per transaction, which then takes a few milliseconds. */
 const ROWS_MAX = 512
 
 export interface TrieImportDeps {
-  readonly store: Pick<Store, 'snapshot' | 'importTrie' | 'finishTrieImport'>
+  readonly store: Pick<Store, 'view' | 'importTrie' | 'finishTrieImport'>
   readonly repository: Repository
   /** Awaited before each transaction. It lets new blocks go first, and waits until the store can be written. */
   readonly pace: () => Promise<void>
@@ -28,7 +28,7 @@ export interface TrieImportDeps {
 export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Promise<void> {
   const { store, repository, pace, log } = deps
   const trustedBase = (): string | undefined =>
-    inSnapshot(store, (view) => {
+    withView(store, (view) => {
       const { verdict } = view.repairMarker()
       return verdict === 'trusted' ? view.baseMarker()?.id : undefined
     })

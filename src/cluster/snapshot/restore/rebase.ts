@@ -12,8 +12,8 @@ import { framesOf } from '#cluster/snapshot/repository/history.ts'
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { findRootMismatch } from '#cluster/feed/codec/frame-check.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -30,7 +30,7 @@ const SWEEP_MS = 2
 const BLOCKS_RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 60_000 }
 
 export interface BlockDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** Returns false while older blocks must not be stored. */
@@ -44,7 +44,7 @@ export interface BlockDeps {
 }
 
 export interface RebaseDeps extends BlockDeps {
-  readonly store: Pick<Store, 'snapshot' | 'sync'>
+  readonly store: Pick<Store, 'view' | 'sync'>
   readonly chunks: (id: string) => ReadKey
   readonly base: Repository
   /**
@@ -61,7 +61,7 @@ export interface RebaseDeps extends BlockDeps {
  */
 export function canRebaseOnto(
   { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
-  view: Snapshot,
+  view: StoreView,
 ): boolean {
   if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
   const mark = view.baseMarker()
@@ -97,7 +97,7 @@ export async function runRebaseLoop(
     if (own?.files !== files) own = { files, found: (await deps.base.list()).found }
     signal.throwIfAborted()
     await rebase(own.found, deps, signal)
-    const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)
+    const id = withView(deps.store, (view) => view.baseMarker()?.id)
     const current = own.found.find((one) => one.id === id)
     if (current === undefined) return
     if (current.id !== last.id) backoff.reset()
@@ -124,13 +124,13 @@ export async function runRebaseLoop(
 
 async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
   const { store, commit, clock, log, held } = deps
-  const next = inSnapshot(store, (view) => own.find((one) => canRebaseOnto(one, view)))
+  const next = withView(store, (view) => own.find((one) => canRebaseOnto(one, view)))
   if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next))) {
     // The chunks of the previous snapshot are deleted once the sweep has ended.
     store.sync()
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   }
-  const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
+  const needsSweep = (): boolean => withView(store, (view) => Boolean(view.baseMarker()?.next.length))
   while (held() !== 'localLayer' && needsSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
     if (!commit((writer) => writer.sweep(deps.chunks, () => clock.nowMs() < untilMs))) return
@@ -163,7 +163,7 @@ export async function storeBlocks(
 }
 
 function oldestStored({ store }: BlockDeps): number {
-  return inSnapshot(store, ({ chainFrom }) => chainFrom)
+  return withView(store, ({ chainFrom }) => chainFrom)
 }
 
 /** Reads the frames of a chunk. Replicas have them only in their stores, and serve some from `newest` down. */
@@ -198,7 +198,7 @@ function prependSome(
   frames: ReadonlyMap<number, Uint8Array>,
   { store, commit, compress, clock, oldest }: BlockDeps,
 ): boolean {
-  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt }) => ({
+  let { number, hash } = withView(store, ({ chainFrom, hashAt }) => ({
     number: chainFrom - 1,
     hash: hashAt(chainFrom - 1),
   }))

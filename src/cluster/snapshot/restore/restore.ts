@@ -18,7 +18,7 @@ import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
 import { blobsOf, bytesOf, localBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { rowsOfTrie } from './import-trie.ts'
 
@@ -45,7 +45,7 @@ export interface RestoreDeps {
  */
 export async function restoreStore(
   manifest: Manifest,
-  { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: Snapshot['holds'] },
+  { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: StoreView['holds'] },
   deps: RestoreDeps,
 ): Promise<void> {
   const { kv, repository, compress, step } = deps

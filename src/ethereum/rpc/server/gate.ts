@@ -85,7 +85,7 @@ export interface RpcGate {
   isShort(wantedBytes: number): boolean
   left(head: Head): void
   shed(): string
-  clientOf(head: Head): CallerKey
+  callerKeyOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
   readonly resize: RequestSlots['resize']
@@ -99,7 +99,7 @@ export interface GateEntry {
 }
 
 export interface MessageGate {
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
   enter(message: Uint8Array, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
   /** Admits a message of light reads ahead of those that wait, if a spare slot is free. */
@@ -116,7 +116,7 @@ const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
 /** The response for a large body for which there was no room even after its timeout, so that its ids are unknown. */
 const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
-const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
+const CALLER_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
 const SUBSCRIPTION_BYTES = 512
 
 /**
@@ -204,7 +204,7 @@ export function createGate(
       deps.countRetry?.(text)
       return text
     },
-    clientOf: (head) => toCallerKey(nameOf(head)),
+    callerKeyOf: (head) => toCallerKey(nameOf(head)),
     messagesOf: (head) => messageGate(nameOf(head), slots, subscriptions),
     resize: (capacities) => slots.resize(capacities),
   }
@@ -222,7 +222,7 @@ function messageGate(name: string, slots: RequestSlots, subscriptions: Subscript
     return leave && { waitedMs: 0, leave }
   }
   return {
-    client: toCallerKey(name),
+    callerKey: toCallerKey(name),
     enter: (message, signal) =>
       message.length <= LARGE_BODY_BYTES && slots.tryEnter(name)
         ? atOnce
@@ -254,13 +254,13 @@ class SubscriptionQuota {
 
   add(name: string, callBytes: number): RpcError | undefined {
     const bytes = SUBSCRIPTION_BYTES + callBytes
-    if (bytes > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+    if (bytes > CALLER_SUBSCRIPTIONS_BYTES_MAX)
       return {
         code: CODE.invalidParams,
-        message: `subscription too large (max ${CLIENT_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
+        message: `subscription too large (max ${CALLER_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
       }
     const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
-    if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+    if (own > CALLER_SUBSCRIPTIONS_BYTES_MAX)
       return retryError('subscription_limit', 'from this caller, or their filters are too large')
     if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX) return retryError('subscription_limit')
     this.#bytesByCaller.set(name, own)

@@ -15,7 +15,7 @@ export interface SpillState {
 interface SpillOptions {
   /** Without them, everything stays in memory. */
   readonly spools: Spools | undefined
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   /** The buffer spills instead of growing once it holds more than this. */
   readonly heldBytesMax: number
   /** Called with the total length as the buffer grows, and at its end. It throws above a limit. */
@@ -71,10 +71,10 @@ export class SpillBuffer {
   }
 
   #spill(bytes: Uint8Array, heldBytesMax: number): boolean {
-    const { spools, client, check } = this.#options
+    const { spools, callerKey, check } = this.#options
     check?.(this.length)
     if (spools === undefined || bytes.length <= heldBytesMax) return false
-    this.#spool ??= spools.create(client)
+    this.#spool ??= spools.create(callerKey)
     if (!spools.append(this.#spool, bytes)) throw retryFailure('trace_disk')
     this.#spooledBytes += bytes.length
     return true

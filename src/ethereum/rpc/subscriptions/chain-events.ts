@@ -55,7 +55,7 @@ export interface Consumer {
   readonly onLost: (reason: LossReason) => void
   /** The connection that the consumer shares with others. */
   readonly owner?: object
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   /**
    * If true, the consumer also receives `NO_EVENT` at the start and periodically, so that it always has a
    * recent cursor.
@@ -181,7 +181,7 @@ class EventSystem implements ChainEvents {
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
     const onCountChange = (): void => this.#countSubscriptions()
-    const request: BodyRequester = (body, signal, client) => deps.request(body, signal, client, 'state')
+    const request: BodyRequester = (body, signal, callerKey) => deps.request(body, signal, callerKey, 'state')
     const blocks = createBlockReader({ ...deps, request }, scope.signal)
     this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
@@ -310,7 +310,7 @@ class EventSystem implements ChainEvents {
     { filter, cursor, consumer }: Resumption,
     signal: AbortSignal,
   ): Promise<ResumeOutcome> {
-    if (!this.#resuming.tryAcquire(consumer.client)) {
+    if (!this.#resuming.tryAcquire(consumer.callerKey)) {
       const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
       if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
     }
@@ -322,7 +322,7 @@ class EventSystem implements ChainEvents {
     const unanswered = this.#blocks.unanswered()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
-    this.#resuming.release(consumer.client)
+    this.#resuming.release(consumer.callerKey)
     const hasWaited = this.#pausedReplays.delete(id)
     if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
     if (!isReplayed) this.close(id)
@@ -339,17 +339,20 @@ class EventSystem implements ChainEvents {
 
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */
   async #waitToResume(id: string, consumer: Resumption['consumer'], signal: AbortSignal): Promise<boolean> {
-    const { client, owner, onWait } = consumer
+    const { callerKey, owner, onWait } = consumer
     // A paused replay of the same connection may be in the same batch, and keeps its permit until the response.
     if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
     const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
     const closed = new AbortController()
     this.#queuedResumes.set(id, closed)
-    const outcome = await orAborted(this.#resuming.acquire({ caller: client, signal: closed.signal }), signal)
+    const outcome = await orAborted(
+      this.#resuming.acquire({ caller: callerKey, signal: closed.signal }),
+      signal,
+    )
     patience.cancel()
     this.#queuedResumes.delete(id)
     if (outcome === 'acquired' && !closed.signal.aborted) return true
-    if (outcome === 'acquired') this.#resuming.release(client)
+    if (outcome === 'acquired') this.#resuming.release(callerKey)
     this.#pausedReplays.delete(id)
     return false
   }

@@ -31,6 +31,6 @@ export interface ClientSubscriptions {
   open(params: readonly unknown[], reader: PendingReader): { readonly started: Promise<void>; stop(): void }
 }
 
-export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner' | 'client'> {
+export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner' | 'callerKey'> {
   readonly notify: (result: Uint8Array) => Backpressure
 }

@@ -34,7 +34,7 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 export type BodyRequester = (
   body: Uint8Array,
   signal: AbortSignal,
-  client?: CallerKey,
+  callerKey?: CallerKey,
   part?: 'state',
 ) => Promise<RpcResponse | undefined>
 

@@ -23,7 +23,7 @@ async function outcomeOf(
   } = await textsOf({ jsons: [stream] }, [{ idText: '1', method } as Call], {
     quota,
     signal,
-    client: 7,
+    callerKey: 7,
   })
   const bytes = await collectBody({ body: text })
   release?.()
@@ -54,7 +54,7 @@ test('textsOf omits `sent` when errors replace a batch, so a filter does not adv
   const broken = { next: () => Promise.reject(new Error('lost')), cancel() {} }
   const collector = {
     signal: new AbortController().signal,
-    client: 'a' as never,
+    callerKey: 'a' as never,
     quota: new Semaphore(1, { fairShare: true }),
   }
   const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)

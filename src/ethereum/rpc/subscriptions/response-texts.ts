@@ -34,7 +34,7 @@ export type BodyHandler = (
   body: Uint8Array,
   caller: {
     readonly signal: AbortSignal
-    readonly client?: CallerKey
+    readonly callerKey?: CallerKey
     readonly burst?: Burst
     /** How long the message has waited at the gate. */
     readonly waitedMs?: number
@@ -47,7 +47,7 @@ export type BodyHandler = (
  */
 export interface BufferContext {
   readonly signal: AbortSignal
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly quota: Semaphore
 }
 
@@ -78,7 +78,7 @@ export async function textsOf(
   }
   const held = { bytes: 0 }
   const release = (): void => {
-    context.quota.release(context.client, held.bytes)
+    context.quota.release(context.callerKey, held.bytes)
     free?.()
   }
   const outcomes = await Promise.allSettled(
@@ -108,18 +108,18 @@ function isBuffered(text: ResponseText): text is string | ByteParts {
 async function buffer(
   stream: ByteStream,
   held: { bytes: number },
-  { signal, client, quota }: BufferContext,
+  { signal, callerKey, quota }: BufferContext,
 ): Promise<MessageText> {
   const pieces: Uint8Array[] = []
   for (;;) {
     if (signal.aborted) stream.cancel()
     signal.throwIfAborted()
-    const isFull = held.bytes >= BUFFERED_BYTES_MAX || !quota.isAvailable(client)
+    const isFull = held.bytes >= BUFFERED_BYTES_MAX || !quota.isAvailable(callerKey)
     if (isFull) return concatStreams([...pieces.map((piece) => [piece]), stream])
     const parts = await stream.next()
     if (parts === undefined) return pieces
     const piece = joinParts(parts)
-    quota.forceAcquire(client, piece.length)
+    quota.forceAcquire(callerKey, piece.length)
     held.bytes += piece.length
     pieces.push(piece)
   }

@@ -10,7 +10,7 @@ import { trieRootOf } from '#ethereum/chain/trie/update.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -27,7 +27,7 @@ function storeOf(world: World) {
 
 function diff(stores: Record<Side, Store>, leavesMax: number) {
   const read = <T>(side: Side, use: (rows: TrieReader) => T): T =>
-    inSnapshot(stores[side], (view) => use(view.trieRows() ?? assert.fail('the trie must stay verified')))
+    withView(stores[side], (view) => use(view.trieRows() ?? assert.fail('the trie must stay verified')))
   const source: NodeSource = {
     nodes: (missing, received) =>
       received.add(
@@ -77,7 +77,7 @@ test('bounded differences lead a store to a moving target, block by block or in 
           store.commit((writer) => writer.apply(writer.undo()))
         }
         const { number } = frame.block.header
-        inSnapshot(store, (view) => {
+        withView(store, (view) => {
           assert.deepEqual([view.isInGap(FIRST), view.isInGap(number)], [false, !isHealed])
           assert.deepEqual(view.proofsAt(number)?.stateRoot(), isHealed ? rootOf(world) : undefined)
         })

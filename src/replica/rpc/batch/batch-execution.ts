@@ -2,7 +2,7 @@
  * Executes a JSON-RPC batch, or a single call, at one head: every call reads the same block (P8 in
  * docs/internals/promises.md).
  *
- * A long batch yields between calls, and replaces its store snapshot with a fresh one at the same head before
+ * A long batch yields between calls, and replaces its store view with a fresh one at the same head before
  * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.
  *
  * Only a few long batches run at once, and the others wait. Otherwise each would advance a little while holding
@@ -27,7 +27,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { Body, BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
 import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { type CallResponse, failure, type Retry, retryLater, runCall } from '#replica/rpc/call/run-call.ts'
 import {
@@ -52,11 +52,11 @@ import {
 import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { isResumable, type Methods } from '#replica/rpc/call/handler.ts'
-import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, VIEW_MS_MAX } from '#replica/rpc/limits.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
-import type { SharedSnapshots } from '#replica/rpc/view/shared-view.ts'
+import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
 import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
@@ -94,7 +94,7 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  readonly served: (snapshot: Snapshot) => HeadContext
+  readonly served: (storeView: StoreView) => HeadContext
   /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
   /** Overrides the handlers of the method table. */
@@ -112,7 +112,7 @@ export interface RequestContext {
   readonly head?: HeadContext
   /** From the X-Min-Block header: serve the request at this block number or above. */
   readonly minBlock?: number
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   readonly signal: AbortSignal
   /** The request's deadline, on this thread's clock. Without one, it waits in queues until it is aborted. */
   readonly untilMs?: number | undefined
@@ -142,10 +142,10 @@ export type BatchOutcome =
 export type Calls = Extract<Body, { kind: 'calls' }>
 
 export interface ExecutionDeps extends BatchDeps {
-  readonly snapshots: SharedSnapshots
+  readonly views: SharedViews
   readonly methods: Methods
   readonly metrics: CallMetrics
-  readonly cacheAt: (snapshot: Snapshot) => ResultCache
+  readonly cacheAt: (storeView: StoreView) => ResultCache
   readonly currentSettings: CurrentSettings
   readonly options: RpcContext['options']
   readonly sliced: SlicedCalls
@@ -165,7 +165,7 @@ export interface ExecutionDeps extends BatchDeps {
 
 /** The execution state of one batch. It is also the context that its method handlers receive. */
 export class BatchExecution implements RpcContext {
-  snapshot: Snapshot
+  storeView: StoreView
   readonly head: HeadContext
   readonly config: ChainConfig
   readonly settings: RpcContext['settings']
@@ -175,7 +175,7 @@ export class BatchExecution implements RpcContext {
   readonly offloadNow: RpcContext['offloadNow']
   readonly turn: RpcContext['turn']
   readonly missed: RpcContext['missed']
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly #deps: ExecutionDeps
   readonly #request: RequestContext
   readonly #mayWait: boolean
@@ -205,16 +205,16 @@ export class BatchExecution implements RpcContext {
   /** While a call runs, the time at which it started. */
   #nowMs: number
   #sliceEndsMs: number
-  #snapshotEndsMs: number
+  #viewEndsMs: number
 
   constructor(
-    snapshot: Snapshot,
+    storeView: StoreView,
     head: HeadContext,
     deps: ExecutionDeps,
     request: RequestContext,
     mayWait: boolean,
   ) {
-    this.snapshot = snapshot
+    this.storeView = storeView
     this.head = head
     this.config = deps.config
     const { settings, clientTip, gasMax } = deps.currentSettings()
@@ -225,13 +225,13 @@ export class BatchExecution implements RpcContext {
     this.offloadNow = deps.offload && throwOffloadRequired
     this.turn = deps.offload && { resumed: undefined, isOver: () => this.#isTurnOver() }
     this.missed = deps.missed
-    this.client = request.client
+    this.callerKey = request.callerKey
     this.#deps = deps
     this.#request = request
     this.#mayWait = mayWait
     this.#nowMs = deps.clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
-    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+    this.#viewEndsMs = this.#nowMs + VIEW_MS_MAX
   }
 
   get evidence(): RpcContext['evidence'] {
@@ -239,7 +239,7 @@ export class BatchExecution implements RpcContext {
   }
 
   get cache(): ResultCache {
-    return this.#deps.cacheAt(this.snapshot)
+    return this.#deps.cacheAt(this.storeView)
   }
 
   get isHeadStale(): boolean {
@@ -272,7 +272,7 @@ export class BatchExecution implements RpcContext {
     this.#calls = body.items
     const { head, minBlock = 0 } = this.#request
     if (head !== undefined && !this.#findHead()) return NOT_HELD
-    if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
+    if (this.storeView.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
     const { count, waitingLength } = this.#deps.long
@@ -284,9 +284,9 @@ export class BatchExecution implements RpcContext {
 
   release(): void {
     this.#leaveThread()
-    if (this.#hasHeavyPermit) this.#deps.heavyPermits.release(this.#request.client)
+    if (this.#hasHeavyPermit) this.#deps.heavyPermits.release(this.#request.callerKey)
     this.#hasHeavyPermit = false
-    if (this.#pausedBytes > 0) this.#deps.pausedScans.release(this.#request.client, this.#pausedBytes)
+    if (this.#pausedBytes > 0) this.#deps.pausedScans.release(this.#request.callerKey, this.#pausedBytes)
     this.#pausedBytes = 0
     if (this.#suspended !== undefined) this.#deps.sliced.cancel(this.#suspended.sliced)
   }
@@ -308,7 +308,7 @@ export class BatchExecution implements RpcContext {
   }
 
   #unbind(): void {
-    if (this.#isBound) this.snapshot.release()
+    if (this.#isBound) this.storeView.release()
     this.#isBound = false
   }
 
@@ -336,7 +336,7 @@ export class BatchExecution implements RpcContext {
       const place = this.#placeOf(call)
       if (place === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(i, body)
       const at = this.#items.length
-      const { trials = new Trials(this.client), startMs = this.#nowMs } = this.#repeated ?? {}
+      const { trials = new Trials(this.callerKey), startMs = this.#nowMs } = this.#repeated ?? {}
       const outcome = this.#run(call, place, trials)
       this.#nowMs = this.nowMs()
       this.#repeated = outcome === trials ? { trials, startMs } : undefined
@@ -353,11 +353,11 @@ export class BatchExecution implements RpcContext {
     if (this.#heavy.length === 0 && this.#suspended !== undefined)
       return this.#waitForSuspended(items.length, body)
     if (this.#heavy.length > 0 && items.length > 1) {
-      this.#hasHeavyPermit ||= this.#deps.heavyPermits.tryAcquire(this.#request.client)
+      this.#hasHeavyPermit ||= this.#deps.heavyPermits.tryAcquire(this.#request.callerKey)
       if (!this.#hasHeavyPermit) return this.#waitToOffload(body)
     }
     const block = this.head.head
-    const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
+    const verifiedNumber = Math.min(this.storeView.heads.verified.number, block.number)
     const response = { batch: body.batch, items: this.#items, block, verifiedNumber }
     if (this.#releasers.length > 0) Object.assign(response, this.#takeReleasers())
     return this.#heavy.length === 0 ? { kind: 'responded', response } : this.#runOffloaded(response)
@@ -371,18 +371,18 @@ export class BatchExecution implements RpcContext {
 
   #placeOf(call: Call): Place {
     const { offload, methods, sliced, pausedScans } = this.#deps
-    const { client } = this.#request
+    const { callerKey } = this.#request
     const method = methods.get(call.method)
     if (method !== undefined && isResumable(method.handler)) {
       // A batch uses one compute thread at a time, so another idle one is of no use to it.
       const mayUseIdleThread = this.#heavy.length === 0
-      return offload !== undefined && sliced.shouldOffload(call, { client, mayUseIdleThread })
+      return offload !== undefined && sliced.shouldOffload(call, { callerKey, mayUseIdleThread })
         ? 'compute'
         : 'slices'
     }
     const isHeavy =
       method?.costClass === 'compute' ||
-      (call.method === 'eth_getLogs' && !pausedScans.isAvailable(client, JOB_BYTES_MIN))
+      (call.method === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN))
     return offload !== undefined && isHeavy ? 'compute' : 'here'
   }
 
@@ -392,10 +392,10 @@ export class BatchExecution implements RpcContext {
     if (place === 'compute') return OFFLOAD
     if (this.#length > this.settings.batchResponseBytesMax) return failure(call, TOO_LARGE)
     if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
-    const isExhausted = given.discarded > 0 && !this.snapshot.pageCache.isWorthRepeating(given)
+    const isExhausted = given.discarded > 0 && !this.storeView.pageCache.isWorthRepeating(given)
     if (given.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
     // Compute threads do not serve a head that a reorg has removed.
-    if (isExhausted && offload !== undefined && !this.snapshot.isSideChain) return OFFLOAD
+    if (isExhausted && offload !== undefined && !this.storeView.isSideChain) return OFFLOAD
     const trials = isExhausted ? undefined : given
     if (place === 'slices') return sliced.start(call, this, { request: this.#request, trials })
     this.#checkedMs = this.#nowMs
@@ -405,7 +405,7 @@ export class BatchExecution implements RpcContext {
 
   /** Starts the cold reads of the calls from `first` on. */
   #lookAhead(first: number, { items }: Calls): Trials {
-    const ahead = new Trials(this.client)
+    const ahead = new Trials(this.callerKey)
     const tries = (this.#tries ??= new Uint8Array(items.length))
     for (let i = first; i < items.length; i++) {
       if (ahead.totalMisses >= MISSES_MAX || ahead.spentMs >= LOOK_AHEAD.msMax) break
@@ -422,7 +422,7 @@ export class BatchExecution implements RpcContext {
 
   /** Discards trials, and waits for the pages that they have missed, but not beyond the request's deadline. */
   async #waitForDisk(...all: readonly Trials[]): Promise<void> {
-    const { pageCache } = this.snapshot
+    const { pageCache } = this.storeView
     const { signal, untilMs = Number.POSITIVE_INFINITY } = this.#request
     for (const trials of all) this.#unpaidMs += trials.next()
     if (this.#unpaidMs >= DISCARDED_MS_PER_UNIT)
@@ -456,12 +456,12 @@ export class BatchExecution implements RpcContext {
     }
     if (outcome.progress !== undefined) {
       const bytes = Math.max(JOB_BYTES_MIN, outcome.progressBytes ?? 0)
-      pausedScans.forceAcquire(this.#request.client, bytes)
+      pausedScans.forceAcquire(this.#request.callerKey, bytes)
       this.#pausedBytes += bytes
       return this.#markForOffload(at, { ...call, resumed: outcome.progress })
     }
     // Only the compute queue can wait for missing state.
-    const canFetch = offload !== undefined && this.missed !== undefined && this.snapshot.hasPartialState
+    const canFetch = offload !== undefined && this.missed !== undefined && this.storeView.hasPartialState
     if (call.waitsForState && outcome.item.kind === 'forward' && canFetch)
       return this.#markForOffload(at, call)
     metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
@@ -538,7 +538,7 @@ export class BatchExecution implements RpcContext {
   }): Promise<BatchOutcome | undefined> {
     const { offload, clock, metrics, sliced, sharedStatus, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
-    const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
+    const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
     if (clock.nowMs() >= untilMs) return undefined // the call keeps its timeout error
     if (this.#length > this.settings.batchResponseBytesMax)
       return this.#set(at, failure(call, TOO_LARGE).item)
@@ -549,7 +549,7 @@ export class BatchExecution implements RpcContext {
     // A batch response is sent in one piece, so its large results are not paged.
     const outcome = await offload(this.#isBatch ? call : { ...call, paging: {} }, this.head, {
       signal,
-      client,
+      callerKey,
       onFetch: (units) => this.#request.onFetch?.(units),
       timeoutMs: untilMs - clock.nowMs(),
       isAdmitted: this.#hasHeavyPermit || call.resumed !== undefined,
@@ -563,7 +563,7 @@ export class BatchExecution implements RpcContext {
       metrics.count(call.method, 0, rejected.errorCode)
       return this.#set(at, rejected.item)
     }
-    if (outcome.slices !== undefined) sliced.record(shapeOf(call, client), outcome.slices)
+    if (outcome.slices !== undefined) sliced.record(shapeOf(call, callerKey), outcome.slices)
     const { item } = outcome
     const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
     this.#setResponse(at, call, item, isRefused && STREAMED.test(call.method) ? item.json : undefined)
@@ -579,9 +579,9 @@ export class BatchExecution implements RpcContext {
       'pages come from a compute worker as encoded bytes',
     )
     const { head } = this
-    const { client } = this.#request
+    const { callerKey } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
-      offload({ ...call, paging: { from } }, head, { signal, client, isAdmitted: true })
+      offload({ ...call, paging: { from } }, head, { signal, callerKey, isAdmitted: true })
     const stream = streamPages({ parts: item.parts, next }, more, clock)
     return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
   }
@@ -592,7 +592,7 @@ export class BatchExecution implements RpcContext {
     else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
   }
 
-  /** Yields to the event loop. After its first time slice, a batch releases its snapshot and needs a permit. */
+  /** Yields to the event loop. After its first time slice, a batch releases its view and needs a permit. */
   async #yieldAndResume(next: number, body: Calls): Promise<BatchOutcome> {
     const { clock, longPermits, isShort } = this.#deps
     if (isShort?.() === true) return BUSY
@@ -612,39 +612,39 @@ export class BatchExecution implements RpcContext {
     this.#nowMs = clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
     if (this.#hasPermit) this.#turnEndsLength = Number.POSITIVE_INFINITY // few batches get this far
-    if ((!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) && !this.#rebind()) return NOT_HELD
+    if ((!this.#isBound || this.#nowMs >= this.#viewEndsMs) && !this.#rebind()) return NOT_HELD
     return this.#runFrom(next, body)
   }
 
   /** Waits for a permit, which does not use up the batch's own time limit. Returns false at the deadline. */
   async #wait(permits: Semaphore): Promise<boolean> {
     const { clock, long } = this.#deps
-    const { client, signal, untilMs } = this.#request
+    const { callerKey, signal, untilMs } = this.#request
     const deadline = untilMs === undefined ? undefined : { clock, untilMs }
     long.waitingLength += this.#length
-    const outcome = await permits.acquire({ caller: client, signal, deadline })
+    const outcome = await permits.acquire({ caller: callerKey, signal, deadline })
     long.waitingLength -= this.#length
     if (outcome === 'aborted') signal.throwIfAborted()
     return outcome === 'acquired'
   }
 
-  /** Takes a fresh snapshot, and returns whether it can serve the head. */
+  /** Takes a fresh view, and returns whether it can serve the head. */
   #rebind(): boolean {
-    const old = this.#isBound ? this.snapshot : undefined
-    this.snapshot = this.#deps.snapshots.acquire()
+    const old = this.#isBound ? this.storeView : undefined
+    this.storeView = this.#deps.views.acquire()
     old?.release()
     this.#isBound = true
-    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+    this.#viewEndsMs = this.#nowMs + VIEW_MS_MAX
     return this.#findHead()
   }
 
   /** Returns whether the head can be served. If a reorg has removed a gateway's head, reads move to its branch. */
   #findHead(): boolean {
-    if (canServeHead(this.snapshot, this.head.head)) return true
+    if (canServeHead(this.storeView, this.head.head)) return true
     // Other namespaces read parts of the store that the view of a branch lacks.
     const isEth = this.#calls.every((item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'))
-    const before = isEth && this.#request.head && chainBeforeReorg(this.head.head, this.snapshot, this.cache)
-    if (before) this.snapshot = before
+    const before = isEth && this.#request.head && chainBeforeReorg(this.head.head, this.storeView, this.cache)
+    if (before) this.storeView = before
     return Boolean(before)
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
- * snapshots, the result cache, the suspended calls and the permits for long batches.
+ * views, the result cache, the suspended calls and the permits for long batches.
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
@@ -9,7 +9,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
-import { createSharedSnapshots } from '#replica/rpc/view/shared-view.ts'
+import { createSharedViews } from '#replica/rpc/view/shared-view.ts'
 import {
   type BatchDeps,
   type Calls,
@@ -32,20 +32,20 @@ export interface BatchExecutor {
   run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
   /** Returns a promise if a body with an `eth_call` should wait a moment for the profile of a new head. */
   awaitProfile(body: Calls, request: RequestContext): Promise<void> | undefined
-  /** Releases the idle store snapshot. */
-  releaseIdleSnapshot(): void
+  /** Releases the idle store view. */
+  releaseIdleView(): void
 }
 
 export function createBatchExecutor(options: CallOptions, deps: BatchDeps): BatchExecutor {
-  const snapshots = createSharedSnapshots(deps.store, deps)
+  const views = createSharedViews(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const revisionOf = createRevisionReader(deps.sharedStatus)
   const shared: ExecutionDeps = {
     ...deps,
-    snapshots,
+    views,
     offload: deps.offload && inTurns(deps.offload, deps.clock),
     methods,
-    sliced: new SlicedCalls({ ...deps, snapshots, methods, revisionOf }),
+    sliced: new SlicedCalls({ ...deps, views, methods, revisionOf }),
     pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), revisionOf),
@@ -57,7 +57,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   }
   return {
     currentSettings: shared.currentSettings,
-    releaseIdleSnapshot: snapshots.releaseIdle,
+    releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
       const { evidence, served } = deps
       if (
@@ -65,24 +65,24 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
         !items.some((item) => item.kind === 'call' && item.call.method === 'eth_call')
       )
         return undefined
-      const snapshot = snapshots.acquire()
+      const storeView = views.acquire()
       try {
-        const { head } = request.head ?? served(snapshot)
-        return evidence.awaitProfile(head, () => snapshot.isWithoutRules(head.number))
+        const { head } = request.head ?? served(storeView)
+        return evidence.awaitProfile(head, () => storeView.isWithoutRules(head.number))
       } finally {
-        snapshot.release()
+        storeView.release()
       }
     },
     run(body, request, mayWait) {
-      const snapshot = snapshots.acquire()
+      const storeView = views.acquire()
       let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
       let run: BatchExecution | undefined
       try {
-        const head = request.head ?? deps.served(snapshot)
-        run = new BatchExecution(snapshot, head, shared, request, mayWait)
+        const head = request.head ?? deps.served(storeView)
+        run = new BatchExecution(storeView, head, shared, request, mayWait)
         outcome = run.start(body)
       } finally {
-        if (!(outcome instanceof Promise)) (run ?? snapshot).release()
+        if (!(outcome instanceof Promise)) (run ?? storeView).release()
       }
       return outcome instanceof Promise ? releaseWhenDone(outcome, run as BatchExecution) : outcome
     },

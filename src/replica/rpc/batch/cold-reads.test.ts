@@ -185,7 +185,7 @@ test('drawn requests on drawn cold pages get the warm responses, and leave no gu
         expected,
         `seed ${seed}, ${pass}`,
       )
-    assert.equal(readers(), 1, 'only the shared snapshot stays open')
+    assert.equal(readers(), 1, 'only the shared view stays open')
     loads += disk.counts.loads
   }
   assert.ok(loads > 3_000)
@@ -273,9 +273,9 @@ test('callers take turns at the disk, and the reads of one that has left are dro
   disk.evict(createPrng(1), 1, ['storage'])
   disk.isStalled = true
   const leave = new AbortController()
-  const flood = send([call('sum', 4 * MISSES_MAX)], { client: 1, signal: leave.signal })
+  const flood = send([call('sum', 4 * MISSES_MAX)], { callerKey: 1, signal: leave.signal })
   for (let i = 0; i < 50; i++) await nextTurn()
-  const other = send([call('list', 1)], { client: 2 })
+  const other = send([call('list', 1)], { callerKey: 2 })
   disk.finish()
   leave.abort()
   await assert.rejects(flood)

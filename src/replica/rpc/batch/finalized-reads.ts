@@ -9,7 +9,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { isExplicit, type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import type { Calls } from './batch-execution.ts'
 
@@ -18,26 +18,26 @@ import type { Calls } from './batch-execution.ts'
  */
 export function finalizedHeadFor(
   { items }: Calls,
-  snapshot: Snapshot,
+  storeView: StoreView,
   position: number,
 ): HeadContext | undefined {
-  const { heads, prunedTo, catchingUpTo } = snapshot
+  const { heads, prunedTo, catchingUpTo } = storeView
   if (catchingUpTo !== undefined) return undefined
   // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
   // was read. The response reports no head, so it cannot flag a block as unverified.
   const number = Math.min(Math.max(heads.finalized.number, prunedTo), heads.verified.number)
-  if (items.some((item) => item.kind === 'call' && newestBlockOf(item.call, snapshot) > number))
+  if (items.some((item) => item.kind === 'call' && newestBlockOf(item.call, storeView) > number))
     return undefined
-  const hash = snapshot.hashAt(number)
+  const hash = storeView.hashAt(number)
   const head = hash && { number, hash }
   return head && { position, head, safe: head, finalized: head }
 }
 
 /** Returns the number of the newest block that a call reads, or infinity if that may be any block. */
-function newestBlockOf({ method, params }: Call, snapshot: Snapshot): number {
+function newestBlockOf({ method, params }: Call, storeView: StoreView): number {
   // A trace may wait for state, and would take a CPU from the applier.
   if (methodOf(method)?.costClass === 'compute') return Infinity
-  const numberOf = ({ hash, by }: NamedHash) => (by === 'block' ? snapshot.numberOf(hash) : undefined)
+  const numberOf = ({ hash, by }: NamedHash) => (by === 'block' ? storeView.numberOf(hash) : undefined)
   const need = needOf({ method, params: toClientParams(method, params) }, { numberOf })
   return isExplicit(need) ? (need.range?.to ?? Infinity) : Infinity
 }

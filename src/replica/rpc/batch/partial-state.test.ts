@@ -14,7 +14,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { ownCall } from '#gateway/forward/calls.ts'
 import { pin } from '#gateway/forward/pin.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
@@ -93,7 +93,7 @@ function replica({
     const [item] = items
     if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
-    const searched = { head: inSnapshot(store, handler.served), chainFrom: 0 }
+    const searched = { head: withView(store, handler.served), chainFrom: 0 }
     return {
       requested: pin(ownCall(method, params), searched, item.blocks).params,
       otherwise: JSON.parse(item.otherwise),

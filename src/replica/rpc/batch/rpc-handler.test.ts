@@ -79,9 +79,9 @@ function replica({
     return chain.next({ accounts, ...block })
   }
   const top = (): number => {
-    const snapshot = store.snapshot()
-    snapshot.release()
-    return snapshot.heads.head.number
+    const storeView = store.view()
+    storeView.release()
+    return storeView.heads.head.number
   }
   /** Like the applier, updates the shared status before it commits. */
   const write = (change: (writer: StoreWriter) => void): void => {

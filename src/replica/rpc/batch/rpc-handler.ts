@@ -9,10 +9,10 @@
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { type Body, readBody } from '#ethereum/rpc/server/envelope.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { failure, type Retry, retryLater } from '#replica/rpc/call/run-call.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
@@ -51,12 +51,12 @@ export interface RpcHandler {
    * @throws the signal's reason if a long batch is aborted
    */
   handle(body: Uint8Array, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult>
-  /** Returns the heads to serve from a snapshot, with the feed position that decided them. */
-  served(snapshot: Snapshot): HeadContext
+  /** Returns the heads to serve from a view, with the feed position that decided them. */
+  served(storeView: StoreView): HeadContext
   /** Returns the settings in effect. */
   settings(): RpcSettings
-  /** Releases the idle store snapshot. Call it before closing the store. */
-  releaseIdleSnapshot(): void
+  /** Releases the idle store view. Call it before closing the store. */
+  releaseIdleView(): void
 }
 
 /** `notHeld` and `overloaded` are returned only to gateways, which then try another replica. */
@@ -73,7 +73,7 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   return {
     served,
     settings,
-    releaseIdleSnapshot: runner.releaseIdleSnapshot,
+    releaseIdleView: runner.releaseIdleView,
     handle(bytes, request) {
       // A gateway has applied the limit to its caller's batch, and builds others for itself.
       const body = readBody(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
@@ -102,12 +102,12 @@ function handleDuringCatchUp(
 ): RpcResponse | Promise<RpcResponse> {
   const head =
     request.head === undefined && deps.isOpen?.() === true
-      ? inSnapshot(deps.store, (snapshot) => finalizedHeadFor(body, snapshot, served(snapshot).position))
+      ? withView(deps.store, (storeView) => finalizedHeadFor(body, storeView, served(storeView).position))
       : undefined
   const rejection = failAll(body, catchingUp(deps.sharedStatus))
   if (head === undefined) return rejection
-  const { signal, minBlock = 0, client, untilMs } = request
-  const pinned = { head, signal, minBlock, client, untilMs }
+  const { signal, minBlock = 0, callerKey, untilMs } = request
+  const pinned = { head, signal, minBlock, callerKey, untilMs }
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
     if (outcome.kind !== 'responded') return rejection
     const { block: _block, verifiedNumber: _verified, ...response } = outcome.response

@@ -11,7 +11,7 @@ import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { METHODS, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -44,13 +44,13 @@ function replica(
   const head = refOf(last.header)
   const stateReads = mock.fn()
   const attempt = (method: string, params: readonly unknown[]) =>
-    inSnapshot(store, (snapshot) => {
+    withView(store, (storeView) => {
       const context: RpcContext = {
-        snapshot: {
-          ...snapshot,
-          stateAt: (number) => (stateReads(), snapshot.stateAt(number)),
-          changedBy: (number) => (stateReads(), snapshot.changedBy(number)),
-          valueAt: (number, key) => (stateReads(), snapshot.valueAt(number, key)),
+        storeView: {
+          ...storeView,
+          stateAt: (number) => (stateReads(), storeView.stateAt(number)),
+          changedBy: (number) => (stateReads(), storeView.changedBy(number)),
+          valueAt: (number, key) => (stateReads(), storeView.valueAt(number, key)),
         },
         head: { position: 5, head, safe: head, finalized: refOf(chain.genesis.header) },
         announcedNumber: head.number,

@@ -123,7 +123,7 @@ export function* runCallInSteps(
   const handler = methods.get(call.method)?.handler
   if (handler === undefined) return handleNonLocal(call, context)
   try {
-    const { holds } = context.snapshot
+    const { holds } = context.storeView
     if (holds !== 'all' && !covers(holds, partReadBy(call.method, call.params)))
       return forwardUnstored(call, context)
     // Its parameter is a block, whose layout may have changed with the rules.
@@ -133,7 +133,7 @@ export function* runCallInSteps(
     if (result instanceof PortableResult) return portable(call, result)
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
-    context.snapshot.pageCache.endIfMissed()
+    context.storeView.pageCache.endIfMissed()
     const error = asForward(caught) ?? caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
@@ -156,7 +156,7 @@ export function* runCallInSteps(
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
       return {
-        ...forward(call, fallback, context, { blocks, prunedBelow: context.snapshot.prunedBelow }),
+        ...forward(call, fallback, context, { blocks, prunedBelow: context.storeView.prunedBelow }),
         need,
       }
     }
@@ -192,17 +192,17 @@ export function internalFailure(call: Call, error: unknown, log: Logger): CallRe
 }
 
 /** Resolves the blocks of a call on the stored chain. It reads the parameters that a gateway would forward. */
-function needAt({ method, params }: Call, { head, snapshot, settings }: RpcContext): Need {
+function needAt({ method, params }: Call, { head, storeView, settings }: RpcContext): Need {
   const numberOf = ({ hash, by }: NamedHash): number | undefined => {
-    if (by === 'block') return snapshot.numberOf(hash)
-    return snapshot.holds === 'state' ? undefined : snapshot.transaction(fromHex(hash))?.number
+    if (by === 'block') return storeView.numberOf(hash)
+    return storeView.holds === 'state' ? undefined : storeView.transaction(fromHex(hash))?.number
   }
   return needOf({ method, params: toClientParams(method, params, settings.traceFormat) }, { head, numberOf })
 }
 
-function storedBlocks(blocks: Need['blocks'], { head, snapshot }: RpcContext): ForwardItem['blocks'] {
+function storedBlocks(blocks: Need['blocks'], { head, storeView }: RpcContext): ForwardItem['blocks'] {
   return blocks.map(({ number = Infinity }) => {
-    const hash = number <= head.head.number ? snapshot.hashAt(number) : undefined
+    const hash = number <= head.head.number ? storeView.hashAt(number) : undefined
     return hash && { number, hash }
   })
 }
@@ -249,7 +249,7 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   if (part === 'all') checkParams(call.method, call.params, context.settings.traceFormat) // it may reach no other replica
   const [tracer] = clientTracersOf({ ...call, params: toClientParams(call.method, call.params) })
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
-  const { holds } = context.snapshot
+  const { holds } = context.storeView
   const { blocks } = needAt(call, context)
   const unknown = part === 'all' ? precheckTrace(call, blocks, context) : undefined
   if (unknown !== undefined && NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method))
@@ -374,7 +374,7 @@ function precheckTrace(
   blocks: Need['blocks'],
   context: RpcContext,
 ): string | undefined {
-  const { snapshot, head, settings } = context
+  const { storeView, head, settings } = context
   const isGethFormat = settings.traceFormat === 'geth' && hasTraceFormat(method)
   if (isGethFormat && method === 'trace_filter')
     checkGethRange(context, TRACE_PARAMS.geth.trace_filter(params))
@@ -382,7 +382,7 @@ function precheckTrace(
     try {
       if (param.by === 'transaction') {
         // On an attached cluster, an unknown transaction may be older than the store.
-        const hasAll = snapshot.holds === 'index' && snapshot.chainFrom === 0
+        const hasAll = storeView.holds === 'index' && storeView.chainFrom === 0
         if (number === undefined ? hasAll : number > head.head.number) return 'transaction not found'
         continue
       }

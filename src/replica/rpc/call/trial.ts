@@ -10,11 +10,11 @@ import type { CallAttempt } from './run-call.ts'
  */
 export function runTrial(
   trials: Trials | undefined,
-  { snapshot, spools }: Pick<RpcContext, 'snapshot' | 'spools'>,
+  { storeView, spools }: Pick<RpcContext, 'storeView' | 'spools'>,
   run: () => CallAttempt,
 ): CallAttempt | Trials {
   try {
-    const attempt = snapshot.pageCache.run(trials, run)
+    const attempt = storeView.pageCache.run(trials, run)
     if (!trials?.misses) return attempt
     if ('free' in attempt) attempt.free()
     if ('spool' in attempt) spools?.drop(attempt.spool)

@@ -44,12 +44,18 @@ export class CallHistory {
  * Returns a call's method, contract, selector and order of size. It includes the caller, so that nobody can send
  * another caller's light calls to the compute queue.
  */
-export function shapeOf({ method, params, requestText }: Call, client: CallerKey): string {
+export function shapeOf({ method, params, requestText }: Call, callerKey: CallerKey): string {
   const first: unknown = Array.isArray(params) ? params[0] : undefined
   const { to, input, data } = (first ?? {}) as Readonly<Record<string, unknown>>
   const size = Math.clz32(requestText.length)
   // `join` copies. A concatenation would keep each request's whole text alive through its slices.
-  return [client, method, prefixOf(to, ADDRESS_LENGTH), prefixOf(input ?? data, SELECTOR_LENGTH), size].join()
+  return [
+    callerKey,
+    method,
+    prefixOf(to, ADDRESS_LENGTH),
+    prefixOf(input ?? data, SELECTOR_LENGTH),
+    size,
+  ].join()
 }
 
 function prefixOf(value: unknown, length: number): string {

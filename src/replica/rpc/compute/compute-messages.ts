@@ -75,7 +75,7 @@ export interface ComputeRequest {
   readonly id: number
   readonly call: HeavyCall
   readonly head: HeadContext
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   /** The time until the request's deadline. Each thread has its own clock. */
   readonly timeoutMs: number
   /** The call continues a request that has done work already, so it is queued even if the queue is full. */
@@ -100,7 +100,7 @@ export interface ComputeJob {
   readonly job: number
   readonly call: HeavyCall
   readonly head: HeadContext
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   /** How long the call may run, if that is longer than the EVM timeout. */
   readonly timeoutMs?: number | undefined
   /** Present if missing state can be fetched for the call. */

@@ -116,8 +116,8 @@ test('a caller that floods the queue leaves another caller a slot and every seco
   const [a, c] = [rpcThread(), worker()]
   const { signal } = neverAborted
   for (let i = 1; i <= QUEUE_LENGTH; i++)
-    void a.offload(call(i), HEAD, { signal: new AbortController().signal, client: 1 })
-  for (const id of [901, 902]) void a.offload(call(id), HEAD, { signal, client: 2 })
+    void a.offload(call(i), HEAD, { signal: new AbortController().signal, callerKey: 1 })
+  for (const id of [901, 902]) void a.offload(call(id), HEAD, { signal, callerKey: 2 })
   for (let i = 0; i < 5; i++) c.finish()
   assert.deepEqual(c.ids(), ['1', '2', '901', '3', '902', '4'])
 })
@@ -150,8 +150,8 @@ test("a call that cannot finish in time yields to its caller's next one, but not
   const { clock, rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
   const { signal } = neverAborted
-  const send = (id: number, client: number, timeoutMs: number) =>
-    a.offload(call(id), HEAD, { signal, client, timeoutMs })
+  const send = (id: number, callerKey: number, timeoutMs: number) =>
+    a.offload(call(id), HEAD, { signal, callerKey, timeoutMs })
   const [, doomed] = [send(1, 1, 30_000), send(2, 1, 1_100), send(3, 1, 30_000), send(4, 2, 2_100)]
   for (let i = 0; i < 2; i++) {
     await clock.advance(1_000)
@@ -251,8 +251,8 @@ test('a trace runs past the EVM timeout until another caller or method needs its
   for (const [otherClient, otherMethod] of others) {
     const { clock, rpcThread, worker } = world()
     const [{ offload }, one] = [rpcThread(), worker()]
-    const send = (id: number, client: number, method: string): void =>
-      void offload(call(id, method), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+    const send = (id: number, callerKey: number, method: string): void =>
+      void offload(call(id, method), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
     send(1, 1, 'debug_traceBlockByNumber')
     send(2, 1, 'debug_traceBlockByNumber')
     const { job, timeoutMs } = one.orders[0] as ComputeJob
@@ -268,8 +268,8 @@ test('a trace runs past the EVM timeout until another caller or method needs its
 test('a trace keeps its worker for the EVM timeout while another caller waits', async () => {
   const { clock, rpcThread, worker } = world()
   const [{ offload }, one] = [rpcThread(), worker()]
-  for (const client of [1, 2])
-    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+  for (const callerKey of [1, 2])
+    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
   const { job } = one.orders[0] as ComputeJob
   await clock.advance(CALL_TIME_MS - 1)
   assert.equal(one.cancelled.is(job), false)
@@ -317,8 +317,8 @@ test('a pool for many cores at most doubles at a time', async () => {
 test('a trace past the EVM timeout is stopped for another caller only if no further worker can start', async () => {
   const { clock, rpcThread, worker, requested } = world(1)
   const [{ offload }, one] = [rpcThread(), worker()]
-  for (const client of [1, 2])
-    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+  for (const callerKey of [1, 2])
+    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
   const { job } = one.orders[0] as ComputeJob
   await clock.advance(2 * CALL_TIME_MS)
   assert.equal(one.cancelled.is(job), false)

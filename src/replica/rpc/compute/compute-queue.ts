@@ -84,7 +84,7 @@ interface Job {
   readonly number: number
   readonly call: HeavyCall
   readonly head: HeadContext
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly settle: (outcome: OffloadOutcome) => void
   readonly onFetch: (units: number) => void
   readonly bytes: number
@@ -158,9 +158,9 @@ class Scheduler implements ComputeQueue {
     const jobs = new Map<number, Job>()
     const channel = new Channel<QueueMethods, OffloaderMethods>(rpcThread, { run: buffersOf })
     const submit = (request: ComputeRequest, settle: Job['settle']): void => {
-      const { id, call, head, client } = request
+      const { id, call, head, callerKey } = request
       const bytes = Math.max(JOB_BYTES_MIN, call.requestText.length)
-      if (!request.isAdmitted && !this.#quota.isAvailable(client, bytes)) {
+      if (!request.isAdmitted && !this.#quota.isAvailable(callerKey, bytes)) {
         this.#metrics.calls.add(1, OUTCOME_LABELS.full)
         return settle({ kind: 'full' })
       }
@@ -170,7 +170,7 @@ class Scheduler implements ComputeQueue {
         number,
         call,
         head,
-        client,
+        callerKey,
         settle,
         onFetch: (units: number) => channel.notify('fetching', { id, units }),
         bytes,
@@ -289,14 +289,14 @@ class Scheduler implements ComputeQueue {
   #dequeue(job: Job): boolean {
     if (!this.#waiting.remove(job)) return false
     job.timer?.cancel()
-    this.#quota.release(job.client, job.bytes)
+    this.#quota.release(job.callerKey, job.bytes)
     this.#metrics.queued.set(this.#waiting.size)
     return true
   }
 
   #enqueue(job: Job): void {
     const { clock } = this.#deps
-    this.#quota.forceAcquire(job.client, job.bytes)
+    this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#waiting.add(job)
     if (Number.isFinite(job.untilMs))
       job.timer = clock.after(Math.max(0, job.untilMs - clock.nowMs()), () => {
@@ -338,7 +338,7 @@ class Scheduler implements ComputeQueue {
         job: job.number,
         call: job.call,
         head: job.head,
-        client: job.client,
+        callerKey: job.callerKey,
         timeoutMs,
         supplied,
       })
@@ -397,10 +397,10 @@ class Scheduler implements ComputeQueue {
     const controller = new AbortController()
     job.timer?.cancel()
     this.#fetching.set(job, controller)
-    this.#quota.forceAcquire(job.client, job.bytes)
+    this.#quota.forceAcquire(job.callerKey, job.bytes)
     job.supply ??= await this.#openSupply(job, controller.signal)
     const supplied = await job.supply?.(need, controller.signal)
-    this.#quota.release(job.client, job.bytes)
+    this.#quota.release(job.callerKey, job.bytes)
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
     job.supplied = supplied
@@ -410,30 +410,30 @@ class Scheduler implements ComputeQueue {
 
   /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
   async #openSupply(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
-    const { client, untilMs } = job
+    const { callerKey, untilMs } = job
     const { supply, clock } = this.#deps
     if (supply === undefined) return undefined
     const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
-    const outcome = await this.#supplyPermits.acquire({ caller: client, signal, deadline })
+    const outcome = await this.#supplyPermits.acquire({ caller: callerKey, signal, deadline })
     return outcome === 'acquired' ? supply((job.account ??= this.#accountOf(job))) : undefined
   }
 
   /** The loss of a node ends the fetches of all requests that its caller had sent by then, and so of a whole batch. */
-  #accountOf({ client, untilMs, call, onFetch }: Job): FetchAccount {
+  #accountOf({ callerKey, untilMs, call, onFetch }: Job): FetchAccount {
     const lost = this.#lostUntilMs
     let isLost = false
     const onLost = (): void => {
       isLost = true
       for (const [other, endMs] of lost) if (endMs < this.#deps.clock.nowMs()) lost.delete(other)
       if (Number.isFinite(untilMs))
-        lost.set(client, Math.max(untilMs + SAME_REQUEST_MS, lost.get(client) ?? 0))
+        lost.set(callerKey, Math.max(untilMs + SAME_REQUEST_MS, lost.get(callerKey) ?? 0))
     }
-    const hasLostNode = (): boolean => isLost || untilMs <= (lost.get(client) ?? -Infinity)
-    return { client, untilMs, fetches: call.fetches ?? 0, onFetch, onLost, hasLostNode }
+    const hasLostNode = (): boolean => isLost || untilMs <= (lost.get(callerKey) ?? -Infinity)
+    return { callerKey, untilMs, fetches: call.fetches ?? 0, onFetch, onLost, hasLostNode }
   }
 
   #closeSupply(job: Job): void {
-    if (job.supply !== undefined) this.#supplyPermits.release(job.client)
+    if (job.supply !== undefined) this.#supplyPermits.release(job.callerKey)
     job.supply = undefined
   }
 

@@ -33,10 +33,10 @@ import {
   type ComputeJob,
   encodeIfLong,
 } from './compute-messages.ts'
-import { snapshotsForPage } from './streamed-pages.ts'
+import { viewsForPage } from './streamed-pages.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
-import { openRenewingSnapshot } from '#replica/rpc/view/renewing-view.ts'
+import { openRenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#base/lib/assert.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
@@ -89,7 +89,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   let trials: Trials | undefined
 
   const runInTrials = (call: ComputeJob['call'], context: RpcContext): CallAttempt => {
-    const { pageCache } = context.snapshot
+    const { pageCache } = context.storeView
     for (trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
       const outcome = runTrial(trials, context, () => runCall(call, context, methods, log))
       if (!(outcome instanceof Trials)) return outcome
@@ -99,7 +99,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     }
   }
 
-  const run = ({ job, call, head, client, supplied, timeoutMs = timeMaxMs }: ComputeJob): void => {
+  const run = ({ job, call, head, callerKey, supplied, timeoutMs = timeMaxMs }: ComputeJob): void => {
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome }, transfer)
     store ??= deps.openStore()
@@ -110,17 +110,17 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     let slices = 1
     const awaited: MissingKeys[] = []
     const from = call.paging?.from
-    const source = from === undefined ? store : snapshotsForPage(head.head, store, cacheAt)
-    const view = openRenewingSnapshot(head.head, { store: source, clock, revisionOf })
-    const { pageCache } = view.snapshot
+    const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
+    const view = openRenewingView(head.head, { store: source, clock, revisionOf })
+    const { pageCache } = view.storeView
     const isAborted = (pageCache.isAborted = () => runningMs() > untilMs || cancelled.is(job))
     try {
       const context: RpcContext = {
-        snapshot: view.snapshot,
+        storeView: view.storeView,
         head,
         announcedNumber: sharedStatus.announcedNumber(),
         config,
-        cache: cacheAt(view.snapshot),
+        cache: cacheAt(view.storeView),
         ...settings(),
         turn: { resumed: call.resumed, isOver: () => clock.nowMs() > startMs + scanTurnMs },
         options,
@@ -135,7 +135,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         spools: deps.spools,
         evidence: deps.evidence,
         hasRoom: deps.hasRoom,
-        client,
+        callerKey,
         nowMs: runningMs,
         pace() {
           if (isAborted()) throw new DeadlineExceeded()

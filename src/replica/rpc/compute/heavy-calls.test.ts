@@ -16,7 +16,7 @@ import { encodeFrame } from '#cluster/feed/codec/frame.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { withView, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { ChannelMessage } from '#base/io/channel.ts'
 import { type Offload, createOffload } from './offload.ts'
@@ -77,13 +77,13 @@ function replica(
   ])
   const chain = createChainBuilder()
   const opened = openStore(memoryKeyValue(), { compress: stored })
-  let snapshots = 0
+  let views = 0
   const store: typeof opened = {
     ...opened,
-    snapshot() {
-      const snapshot = opened.snapshot()
-      snapshots++
-      return { ...snapshot, release: () => (snapshots--, snapshot.release()) }
+    view() {
+      const storeView = opened.view()
+      views++
+      return { ...storeView, release: () => (views--, storeView.release()) }
     },
   }
   store.initialise(chain.identity, chain.genesis)
@@ -169,7 +169,7 @@ function replica(
     assert.ok('items' in response)
     return response.items[0]
   }
-  const servedHead = () => inSnapshot(store, handler.served)
+  const servedHead = () => withView(store, handler.served)
   return {
     add,
     request,
@@ -183,7 +183,7 @@ function replica(
     offloaded,
     hooks,
     clock: deps.clock,
-    openSnapshots: () => snapshots,
+    openViews: () => views,
     servedHead,
   }
 }
@@ -199,15 +199,15 @@ test('a batch stops collecting large results under memory pressure', async () =>
   assert.deepEqual([response, traced], [{ kind: 'overloaded' }, 1])
 })
 
-test('a suspended call lets light calls pass, holds no snapshot, and reads one block despite new commits', async () => {
-  const { add, request, hooks, handler, offloaded, openSnapshots } = replica()
+test('a suspended call lets light calls pass, holds no view, and reads one block despite new commits', async () => {
+  const { add, request, hooks, handler, offloaded, openViews } = replica()
   add()
   await request(LIGHT)
   const light: ReturnType<typeof request>[] = []
   const open = new Set<number>()
   hooks.onTurn = () => {
-    handler.releaseIdleSnapshot()
-    open.add(openSnapshots())
+    handler.releaseIdleView()
+    open.add(openViews())
     add()
     light.push(request(LIGHT))
   }
@@ -219,14 +219,17 @@ test('a suspended call lets light calls pass, holds no snapshot, and reads one b
 
 test('a second heavy call runs on the compute thread, whatever it looks like and whoever sends it', async () => {
   const unlike = { data: HEAVY.data.replace('0x630007a1', '0x630007a2') }
-  for (const [second, client] of [
+  for (const [second, callerKey] of [
     [HEAVY, 1],
     [unlike, 1],
     [HEAVY, 2],
   ] as const) {
     const { add, requestAs, offloaded } = replica()
     add()
-    const responses = await Promise.all([requestAs({ client: 1 }, HEAVY), requestAs({ client }, second)])
+    const responses = await Promise.all([
+      requestAs({ callerKey: 1 }, HEAVY),
+      requestAs({ callerKey }, second),
+    ])
     assert.deepEqual([responses.flatMap(({ numbers }) => numbers), offloaded], [[1, 1], [[second, 'latest']]])
   }
 })
@@ -283,15 +286,15 @@ test('a caller can suspend only its share of calls, which finish in order and le
   add()
   sharedStatus.setComputeThreads(0, 1)
   const share = Math.floor((0.8 * replicaRpcLimits.suspendedBytesMax.value) / CHARGED_BYTES_MIN)
-  await requestAs({ client: 1 }, LIGHT)
+  await requestAs({ callerKey: 1 }, LIGHT)
   const finished: number[] = []
   const calls = Array.from({ length: share + 3 }, async (_, i) => {
-    await requestAs({ client: 1 }, { data: `0x60${(16 + i).toString(16)}5061800a5b600190038060065700` })
+    await requestAs({ callerKey: 1 }, { data: `0x60${(16 + i).toString(16)}5061800a5b600190038060065700` })
     finished.push(i)
   })
   const kept = share + 3 - offloaded.length
   assert.ok(kept === share || kept === share - 1, `${kept} calls were suspended`)
-  for (const { numbers } of await Promise.all([1, 2].map((client) => requestAs({ client }, LIGHT))))
+  for (const { numbers } of await Promise.all([1, 2].map((callerKey) => requestAs({ callerKey }, LIGHT))))
     assert.deepEqual(numbers, [1])
   await Promise.all(calls)
   assert.deepEqual(finished.slice(-kept), [...Array(kept).keys()])
@@ -548,7 +551,7 @@ test('a large result is streamed in pages, each produced after the previous one 
 for (const depth of [1, 2, 5])
   for (const toBlock of ['0x4', 'latest'])
     test(`logs up to ${toBlock} are streamed from one chain across a reorg of depth ${depth}`, async () => {
-      const { askOne, chain, write, openSnapshots } = replica()
+      const { askOne, chain, write, openViews } = replica()
       const blockOf = (fill: number) => ({
         extra: String(fill),
         logs: [[{ address: makeAddress(1), topics: [], data: new Uint8Array(150_000).fill(fill) }]],
@@ -575,9 +578,9 @@ for (const depth of [1, 2, 5])
         writer.index(1_000_000)
       }
       const expected = await read()
-      const open = openSnapshots()
+      const open = openViews()
       assert.ok((await read(() => write(reorg))) === expected)
-      assert.ok(openSnapshots() <= open)
+      assert.ok(openViews() <= open)
     })
 
 test('a later page waits while the store serves no head', async () => {

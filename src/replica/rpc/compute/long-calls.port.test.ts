@@ -1,5 +1,5 @@
 /**
- * Tests calls that outlive a store snapshot on a compute worker, against a real store with a trie that keeps
+ * Tests calls that outlive a store view on a compute worker, against a real store with a trie that keeps
  * committing blocks.
  */
 import assert from 'node:assert/strict'
@@ -44,9 +44,9 @@ import { startComputeWorker } from './compute-worker.ts'
 
 const BLOCKS = 30
 const WHO = 8
-/** Clock readings between two renewals of the snapshot. */
-const READS_PER_SNAPSHOT = 7
-const SNAPSHOT_MS = 500
+/** Clock readings between two renewals of the view. */
+const READS_PER_VIEW = 7
+const VIEW_MS = 500
 
 /** An on-disk store with some blocks, and a compute worker whose clock the test controls. */
 function compute() {
@@ -89,9 +89,9 @@ function compute() {
     {
       openStore: () => ({
         ...store,
-        snapshot() {
+        view() {
           bound++
-          return store.snapshot()
+          return store.view()
         },
       }),
       sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
@@ -131,7 +131,7 @@ function textOf(item: ResponseItem): string {
   return 'json' in item ? item.json : assert.fail(item.kind)
 }
 
-test('a call returns the same result when its snapshot is renewed while blocks are committed', async () => {
+test('a call returns the same result when its view is renewed while blocks are committed', async () => {
   // Use two stores with the same blocks, so that neither run benefits from the other's cache.
   const [still, moving] = [compute(), compute()]
   const who = toHex(ADDRESSES[WHO] as Uint8Array)
@@ -151,9 +151,9 @@ test('a call returns the same result when its snapshot is renewed while blocks a
     assert.doesNotMatch(quick.text, /"error"/, method)
     assert.equal(quick.bound, 1)
     moving.add()
-    const slow = moving.run(method, params, SNAPSHOT_MS / READS_PER_SNAPSHOT)
+    const slow = moving.run(method, params, VIEW_MS / READS_PER_VIEW)
     assert.equal(slow.text, quick.text, method)
-    if (!method.endsWith('Receipts')) assert.ok(slow.bound > 1, `${method} has bound its snapshot anew`)
+    if (!method.endsWith('Receipts')) assert.ok(slow.bound > 1, `${method} has bound its view anew`)
   }
   await still.close()
   await moving.close()

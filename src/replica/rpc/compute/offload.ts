@@ -15,7 +15,7 @@ export type Offload = (
   head: HeadContext,
   caller: {
     readonly signal: AbortSignal
-    readonly client?: CallerKey
+    readonly callerKey?: CallerKey
     readonly timeoutMs?: number
     readonly onFetch?: (units: number) => void
     /** See `ComputeRequest`. */
@@ -31,7 +31,7 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
   return async (
     call,
     head,
-    { signal, client, onFetch, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false },
+    { signal, callerKey, onFetch, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false },
   ) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
@@ -42,7 +42,7 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
     }
     signal.addEventListener('abort', onAbort)
     if (onFetch !== undefined) fetchListeners.set(id, onFetch)
-    void queue.request('run', { id, call, head, client, timeoutMs, isAdmitted }).then((outcome) => {
+    void queue.request('run', { id, call, head, callerKey, timeoutMs, isAdmitted }).then((outcome) => {
       if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
       if ('spool' in outcome && signal.aborted) spools?.drop(outcome.spool)
       resolve(outcome)

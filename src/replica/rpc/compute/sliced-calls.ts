@@ -1,7 +1,7 @@
 /**
  * Time slicing on an RPC thread. A resumable call, such as eth_call, runs for one slice when it arrives, and most end
  * there. A longer one is suspended and continues later, between turns of the event loop, so that the thread keeps
- * serving its sockets. A suspended call holds no store snapshot.
+ * serving its sockets. A suspended call holds no store view.
  *
  * A call that has started stays on its thread. So while a call is suspended here, each new one is placed before it
  * starts: here if similar calls have been short, and otherwise on a compute thread if they were all long or one is idle.
@@ -25,13 +25,9 @@ import type { Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
-import {
-  openRenewingSnapshot,
-  type RenewalDeps,
-  type RenewingSnapshot,
-} from '#replica/rpc/view/renewing-view.ts'
+import { openRenewingView, type RenewalDeps, type RenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { DeadlineExceeded, HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import type { SharedSnapshots } from '#replica/rpc/view/shared-view.ts'
+import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
 import { CallHistory, LONG_SLICES, shapeOf } from './call-history.ts'
 import { MAY_OUTLAST_EVM_TIMEOUT } from './compute-queue.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
@@ -58,7 +54,7 @@ const AUTHORIZATIONS_MAX = 32
 const SETUP_LENGTH_MAX = 128 * 1024
 
 export interface SlicedCallsDeps {
-  readonly snapshots: SharedSnapshots
+  readonly views: SharedViews
   readonly sharedStatus: Pick<SharedStatus, 'hasIdleComputeThread' | 'computeThreads'>
   readonly revisionOf: RevisionOf
   readonly methods: Methods
@@ -73,7 +69,7 @@ export interface SlicedCallsDeps {
 
 /** The part of a request that schedules its calls. `signal` is read only once a call is suspended. */
 export interface Requester {
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   readonly signal: AbortSignal
   readonly untilMs?: number | undefined
 }
@@ -95,8 +91,8 @@ export class SlicedCalls {
 
   constructor(deps: SlicedCallsDeps) {
     this.#deps = deps
-    const { snapshots, clock, revisionOf } = deps
-    this.#renewal = { store: { snapshot: () => snapshots.acquire() }, clock, revisionOf }
+    const { views, clock, revisionOf } = deps
+    this.#renewal = { store: { view: () => views.acquire() }, clock, revisionOf }
     this.#gauge = deps.meter.additiveGauge(
       'drover_replica_calls_suspended',
       'Suspended calls: those that RPC threads are running in time slices.',
@@ -106,20 +102,20 @@ export class SlicedCalls {
   /** Decides whether a call that has not started should run on a compute thread. */
   shouldOffload(
     call: Call,
-    { client, mayUseIdleThread }: { readonly client: CallerKey; readonly mayUseIdleThread: boolean },
+    { callerKey, mayUseIdleThread }: { readonly callerKey: CallerKey; readonly mayUseIdleThread: boolean },
   ): boolean {
     const { sharedStatus } = this.#deps
     if (isSlowToStart(call)) return true
     if (this.#suspended.size === 0) {
       // If the pool keeps the cores busy, a long call here would only delay the light ones.
       const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
-      return isPoolBusy && this.#history.lengthOf(shapeOf(call, client)) === 'long'
+      return isPoolBusy && this.#history.lengthOf(shapeOf(call, callerKey)) === 'long'
     }
-    const shape = shapeOf(call, client)
+    const shape = shapeOf(call, callerKey)
     const length = this.#history.lengthOf(shape)
     const twins = [...this.#suspended.keys()].filter((other) => other.shape === shape)
-    if (length === 'light' && twins.length === 0) return !this.#room.isAvailable(client, CHARGED_BYTES_MIN)
-    if (!this.#room.isAvailable(client, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
+    if (length === 'light' && twins.length === 0) return !this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN)
+    if (!this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
     if (length === 'long' || (length === 'unknown' && twins.length > 0)) return true
     const isMedium = length === 'medium' && twins.every(({ slices }) => slices < LONG_SLICES)
     if (isMedium && this.#suspended.size < BACKLOG_CALLS) return false
@@ -132,7 +128,7 @@ export class SlicedCalls {
   }
 
   /**
-   * Runs a call's first slice on the snapshot of `batch`, and returns its outcome or the suspended call. If there is
+   * Runs a call's first slice on the view of `batch`, and returns its outcome or the suspended call. If there is
    * no room to suspend it, it runs to its end.
    */
   start(
@@ -140,9 +136,9 @@ export class SlicedCalls {
     batch: RpcContext,
     { request, trials }: Pick<Start, 'request' | 'trials'>,
   ): SlicedOutcome | SlicedCall {
-    const view = openRenewingSnapshot(batch.head.head, this.#renewal, batch.snapshot)
+    const view = openRenewingView(batch.head.head, this.#renewal, batch.storeView)
     const sliced = new SlicedCall({ call, batch, request, view, trials }, this.#deps)
-    const sliceMs = this.#room.isAvailable(request.client, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
+    const sliceMs = this.#room.isAvailable(request.callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
     return this.#runSlice(sliced, sliceMs) ?? sliced
   }
 
@@ -164,8 +160,8 @@ export class SlicedCalls {
 
   #suspend(sliced: SlicedCall): void {
     const bytes = Math.min(Math.max(sliced.heldBytes, CHARGED_BYTES_MIN), CHARGED_BYTES_MAX)
-    this.#room.forceAcquire(sliced.client, bytes)
-    this.#room.release(sliced.client, this.#suspended.get(sliced) ?? 0)
+    this.#room.forceAcquire(sliced.callerKey, bytes)
+    this.#room.release(sliced.callerKey, this.#suspended.get(sliced) ?? 0)
     this.#suspended.set(sliced, bytes)
     this.#gauge.set(this.#suspended.size)
     this.#young.delete(sliced)
@@ -178,7 +174,7 @@ export class SlicedCalls {
     const bytes = this.#suspended.get(sliced)
     if (bytes === undefined) return false
     this.#suspended.delete(sliced)
-    this.#room.release(sliced.client, bytes)
+    this.#room.release(sliced.callerKey, bytes)
     this.#gauge.set(this.#suspended.size)
     if (!this.#young.delete(sliced)) this.#long.remove(sliced)
     return true
@@ -241,7 +237,7 @@ interface Start {
   readonly call: Call
   readonly batch: RpcContext
   readonly request: Requester
-  readonly view: RenewingSnapshot
+  readonly view: RenewingView
   /** Without these, its reads block. */
   readonly trials: Trials | undefined
 }
@@ -249,13 +245,13 @@ interface Start {
 /** One resumable call. Its timeout counts only the time that it runs, including its earlier trials. */
 export class SlicedCall {
   readonly call: Call
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly shape: string
   readonly trials: Trials | undefined
   slices = 0
   heldBytes = 0
   readonly #request: Requester
-  readonly #view: RenewingSnapshot
+  readonly #view: RenewingView
   readonly #clock: Clock
   readonly #log: Logger
   readonly #steps: Steps<CallAttempt>
@@ -266,8 +262,8 @@ export class SlicedCall {
 
   constructor({ call, batch, request, view, trials }: Start, { clock, methods, log }: SlicedCallsDeps) {
     this.call = call
-    this.client = request.client
-    this.shape = shapeOf(call, request.client)
+    this.callerKey = request.callerKey
+    this.shape = shapeOf(call, request.callerKey)
     this.trials = trials
     this.#request = request
     this.#view = view
@@ -282,7 +278,7 @@ export class SlicedCall {
     const untilMs =
       startMs + (leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method) ? leftMs : timeMaxMs)
     const earlierMs = trials?.spentMs ?? 0
-    const { pageCache } = view.snapshot
+    const { pageCache } = view.storeView
     const pace: Pace = (next) => {
       pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()
@@ -293,8 +289,8 @@ export class SlicedCall {
       return clock.nowMs() >= this.#sliceEndsMs
     }
     const context: RpcContext = {
-      snapshot: view.snapshot,
-      client: request.client,
+      storeView: view.storeView,
+      callerKey: request.callerKey,
       evidence: batch.evidence,
       head,
       announcedNumber,
@@ -332,7 +328,7 @@ export class SlicedCall {
         this.#waitedMs += nowMs - this.#suspendedAtMs
         this.#view.renew()
       }
-      const step = this.#view.snapshot.pageCache.run(trials, () => this.#steps.next())
+      const step = this.#view.storeView.pageCache.run(trials, () => this.#steps.next())
       if (step.done === true) return trials?.misses ? trials : step.value
       this.heldBytes = step.value ?? 0
       this.#suspendedAtMs = this.#clock.nowMs()

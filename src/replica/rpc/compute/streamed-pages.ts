@@ -1,6 +1,6 @@
 /**
  * Streams a large result in pages. A compute worker produces one page at a time and serves other calls in
- * between, so a slow reader holds neither a thread nor a snapshot. Every page is read at the head of the
+ * between, so a slow reader holds neither a thread nor a view. Every page is read at the head of the
  * first one, even after a reorg has removed that head, because a response that has begun cannot start over.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
@@ -8,7 +8,7 @@ import { type ByteParts, release } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Clock } from '#base/io/clock.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import type { OffloadOutcome } from './compute-messages.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
@@ -56,16 +56,16 @@ export function streamPages(
   }
 }
 
-/** Returns the source of snapshots for one later page. They show the chain of `head`, even if a reorg has removed it. */
-export function snapshotsForPage(
+/** Returns the source of views for one later page. They show the chain of `head`, even if a reorg has removed it. */
+export function viewsForPage(
   head: BlockRef,
-  store: Pick<Store, 'snapshot'>,
-  cacheAt: (snapshot: Snapshot) => ResultCache,
-): Pick<Store, 'snapshot'> {
+  store: Pick<Store, 'view'>,
+  cacheAt: (storeView: StoreView) => ResultCache,
+): Pick<Store, 'view'> {
   let indexed = Number.NEGATIVE_INFINITY
   return {
-    snapshot() {
-      const current = store.snapshot()
+    view() {
+      const current = store.view()
       try {
         const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
         // A running scan has chosen the blocks to look up in the log index, where another branch may have replaced them.

@@ -3,7 +3,7 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { FairQueue } from '#base/lib/fairness/fair-queue.ts'
 
 interface Waiting {
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly call: { readonly method: string }
 }
 
@@ -15,8 +15,8 @@ export class WaitingJobs<Job extends Waiting> {
 
   add(job: Job): void {
     const key = lineKey(job)
-    const line = this.#lines.get(key) ?? { client: job.client, jobs: new Set<Job>() }
-    if (line.jobs.size === 0) this.#turns.add(job.client, line)
+    const line = this.#lines.get(key) ?? { callerKey: job.callerKey, jobs: new Set<Job>() }
+    if (line.jobs.size === 0) this.#turns.add(job.callerKey, line)
     this.#lines.set(key, line)
     line.jobs.add(job)
     this.size++
@@ -30,7 +30,7 @@ export class WaitingJobs<Job extends Waiting> {
     this.size--
     if (line.jobs.size > 0) return true
     this.#lines.delete(key)
-    return this.#turns.delete(job.client, line)
+    return this.#turns.delete(job.callerKey, line)
   }
 
   /** Returns true if a job of another caller or method is waiting. */
@@ -41,16 +41,16 @@ export class WaitingJobs<Job extends Waiting> {
   /** Returns the jobs of the line whose turn it is, oldest first, and moves its caller and method to the back. */
   nextTurn(): ReadonlySet<Job> | undefined {
     const line = this.#turns.take()
-    if (line !== undefined) this.#turns.add(line.client, line)
+    if (line !== undefined) this.#turns.add(line.callerKey, line)
     return line?.jobs
   }
 }
 
 interface Line<Job> {
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly jobs: Set<Job>
 }
 
-function lineKey({ client, call }: Waiting): string {
-  return `${client} ${call.method}`
+function lineKey({ callerKey, call }: Waiting): string {
+  return `${callerKey} ${call.method}`
 }

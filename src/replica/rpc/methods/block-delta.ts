@@ -52,7 +52,7 @@ export interface Changed {
  * @throws RpcFailure, ForwardRequired
  */
 export function* blockDelta(number: number, context: RpcContext): Steps<Record<string, Json>> {
-  const stored = context.snapshot.changedBy(number)
+  const stored = context.storeView.changedBy(number)
   const count = stored.keys.length
   if (count > KEYS_MAX) context.offloadNow?.()
   if (count > KEYS_MAX && !context.hasRoom?.(KEY_BYTES * count))
@@ -118,14 +118,14 @@ export function* selectKeys(
 export function* valuesAt(
   number: number,
   { keys, cleared }: Changed,
-  { snapshot, pace, isSliceOver }: RpcContext,
+  { storeView, pace, isSliceOver }: RpcContext,
 ): Steps<Required<StateDelta>> {
   const delta = emptyDelta()
   const [record, word] = [new Uint8Array(ACCOUNT_BYTES), new Uint8Array(32)]
   for (const { tagged, account, address, slot } of keys) {
     if (isSliceOver?.()) yield
     pace()
-    const value = snapshot.valueAt(number, tagged)
+    const value = storeView.valueAt(number, tagged)
     if (value === undefined) throw notSynced()
     if (slot !== undefined) {
       decodeSlot(value, word)
@@ -148,10 +148,10 @@ function* slotsAt(
   { address, keysMax }: { readonly address: Address; readonly keysMax: number },
   context: RpcContext,
 ): Steps<Hex[] | undefined> {
-  const { snapshot, pace, isSliceOver } = context
+  const { storeView, pace, isSliceOver } = context
   const hash = keccak256(address)
-  if (snapshot.hasHashOnlySlots(hash, number)) return undefined
-  const candidates = snapshot.plainSlots(slotsOf(hash, keysMax + 1))
+  if (storeView.hasHashOnlySlots(hash, number)) return undefined
+  const candidates = storeView.plainSlots(slotsOf(hash, keysMax + 1))
   if (candidates.length > keysMax) return undefined
   const [view, value] = [viewAt(context, { kind: 'number', number }), new Uint8Array(32)]
   const slots: Hex[] = []

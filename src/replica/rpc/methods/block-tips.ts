@@ -26,8 +26,8 @@ const SAMPLED_FROM = 2
 const BYTES_PER_TRANSACTION = 16
 
 export function tipsAt(context: RpcContext, number: number): BlockTips {
-  const { cache, snapshot } = context
-  return cache.get(`tips ${snapshot.hashAt(number)}`, () => readTips(context, number)) as BlockTips
+  const { cache, storeView } = context
+  return cache.get(`tips ${storeView.hashAt(number)}`, () => readTips(context, number)) as BlockTips
 }
 
 interface Paid {
@@ -38,12 +38,12 @@ interface Paid {
 
 function readTips(context: RpcContext, number: number): BlockTips {
   requireRules(context, number)
-  if (context.snapshot.annex(number)?.hasUnknownParts)
+  if (context.storeView.annex(number)?.hasUnknownParts)
     throw needsExecutionClient('the fees of new transaction types')
   const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
-  const gasUsed = context.snapshot.gasUsed(number)
+  const gasUsed = context.storeView.gasUsed(number)
   const paid: Paid[] = []
-  context.snapshot.visitTransactions(number, (bytes, transactionAt, senderAt) => {
+  context.storeView.visitTransactions(number, (bytes, transactionAt, senderAt) => {
     const isOwn = beneficiary.every((byte, i) => byte === bytes[senderAt + i])
     paid.push({ tip: tipOf(bytes, transactionAt, baseFeePerGas), gas: gasUsed?.[paid.length] ?? 0, isOwn })
   })

@@ -112,7 +112,7 @@ interface BlockEncoding {
 }
 
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
-  const annex = context.snapshot.annex(header.number)
+  const annex = context.storeView.annex(header.number)
   const transactionContext = createTransactionContext(header)
   if (annex !== undefined) {
     const receiptContext = createReceiptContext(header, undefined, annex.changes)
@@ -149,10 +149,10 @@ export function transactionAt(
   number: number,
   index: number,
 ): LoadedTransaction | undefined {
-  const { cache, snapshot } = context
+  const { cache, storeView } = context
   const group = Math.floor(index / GROUP_TRANSACTIONS)
-  const cached = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
-    const { senders, transactions, annexes } = snapshot.transactionGroup(number, group) ?? {}
+  const cached = cache.get(`group ${group} ${storeView.hashAt(number)}`, () => {
+    const { senders, transactions, annexes } = storeView.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
     const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + views
@@ -170,12 +170,12 @@ export function transactionAt(
   ]
   const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
   if (cached && raw && sender) return { raw, sender, index, annex, block: cached.block }
-  requireCommitted(snapshot.annex(number))
+  requireCommitted(storeView.annex(number))
   return undefined
 }
 
-function receiptAt({ snapshot }: RpcContext, number: number, index: number): StoredReceipt {
-  const receipt = snapshot.receipt(number, index)
+function receiptAt({ storeView }: RpcContext, number: number, index: number): StoredReceipt {
+  const receipt = storeView.receipt(number, index)
   if (receipt === undefined) throw missingReceipts(number)
   return receipt
 }
@@ -197,13 +197,13 @@ function receiptsOf(
   number: number,
   which: 'all' | 'committed',
 ): EncodedResult | undefined {
-  const { cache, pace, snapshot } = context
-  return cache.encoded(`${which} receipts ${snapshot.hashAt(number)}`, () => {
-    if (which === 'all') requireCommitted(snapshot.annex(number))
+  const { cache, pace, storeView } = context
+  return cache.encoded(`${which} receipts ${storeView.hashAt(number)}`, () => {
+    if (which === 'all') requireCommitted(storeView.annex(number))
     offloadManyReceipts(context, number)
-    const block = snapshot.rawBlock(number)
+    const block = storeView.rawBlock(number)
     if (block === undefined) return undefined
-    const receipts = snapshot.receipts(number, pace)
+    const receipts = storeView.receipts(number, pace)
     if (receipts === undefined) throw missingReceipts(number)
     const encoding = encodingOf(context, block.header)
     return encodedJson((out) => {
@@ -224,15 +224,15 @@ function receiptsOf(
  * @throws OffloadRequired
  */
 export function offloadManyReceipts(context: RpcContext, number: number): void {
-  const { snapshot, offloadNow } = context
+  const { storeView, offloadNow } = context
   offloadLargeBlock(context, number) // a few logs may have much data
-  const list = offloadNow && snapshot.receiptList(number)
+  const list = offloadNow && storeView.receiptList(number)
   if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
-function receiptContextOf({ snapshot }: RpcContext, header: Header, rules: Rules): ReceiptContext {
+function receiptContextOf({ storeView }: RpcContext, header: Header, rules: Rules): ReceiptContext {
   const { receiptFields } = rules.set
-  const first = receiptFields && snapshot.transactionGroup(header.number, 0)?.transactions[0]
+  const first = receiptFields && storeView.transactionGroup(header.number, 0)?.transactions[0]
   return createReceiptContext(header, first && receiptFields?.(first))
 }
 
@@ -249,11 +249,11 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
   const number = findNumber(context, selector)
   if (number === undefined) return null
   const transactions = full ? 'full' : 'hashes'
-  const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
+  const encoded = context.cache.encoded(`${transactions} ${context.storeView.hashAt(number)}`, () => {
     if (full) offloadLargeBlock(context, number)
-    const block = full ? context.snapshot.rawBlock(number) : blockWithHashes(context, number)
+    const block = full ? context.storeView.rawBlock(number) : blockWithHashes(context, number)
     if (block === undefined) return undefined
-    const [annex, extraOf] = [context.snapshot.annex(number), extraReader(context, number)]
+    const [annex, extraOf] = [context.storeView.annex(number), extraReader(context, number)]
     return annex === undefined
       ? encodedBlock({ ...block, extraOf }, context.pace)
       : encodedOpaqueBlock({ ...block, annex }, { extraOf, pace: context.pace })
@@ -262,8 +262,8 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
 }
 
 function blockWithHashes(context: RpcContext, number: number): (BlockSummary & BlockWithHashes) | undefined {
-  const summary = context.snapshot.blockSummary(number)
-  const hashes = summary && context.snapshot.transactionHashes(number)
+  const summary = context.storeView.blockSummary(number)
+  const hashes = summary && context.storeView.transactionHashes(number)
   return summary && hashes && { header: headerAt(context, number), hashes: [hashes], ...summary }
 }
 
@@ -279,7 +279,7 @@ export function offloadLargeBlock(context: RpcContext, number: number): void {
 function headerOf(context: RpcContext, selector: BlockSelector): Json {
   const number = findNumber(context, selector)
   if (number === undefined) return null
-  const [header, annex] = [headerAt(context, number), context.snapshot.annex(number)]
+  const [header, annex] = [headerAt(context, number), context.storeView.annex(number)]
   return annex === undefined ? headerJson(header) : opaqueHeaderJson({ header, annex })
 }
 
@@ -294,12 +294,12 @@ type NumberedSummary = BlockSummary & { readonly number: number }
 function summaryAt(context: RpcContext, selector: BlockSelector): NumberedSummary | undefined {
   const number = findNumber(context, selector)
   if (number === undefined) return undefined
-  const summary = context.snapshot.blockSummary(number)
+  const summary = context.storeView.blockSummary(number)
   return summary && { number, ...summary }
 }
 
-function transactionCount(block: NumberedSummary, { snapshot }: RpcContext): number {
-  requireCommitted(snapshot.annex(block.number))
+function transactionCount(block: NumberedSummary, { storeView }: RpcContext): number {
+  requireCommitted(storeView.annex(block.number))
   return block.transactionCount
 }
 

@@ -47,7 +47,7 @@ function stateInsideBlock(
   const number = findNumber(context, where)
   if (number === undefined) return undefined
   requireRules(context, number)
-  const count = context.snapshot.blockSummary(number)?.transactionCount
+  const count = context.storeView.blockSummary(number)?.transactionCount
   if (count === undefined) throw prunedHistory(context)
   if (transactionIndex === count) return undefined
   const replay = replayOf(context, number, { index: transactionIndex, pace: evmPace(context) })
@@ -103,10 +103,10 @@ function resultJson(result: BundleCallResult): Json {
 }
 
 /** Replaces the error that a caller gets if no node has the method. */
-function withOwnFallback(forward: ForwardRequired, { snapshot, head }: RpcContext): ForwardRequired {
+function withOwnFallback(forward: ForwardRequired, { storeView, head }: RpcContext): ForwardRequired {
   const { reason } = forward.fallback
   if (reason !== 'pending' && reason !== 'old_block' && reason !== 'old_state') return forward
-  const range = `${snapshot.historyFrom} to ${head.head.number}`
+  const range = `${storeView.historyFrom} to ${head.head.number}`
   const message = `state is not available: this replica has that of blocks ${range}, and no node serves eth_callMany at the requested one`
   return new ForwardRequired({ reason, error: { code: CODE.server, message } }, forward.need)
 }

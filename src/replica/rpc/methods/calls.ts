@@ -89,7 +89,7 @@ export function* estimatedGas(
 ): Steps<bigint> {
   function* callInSteps(input: CallInput, where: CallContext) {
     const outcome = yield* runner.callInSteps(input, where)
-    context.snapshot.pageCache.endIfMissed() // further runs would only miss the same pages
+    context.storeView.pageCache.endIfMissed() // further runs would only miss the same pages
     return outcome
   }
   const estimate = yield* estimateGas({ ...runner, callInSteps }, call, at)

@@ -20,7 +20,7 @@ export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
     // A node without this method must be able to say so.
-    if (context.snapshot.isWithoutRules(context.head.head.number))
+    if (context.storeView.isWithoutRules(context.head.head.number))
       throw needsExecutionClient('the current rules')
     forwardByRules(context, 'eth_config')
     if (context.config.unknownForks.length + trustedForksOf(context.config).length > 0)
@@ -28,7 +28,7 @@ export const configMethods = {
     if (reportedSince(context.config) !== undefined) throw needsExecutionClient('the history of forks')
     const { times } = context.config.schedule
     const { timestamp } = headerAt(context, context.head.head.number)
-    const genesis = context.snapshot.header(0)
+    const genesis = context.storeView.header(0)
     if (genesis === undefined) throw prunedHistory(context)
     const passed = times.findLastIndex(({ at }) => at <= timestamp)
     const describe = (fork: TimeFork | undefined): Json =>

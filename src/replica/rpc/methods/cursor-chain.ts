@@ -11,7 +11,7 @@ import { INLINE_BLOCKS_MAX, sideBlock } from '#replica/rpc/view/side-chain.ts'
 import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import { unknownCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 
 /** Each block takes two calls, and a cursor may name two branches. */
 const NODE_BLOCKS_MAX = replicaRpcLimits.stateFetchesMax.value / 4
@@ -20,11 +20,11 @@ type NodeLogs = readonly { readonly logIndex: string }[]
 
 export interface Chain {
   readonly hashAt: (number: number) => BlockHash | undefined
-  /** Yields a range's blocks in order, each with a snapshot that has them or with the node's matching logs. */
+  /** Yields a range's blocks in order, each with a view that has them or with the node's matching logs. */
   parts(
     from: number,
     to: number,
-  ): Iterable<Readonly<{ from: number; to: number } & ({ snapshot: Snapshot } | { logs: NodeLogs })>>
+  ): Iterable<Readonly<{ from: number; to: number } & ({ storeView: StoreView } | { logs: NodeLogs })>>
 }
 
 /**
@@ -34,7 +34,7 @@ export interface Chain {
  * @throws RpcFailure; OffloadRequired; ForwardRequired, to call the node or to try another replica
  */
 export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Chain {
-  const { snapshot, head } = context
+  const { storeView, head } = context
   const hashes = new Map<number, BlockHash>()
   const fromNode = new Map<number, NodeLogs>()
   const unknown = () =>
@@ -55,28 +55,28 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
   const storedHashAt = (number: number) =>
     number === head.head.number
       ? head.head.hash
-      : (snapshot.hashAt(number) ?? snapshot.header(number + 1)?.parentHash)
+      : (storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash)
   let { number: join, hash } = tip
   for (; join > head.head.number || storedHashAt(join) !== hash; join--) {
-    if (join < snapshot.chainFrom) throw unknown()
+    if (join < storeView.chainFrom) throw unknown()
     if (hashes.size === INLINE_BLOCKS_MAX) context.offloadNow?.()
     const block = { number: join, hash }
     const side = sideBlock(block, head.head, context)
     if (side === undefined && join > head.head.number) throw retryFailure('cursor_ahead')
     hashes.set(join, hash)
-    hash = side ? headerAt({ snapshot: side }, join).parentHash : parentAtNode(block)
+    hash = side ? headerAt({ storeView: side }, join).parentHash : parentAtNode(block)
   }
   return {
     hashAt: (number) => (number > join ? hashes.get(number) : storedHashAt(number)),
     *parts(from, to) {
-      yield { from, to: Math.min(to, join), snapshot }
+      yield { from, to: Math.min(to, join), storeView }
       for (let number = Math.max(from, join + 1); number <= to; number++) {
         const [range, logs] = [{ from: number, to: number }, fromNode.get(number)]
         const side = logs
           ? undefined
           : sideBlock({ number, hash: hashes.get(number) as BlockHash }, head.head, context)
         if (logs) yield { ...range, logs }
-        else if (side) yield { ...range, snapshot: side }
+        else if (side) yield { ...range, storeView: side }
         else throw unknown() // it has expired since the walk
       }
     },

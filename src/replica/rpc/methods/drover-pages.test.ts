@@ -53,11 +53,11 @@ function replica(base?: Frame) {
   const cache = createResultCache(0, createMeterRegistry())
   let position = base ? headerOf(base).number : 0
   const within = <T>(read: (context: RpcContext) => T): T => {
-    const snapshot = store.snapshot()
+    const storeView = store.view()
     try {
       return read({
-        snapshot,
-        head: { ...snapshot.heads, position },
+        storeView,
+        head: { ...storeView.heads, position },
         announcedNumber: 0,
         cache,
         config: builder.genesis.config,
@@ -71,7 +71,7 @@ function replica(base?: Frame) {
       if (error instanceof NonCanonicalBlock) return read(error.context)
       throw error
     } finally {
-      snapshot.release()
+      storeView.release()
     }
   }
   return {

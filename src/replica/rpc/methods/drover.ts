@@ -19,13 +19,13 @@ import { forksAfter } from '#ethereum/chain/fork/later-forks.ts'
 import { MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
 
 export const droverMethods = {
-  drover_status(params, { head, snapshot, config }) {
+  drover_status(params, { head, storeView, config }) {
     readParams(params)
-    const { cluster, generation } = snapshot.identity()
-    const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number)).filter(
+    const { cluster, generation } = storeView.identity()
+    const forks = forksAfter(config.json, headerAt({ storeView }, head.head.number)).filter(
       ({ key }) => key !== MISMATCH_KEY,
     )
-    const verified = snapshot.heads.verified.number < head.head.number ? snapshot.heads.verified : head.head
+    const verified = storeView.heads.verified.number < head.head.number ? storeView.heads.verified : head.head
     return {
       cluster,
       generation,
@@ -34,7 +34,7 @@ export const droverMethods = {
       safe: refJson(head.safe),
       finalized: refJson(head.finalized),
       verified: refJson(verified),
-      stateFrom: quantityText(snapshot.historyFrom),
+      stateFrom: quantityText(storeView.historyFrom),
       ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
     }
   },
@@ -42,19 +42,19 @@ export const droverMethods = {
     const [selector] = readParams(params, required<BlockSelector>(blockSelector))
     const number = findNumber(context, selector)
     if (number === undefined) return null
-    const { snapshot, head } = context
-    if (number <= snapshot.historyFrom) {
-      const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
+    const { storeView, head } = context
+    if (number <= storeView.historyFrom) {
+      const range = `${storeView.historyFrom + 1} to ${head.head.number}`
       const message = `the changes of block ${number} are not available: this replica has them for blocks ${range}`
       throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
     }
-    if (snapshot.isInGap(number) || snapshot.isInGap(number - 1))
+    if (storeView.isInGap(number) || storeView.isInGap(number - 1))
       throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
-    requireTrustedState(snapshot)
-    if (snapshot.seeksAt(number) > SEEKS_MAX) context.offloadNow?.()
+    requireTrustedState(storeView)
+    if (storeView.seeksAt(number) > SEEKS_MAX) context.offloadNow?.()
     offloadLargeBlock(context, number)
     return {
-      ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),
+      ...refJson({ number, hash: storeView.hashAt(number) as BlockRef['hash'] }),
       ...(yield* blockDelta(number, context)),
     }
   },

@@ -38,9 +38,9 @@ function* feeHistory(params: unknown, context: RpcContext): Steps<Json | Encoded
   const count = Math.min(
     requestedCount,
     context.settings.feeHistoryBlocksMax,
-    last - earliestNumber(context.snapshot) + 1,
+    last - earliestNumber(context.storeView) + 1,
   )
-  if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
+  if (last - count + 1 < context.storeView.chainFrom) throw prunedHistory(context)
   if (count < 1) return EMPTY_FEE_HISTORY
   const first = last - count + 1
   const segments: Segment[] = []
@@ -79,13 +79,13 @@ function* segmentAt(
   { from, to }: { readonly from: number; readonly to: number },
   percentiles: readonly number[],
 ): Steps<Segment> {
-  const key = `fee history ${from} ${context.snapshot.hashAt(to)} ${percentiles.join()}`
+  const key = `fee history ${from} ${context.storeView.hashAt(to)} ${percentiles.join()}`
   const cached = context.cache.get<Segment>(key, () => undefined)
   if (cached !== undefined) return cached
-  const { snapshot } = context
+  const { storeView } = context
   const numbers = Array.from({ length: to - from + 1 }, (_, i) => from + i)
-  if (snapshot.pageCache.isWorthSampling(numbers.length))
-    snapshot.pageCache.prefetch(numbers, (number) => feesAt(context, number))
+  if (storeView.pageCache.isWorthSampling(numbers.length))
+    storeView.pageCache.prefetch(numbers, (number) => feesAt(context, number))
   const reward: string[][] = []
   const blocks: BlockFees[] = []
   for (const number of numbers) {
@@ -123,7 +123,7 @@ interface BlockFees {
 const FEES_BYTES = 150
 
 function feesAt(context: RpcContext, number: number): BlockFees {
-  const { cache, snapshot } = context
+  const { cache, storeView } = context
   const make = (): BlockFees => {
     const { baseFeePerGas, gasUsed, gasLimit, excessBlobGas, blobGasUsed, timestamp } = headerAt(
       context,
@@ -142,7 +142,7 @@ function feesAt(context: RpcContext, number: number): BlockFees {
       heldBytes: FEES_BYTES,
     }
   }
-  return cache.get(`fees ${snapshot.hashAt(number)}`, make) as BlockFees
+  return cache.get(`fees ${storeView.hashAt(number)}`, make) as BlockFees
 }
 
 /** Returns the tips at the given percentiles, weighted by gas used. */

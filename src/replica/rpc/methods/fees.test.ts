@@ -16,7 +16,7 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import { effectiveGasPrice, quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -69,9 +69,9 @@ function transactionOf({ isLegacy, price: most, tip }: Paying, nonce: number) {
 }
 
 /** Reference implementation: computes rewards from decoded transactions and receipts, as geth does. */
-function rewardsOf(snapshot: Snapshot, number: number): string[] {
-  const block = snapshot.block(number)
-  const receipts = snapshot.receipts(number)
+function rewardsOf(storeView: StoreView, number: number): string[] {
+  const block = storeView.block(number)
+  const receipts = storeView.receipts(number)
   assert.ok(block !== undefined && receipts !== undefined)
   const { header, transactions } = block
   const baseFee = header.baseFeePerGas ?? 0n
@@ -102,10 +102,10 @@ function feeHistory(params: readonly unknown[], context: RpcContext): History {
   return JSON.parse(fromUtf8(response.bytes)) as History
 }
 
-function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
-  const { head, safe, finalized } = snapshot.heads
+function contextOf(storeView: StoreView, config: ChainConfig): RpcContext {
+  const { head, safe, finalized } = storeView.heads
   return {
-    snapshot,
+    storeView,
     head: { position: 0, head, safe, finalized },
     announcedNumber: head.number,
     config,
@@ -133,16 +133,16 @@ test('eth_feeHistory matches the reference implementation, both uncached and cac
         store.commit((writer) => writer.apply(made))
         parent = made
       }
-      const snapshot = store.snapshot()
-      const context = contextOf(snapshot, chain.genesis.config)
-      const expected = Array.from({ length: snapshot.heads.head.number }, (_, i) =>
-        rewardsOf(snapshot, i + 1),
+      const storeView = store.view()
+      const context = contextOf(storeView, chain.genesis.config)
+      const expected = Array.from({ length: storeView.heads.head.number }, (_, i) =>
+        rewardsOf(storeView, i + 1),
       )
       for (const _ of ['read', 'kept']) {
         const response = feeHistory([wanted.length, 'latest', PERCENTILES], context)
         assert.deepEqual(response.reward, expected)
       }
-      snapshot.release()
+      storeView.release()
     }),
     { numRuns: 200 },
   )
@@ -162,15 +162,15 @@ function longChain(blockCount: number, extra = '') {
     const made = parent
     store.commit((writer) => writer.apply(made))
   }
-  return { snapshot: store.snapshot(), config: chain.genesis.config }
+  return { storeView: store.view(), config: chain.genesis.config }
 }
 
 test('a long eth_feeHistory agrees with single-block queries, also when partly cached', () => {
-  const { snapshot, config } = longChain(100)
+  const { storeView, config } = longChain(100)
   const request = (count: number, last: number, percentiles: readonly number[], context: RpcContext) =>
     feeHistory([count, quantityText(last), percentiles], context)
-  const shared = contextOf(snapshot, config)
-  const alone = Array.from({ length: 101 }, (_, i) => request(1, i, [50], contextOf(snapshot, config)))
+  const shared = contextOf(storeView, config)
+  const alone = Array.from({ length: 101 }, (_, i) => request(1, i, [50], contextOf(storeView, config)))
   const range = fc.record({ last: fc.integer({ min: 0, max: 100 }), count: fc.integer({ min: 1, max: 101 }) })
   fc.assert(
     fc.property(range, fc.constantFrom([50], [10, 50]), ({ last, count }, percentiles) => {
@@ -193,15 +193,15 @@ test('a long eth_feeHistory agrees with single-block queries, also when partly c
       ])
     }),
   )
-  snapshot.release()
+  storeView.release()
 })
 
 test('eth_feeHistory returns the tips of the new branch after a reorg', () => {
   const cache = createResultCache(1e6, createMeterRegistry())
   const rewards = ['', 'x'].map((branch) => {
-    const { snapshot, config } = longChain(2, branch)
-    const { reward } = feeHistory([2, 'latest', [50]], { ...contextOf(snapshot, config), cache })
-    snapshot.release()
+    const { storeView, config } = longChain(2, branch)
+    const { reward } = feeHistory([2, 'latest', [50]], { ...contextOf(storeView, config), cache })
+    storeView.release()
     return reward.join()
   })
   assert.deepEqual(rewards, ['0x1,0x2', '0x2,0x3'])

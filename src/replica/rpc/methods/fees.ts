@@ -81,8 +81,8 @@ function suggestTip(context: RpcContext): bigint {
  * transaction.
  */
 function tipByCapacity(context: RpcContext, { number, gasUsed, gasLimit }: Header): bigint {
-  if (number < context.snapshot.chainFrom) throw prunedHistory(context)
-  const largest = (context.snapshot.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
+  if (number < context.storeView.chainFrom) throw prunedHistory(context)
+  const largest = (context.storeView.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
   if (gasUsed + BigInt(largest) <= gasLimit) return 0n
   const { tips } = tipsAt(context, number)
   const median = BigInt(tips[tips.length >> 1] ?? 0)
@@ -94,9 +94,9 @@ function tipByPercentile(context: RpcContext): bigint {
   let number = context.head.head.number
   let sampled = 0
   let limit: number = ORACLE.blocks
-  if (context.snapshot.hasPartialState && Math.max(0, number - limit) < context.snapshot.chainFrom)
+  if (context.storeView.hasPartialState && Math.max(0, number - limit) < context.storeView.chainFrom)
     throw prunedHistory(context)
-  for (; sampled < limit && number > context.snapshot.chainFrom; sampled++, number--) {
+  for (; sampled < limit && number > context.storeView.chainFrom; sampled++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
     // Each block with at most one sample extends the window by one block, up to twice its size.

@@ -29,12 +29,12 @@ export interface LogCache {
 export function logCacheFor(
   { addresses, topics }: LogFilter,
   from: number,
-  { cache, head, snapshot }: Pick<RpcContext, 'cache' | 'head' | 'snapshot'>,
+  { cache, head, storeView }: Pick<RpcContext, 'cache' | 'head' | 'storeView'>,
 ): LogCache | undefined {
   const positions = [addresses, ...topics]
   if (head.head.number - from > DEPTH_MAX || positions.flat().length > TERMS_MAX) return undefined
   const terms = positions.map((position) => position.map((term) => toHex(term)).join()).join(';')
-  const keyOf = (number: number): string => `logs ${snapshot.hashAt(number)} ${terms}`
+  const keyOf = (number: number): string => `logs ${storeView.hashAt(number)} ${terms}`
   return {
     get: (number) => cache.get<BlockLogs & { heldBytes: number }>(keyOf(number), () => undefined),
     set(number, { count, bytes }) {

@@ -46,11 +46,11 @@ function chainOfLargeLogs() {
 
 function createGetLogs(store: Store, chain: ChainBuilder, { cacheBytes = 0, logsMax = 10_000 } = {}) {
   const cache = createResultCache(cacheBytes, createMeterRegistry())
-  const snapshot = store.snapshot()
-  const { head, safe, finalized } = snapshot.heads
+  const storeView = store.view()
+  const { head, safe, finalized } = storeView.heads
   return (filter: object, paging?: Paging, turn?: Turn) =>
     logMethods.eth_getLogs([filter], {
-      snapshot,
+      storeView,
       head: { position: 0, head, safe, finalized },
       announcedNumber: head.number,
       config: chain.genesis.config,

@@ -187,11 +187,11 @@ function matchesQuery(
 type Found = Record<'blockHash' | 'logIndex' | 'transactionHash' | 'data', string>
 
 function getLogs(store: Store, filter: object): Found[] {
-  const snapshot = store.snapshot()
-  const { head, safe, finalized } = snapshot.heads
+  const storeView = store.view()
+  const { head, safe, finalized } = storeView.heads
   try {
     const result = logMethods.eth_getLogs([filter], {
-      snapshot,
+      storeView,
       head: { position: 0, head, safe, finalized },
       announcedNumber: head.number,
       config: createChainBuilder().genesis.config,
@@ -204,6 +204,6 @@ function getLogs(store: Store, filter: object): Found[] {
     })
     return JSON.parse(fromUtf8(result.bytes)) as Found[]
   } finally {
-    snapshot.release()
+    storeView.release()
   }
 }

@@ -120,7 +120,7 @@ function writeMatching(
   { from, to }: BlockRange,
   options: ReadOptions,
 ): LogCursor | undefined {
-  const { snapshot, pace, turn } = options.context
+  const { storeView, pace, turn } = options.context
   const resumed = turn?.resumed as ScanProgress | undefined
   const writer = createLogWriter(out, filter, { ...options, range: { from, to }, resumed })
   if (resumed !== undefined) out.raw(resumed.bytes)
@@ -129,7 +129,7 @@ function writeMatching(
   const isCostly = hasCostlySearch(filter, { from, to })
   const pauseIfOver = (number: number, logIndex: number): void => {
     // The next turn would search the rest of this epoch again.
-    if (isCostly && number <= snapshot.indexed && (number % EPOCH_BLOCKS > 0 || logIndex > 0)) return
+    if (isCostly && number <= storeView.indexed && (number % EPOCH_BLOCKS > 0 || logIndex > 0)) return
     if (out.length > PAUSED_BYTES_MAX || turn?.isOver() !== true) return
     const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
     throw new ScanPaused(progress satisfies ScanProgress, out.length)
@@ -149,7 +149,7 @@ function writeMatching(
   let unread = begin
   const scanTo = (last: number): void => {
     const range = { from: unread, to: last, firstIndex: resumed?.logIndex ?? 0 }
-    if (unread <= last) visitCandidates(filter, range, { snapshot, pace, onBlock }, visit)
+    if (unread <= last) visitCandidates(filter, range, { storeView, pace, onBlock }, visit)
     writer.endBlock(cache)
     unread = last + 1
   }
@@ -175,14 +175,14 @@ export function visitCandidates(
   filter: LogFilter,
   { from, to, firstIndex = 0 }: BlockRange & { readonly firstIndex?: number },
   {
-    snapshot,
+    storeView,
     pace,
     onBlock,
-  }: Pick<RpcContext, 'snapshot' | 'pace'> & { readonly onBlock?: (number: number) => void },
+  }: Pick<RpcContext, 'storeView' | 'pace'> & { readonly onBlock?: (number: number) => void },
   visit: (number: number, log: StoredLog) => boolean,
 ): boolean {
   const search = new LogSearch(filter, pace)
-  const indexedTo = search.isUnfiltered() ? from - 1 : Math.min(to, snapshot.indexed)
+  const indexedTo = search.isUnfiltered() ? from - 1 : Math.min(to, storeView.indexed)
   let shouldContinue = true
   let reached = from
   const take = (number: number, log: StoredLog): boolean => {
@@ -193,15 +193,15 @@ export function visitCandidates(
   for (const [first, last] of epochsOf(from, indexedTo)) {
     onBlock?.((reached = first))
     if (searched++ % PREFETCHED_EPOCHS === 1 && !hasCostlySearch(filter, { from, to }))
-      prefetchEpochs(search, { from: first, to: indexedTo }, snapshot)
-    snapshot.indexedLogs(search, { from: first, to: last }, take)
+      prefetchEpochs(search, { from: first, to: indexedTo }, storeView)
+    storeView.indexedLogs(search, { from: first, to: last }, take)
     if (!shouldContinue) return false
     pace()
   }
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
     onBlock?.((reached = number))
-    if (search.isUnfiltered() || mayHaveMatch(filter, snapshot, number))
-      snapshot.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
+    if (search.isUnfiltered() || mayHaveMatch(filter, storeView, number))
+      storeView.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
     if (!shouldContinue) return false
     pace()
   }
@@ -209,23 +209,23 @@ export function visitCandidates(
 }
 
 /** Loads the index and the first candidate of each of a range's first epochs. */
-function prefetchEpochs(search: LogSearch, range: BlockRange, snapshot: RpcContext['snapshot']): void {
+function prefetchEpochs(search: LogSearch, range: BlockRange, storeView: RpcContext['storeView']): void {
   const epochs = [
     ...epochsOf(range.from, Math.min(range.to, range.from + PREFETCHED_EPOCHS * EPOCH_BLOCKS - 1)),
   ]
-  if (!snapshot.pageCache.isWorthSampling(epochs.length)) return
-  snapshot.pageCache.prefetch(epochs, ([from, to]) =>
-    snapshot.indexedLogs(search, { from, to }, (number, log) => {
-      snapshot.logContext(number)?.transactionHash(log.transactionIndex)
+  if (!storeView.pageCache.isWorthSampling(epochs.length)) return
+  storeView.pageCache.prefetch(epochs, ([from, to]) =>
+    storeView.indexedLogs(search, { from, to }, (number, log) => {
+      storeView.logContext(number)?.transactionHash(log.transactionIndex)
       return false
     }),
   )
 }
 
 /** Consults a block's bloom, unless the block is opaque: that the bloom covers every log is a rule (EIP-7668). */
-function mayHaveMatch(filter: LogFilter, snapshot: RpcContext['snapshot'], number: number): boolean {
-  const { logsBloom, hasUnknownFields } = headerAt({ snapshot }, number)
-  return mayMatch(filter, logsBloom) || hasUnknownFields === true || snapshot.isWithoutRules(number)
+function mayHaveMatch(filter: LogFilter, storeView: RpcContext['storeView'], number: number): boolean {
+  const { logsBloom, hasUnknownFields } = headerAt({ storeView }, number)
+  return mayMatch(filter, logsBloom) || hasUnknownFields === true || storeView.isWithoutRules(number)
 }
 
 function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
@@ -251,7 +251,7 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   // A later turn or page does not need the blocks that it has passed, which may have been pruned since.
   const reached = (context.turn?.resumed ?? context.paging?.from) as LogCursor | undefined
   const from =
-    reached !== undefined && reached.number >= context.snapshot.chainFrom
+    reached !== undefined && reached.number >= context.storeView.chainFrom
       ? lowest
       : findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
@@ -285,11 +285,11 @@ function isLatest(selector: BlockSelector): boolean {
  *
  * @throws RpcFailure if `safe` or `finalized` is not set yet; the message differs from that of other methods
  */
-function height(selector: NumberSelector, { head, snapshot }: RpcContext): number {
+function height(selector: NumberSelector, { head, storeView }: RpcContext): number {
   if (selector.kind === 'number') return selector.number
   switch (selector.tag) {
     case 'earliest':
-      return earliestNumber(snapshot)
+      return earliestNumber(storeView)
     case 'safe':
     case 'finalized': {
       const { number } = head[selector.tag]
@@ -320,7 +320,7 @@ function createLogWriter(
     resumed,
   }: ReadOptions & { readonly range: BlockRange; readonly resumed: ScanProgress | undefined },
 ) {
-  const { snapshot, pace, settings } = context
+  const { storeView, pace, settings } = context
   const isLaterPage = written !== undefined && written.count > 0
   const logsMax = range.from === range.to || isLaterPage ? 0 : settings.logsMax
   const bytesMax = written === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
@@ -333,7 +333,7 @@ function createLogWriter(
 
   const write = (number: number, log: StoredLog): void => {
     if (block?.number !== number) {
-      block = snapshot.logContext(number)
+      block = storeView.logContext(number)
       assertStored(block !== undefined, 'the block of a log is stored')
       shared = createLogContext(block)
       start = { at: out.length + (count > 0 ? JSON_TEXT.comma.length : 0), count }

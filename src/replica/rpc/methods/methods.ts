@@ -19,7 +19,7 @@ import { createNearestRulesCall } from './nearest-rules.ts'
 import { createSimulate } from './simulate.ts'
 import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { END_KEY } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
 import { createCallRunner } from '#ethereum/evm/call/call.ts'
 import { parityMethods } from './parity-methods.ts'
@@ -60,7 +60,7 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
       return toHex(keccak256(bytes))
     },
     net_version: withoutParams(
-      ({ config, snapshot }) => snapshot.identity().networkId ?? String(config.chainId),
+      ({ config, storeView }) => storeView.identity().networkId ?? String(config.chainId),
     ),
     net_listening: withoutParams(() => true),
     net_peerCount: withoutParams(() => {
@@ -118,17 +118,18 @@ function withoutParams(compute: (context: RpcContext) => Json): Handler {
  * eth_capabilities: reports the blocks for which this replica has each kind of data. A gateway adds what the
  * nodes have.
  */
-function capabilities({ head, snapshot }: RpcContext): never {
+function capabilities({ head, storeView }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
-  const chain = from(Math.min(snapshot.chainFrom, head.head.number))
-  const proofsFrom = snapshot.proofsFrom()
-  const hasAllState = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined || isSynced(snapshot)
+  const chain = from(Math.min(storeView.chainFrom, head.head.number))
+  const proofsFrom = storeView.proofsFrom()
+  const hasAllState =
+    !storeView.hasPartialState || storeView.baseMarker() !== undefined || isSynced(storeView)
   throw new ForwardRequired({
     reason: 'client_only',
     result: {
       head: { number: quantityText(head.head.number), hash: head.head.hash },
       state:
-        hasAllState && isTrusted(snapshot.repairMarker()) ? from(snapshot.historyFrom) : { disabled: true },
+        hasAllState && isTrusted(storeView.repairMarker()) ? from(storeView.historyFrom) : { disabled: true },
       tx: chain,
       logs: chain,
       receipts: chain,
@@ -138,8 +139,8 @@ function capabilities({ head, snapshot }: RpcContext): never {
   })
 }
 
-function isSynced(snapshot: Snapshot): boolean {
-  const marker = snapshot.stateSyncMarker()
+function isSynced(storeView: StoreView): boolean {
+  const marker = storeView.stateSyncMarker()
   return marker !== undefined && equalBytes(marker.next, END_KEY)
 }
 

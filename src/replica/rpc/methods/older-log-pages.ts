@@ -42,8 +42,8 @@ export function olderLogPage(
   context: RpcContext,
   { filter, after, from, end, limit, bytesMax, blocksMax }: OlderPage,
 ): Json {
-  const { snapshot, head } = context
-  const message = `this replica has logs only from block ${snapshot.chainFrom}, and no node has served older ones: use eth_getLogs`
+  const { storeView, head } = context
+  const message = `this replica has logs only from block ${storeView.chainFrom}, and no node has served older ones: use eth_getLogs`
   const unavailable = () =>
     new ForwardRequired({ reason: 'old_block', error: { code: CODE.pruned, message } })
   context.offloadNow?.()
@@ -62,7 +62,7 @@ export function olderLogPage(
   const { address, topics } = rawFilter(filter)
   // Without an address, a filter may match hundreds of logs in each block.
   for (const blocks of PAGE_BLOCKS.slice([address ?? []].flat().length > 0 ? 0 : 1)) {
-    const to = Math.min(end, snapshot.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
+    const to = Math.min(end, storeView.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
     const last = blockAt(to)
     const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }
     const [found] = client.results(['eth_getLogs', [{ address, topics, ...range }]])

@@ -30,7 +30,7 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
 import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-execution.ts'
 import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import {
   CANCELLED_BYTES,
   type ComputeJob,
@@ -169,8 +169,8 @@ function slowStore() {
     /** Opens the store. Reads of state count too, because a cache could hide that they are repeated. */
     open(): Store {
       const opened = openStore(slowly, { compress: stored, trie: true })
-      const snapshot: Store['snapshot'] = () => {
-        const own = opened.snapshot()
+      const view: Store['view'] = () => {
+        const own = opened.view()
         const stateAt = (number: number): StateView => {
           const view = own.stateAt(number)
           const [code, blockHash] = [view.code.bind(view), view.blockHash.bind(view)]
@@ -178,7 +178,7 @@ function slowStore() {
         }
         return { ...own, stateAt }
       }
-      return { ...opened, snapshot }
+      return { ...opened, view }
     },
     rowsRead: () => rows,
     config: builder.genesis.config,
@@ -198,7 +198,7 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
   store.commit(() => {}) // so that no read is cached
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
-  sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence))
+  sharedStatus.setSequence(withView(store, ({ sequence }) => sequence))
   const deps = { sharedStatus, config, clock, log: silent, meter: createMeterRegistry() }
   const queue = createComputeQueue(OPTIONS, deps)
   const [queueEnd, workerEnd] = mailboxPair<ComputeJob, ComputeJobResult>()
@@ -228,13 +228,13 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
   })
   // Each thread loads the newest blocks' changes at its first read.
   for (const each of [store, workerStore])
-    inSnapshot(each, (at) =>
+    withView(each, (at) =>
       at.stateAt(at.heads.head.number).account(ADDRESSES[0] as Uint8Array, new Uint8Array(72)),
     )
   const before = rowsRead()
   const { signal } = new AbortController()
   const response = await onRpcThread(() => handler.handle(utf8(JSON.stringify(body)), { signal }))
-  handler.releaseIdleSnapshot()
+  handler.releaseIdleView()
   assert.ok('items' in response)
   const texts = response.items.map((item) =>
     'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind,
@@ -267,7 +267,7 @@ for (const [method, cases] of Object.entries({ ...HEAVY, ...OTHERS }))
 
 test('a single-key read is offloaded if it may search a long state history', async () => {
   const store = open()
-  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), seeksAt: () => SEEKS_MAX + 1 }) }
+  const archive = { ...store, view: () => ({ ...store.view(), seeksAt: () => SEEKS_MAX + 1 }) }
   const body = batchOf('eth_getBalance', [who, old])
   assert.equal((await measure(body, 'two')).offloaded, 0)
   assert.equal((await measure(body, 'two', archive)).offloaded, 1)
@@ -276,7 +276,7 @@ test('a single-key read is offloaded if it may search a long state history', asy
 test('a call that needs a missing trie is forwarded from the RPC thread, regardless of history length', async () => {
   const store = open()
   const noTrie = { seeksAt: () => SEEKS_MAX + 1, proofsAt: () => undefined, trieRows: () => undefined }
-  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), ...noTrie }) }
+  const archive = { ...store, view: () => ({ ...store.view(), ...noTrie }) }
   const body = [
     ...batchOf('eth_getProof', [who, [], old]),
     ...batchOf('eth_simulateV1', [{ blockStateCalls: [{}] }, old]),

@@ -75,7 +75,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   if (filter.where.kind === 'block')
     throw invalidArgument(0, 'paging requires a block range, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where
-  const { snapshot, head } = context
+  const { storeView, head } = context
   const [given] = params as [object]
   // A tag as the start of the range applies only to the first page.
   const lowest = after === undefined || first.kind === 'number' ? numberAt(context, first) : 0
@@ -85,7 +85,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const blocksMax = pageBlocksMax(context)
   // A store has the hash of its first block, but not its logs.
   const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
-  if (unread < snapshot.chainFrom && after?.isRemoved !== true) {
+  if (unread < storeView.chainFrom && after?.isRemoved !== true) {
     const page = olderLogPage(context, {
       filter: given,
       after,
@@ -101,7 +101,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
     context.offloadNow?.()
   const { segments, reached } = after ? pathToCanonical(context, after, given) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
-  if (Math.min(from, unread) < snapshot.chainFrom) throw unknownCursor(head.finalized)
+  if (Math.min(from, unread) < storeView.chainFrom) throw unknownCursor(head.finalized)
   const to = Math.min(Math.max(from - 1, Math.min(end, from + blocksMax - 1)), head.head.number)
   return encodedJson((out) => {
     out.text('{"logs":[')
@@ -112,7 +112,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       highest,
       context,
     })
-    const hash = snapshot.hashAt(to) ?? headerAt(context, to).hash
+    const hash = storeView.hashAt(to) ?? headerAt(context, to).hash
     const next = full ?? cursorAt({ position: head.position, head: { number: to, hash } })
     out.text(`],"cursor":"${cursorText(next)}","more":${full !== undefined || to < end}}`)
   })
@@ -184,7 +184,7 @@ function writeSegments(
   { filter, limit, lowest, highest, context }: Page,
 ): Cursor | undefined {
   const { pace, head } = context
-  const { chainFrom } = context.snapshot // pruning may move it during the scan
+  const { chainFrom } = context.storeView // pruning may move it during the scan
   let count = 0
   for (const segment of segments) {
     const { chain, afterIndex = -1, removal } = segment
@@ -209,15 +209,15 @@ function writeSegments(
           ),
         )
       else {
-        const { snapshot } = part
+        const { storeView } = part
         let block: LogContext | undefined
         let shared: ReturnType<typeof createLogContext> | undefined
-        visitCandidates(filter, part, { snapshot, pace }, (number, log) => {
+        visitCandidates(filter, part, { storeView, pace }, (number, log) => {
           pace()
           const { transactionIndex, logIndex } = log
           if (!matches(filter, log)) return true
           return add(number, logIndex, () => {
-            if (block?.number !== number) [block, shared] = [snapshot.logContext(number), undefined]
+            if (block?.number !== number) [block, shared] = [storeView.logContext(number), undefined]
             const transactionHash = block?.transactionHash(transactionIndex)
             assertStored(
               block !== undefined && transactionHash !== undefined,

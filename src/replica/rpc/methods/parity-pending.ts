@@ -117,13 +117,13 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
  * first transaction of any pending block that reads a key sees the value that it has in the parent.
  */
 function parentState(
-  { snapshot, settings, head: { head } }: RpcContext,
+  { storeView, settings, head: { head } }: RpcContext,
   client: ClientCalls,
   { transactions }: ReplayedBlock,
   calls: readonly RawCall[],
 ): StateView {
-  requireTrustedState(snapshot)
-  if (!snapshot.hasPartialState) return snapshot.stateAt(head.number)
+  requireTrustedState(storeView)
+  if (!storeView.hasPartialState) return storeView.stateAt(head.number)
   const withCode: unknown[] = []
   const withoutCode = client
     .results(...prestateCalls(calls, head.hash, settings))
@@ -135,7 +135,7 @@ function parentState(
     withCode.push(...jsonList(traces, 'prestates').map((trace) => jsonObject(trace, 'a trace')['result']))
   }
   const hashAt = (number: number) => {
-    const stored = snapshot.hashAt(number)
+    const stored = storeView.hashAt(number)
     const older = stored
       ? undefined
       : client.peek(['eth_getBlockByNumber', [`0x${number.toString(16)}`, false]])

@@ -28,7 +28,7 @@ export function* portableCall(
   { view, header }: { readonly view: StateView; readonly header: Header },
   context: RpcContext,
 ): Steps<PortableResult> {
-  const { evidence, settings, snapshot, isSliceOver, client } = context
+  const { evidence, settings, storeView, isSliceOver, callerKey } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
   if (request.hasOverrides) throw withReason('call_request', header)
   const block = evidence.blockAt(header)
@@ -36,7 +36,7 @@ export function* portableCall(
   const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
   const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
   const run = yield* runGuarded(request, block, limits)
-  snapshot.pageCache.endIfMissed() // a run on guessed values is no evidence
+  storeView.pageCache.endIfMissed() // a run on guessed values is no evidence
   if ('reason' in run) throw withReason(run.reason, header)
   if (run.kind === 'missing') throw missingState(context)
   const unknown = evidence.unknown(block.profile, factsOf(run))
@@ -45,17 +45,17 @@ export function* portableCall(
     // One caller's calls that confirm nothing must not delay the same facts for others.
     if (
       evidence.mayRequest(
-        `${client} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`,
+        `${callerKey} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`,
       )
     ) {
       const checks = yield* checksFor(run, new Set(unknown), { block, context: limits })
-      snapshot.pageCache.endIfMissed()
-      evidence.check(block, checks, client)
+      storeView.pageCache.endIfMissed()
+      evidence.check(block, checks, callerKey)
     }
     throw withReason('call_unconfirmed', header)
   }
   if (evidence.takesSample(header.number > context.head.head.number - RECENT_BLOCKS))
-    evidence.check(block, [sampleOf(run, block)], client)
+    evidence.check(block, [sampleOf(run, block)], callerKey)
   const { kind, output } = run.outcome
   const data = toHex(output)
   return new PortableResult(

@@ -35,7 +35,7 @@ export const proofMethods = {
     )
     const keys = proofKeys(texts)
     const { view, header } = viewAndHeaderAt(context, where)
-    const proofs = context.snapshot.proofsAt(header.number, context.pace)
+    const proofs = context.storeView.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
     const record = new Uint8Array(ACCOUNT_BYTES)
     // An imported trie may be complete before the snapshot's chunks have arrived.

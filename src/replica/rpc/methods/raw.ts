@@ -28,9 +28,9 @@ export const rawMethods = {
   debug_getRawBlock: (params, context) => {
     const number = numberOf('block', context, ...readParams(params, SELECTOR))
     if (number === undefined) return '0x'
-    requireWithdrawals(context.snapshot.annex(number))
+    requireWithdrawals(context.storeView.annex(number))
     offloadLargeBlock(context, number)
-    const block = context.snapshot.block(number)
+    const block = context.storeView.block(number)
     return block === undefined ? '0x' : toHex(encodeBlock(block))
   },
   debug_getRawReceipts: (params, context) => {
@@ -50,9 +50,9 @@ export const rawMethods = {
 } satisfies Handlers
 
 /** Reads a block's receipts. Those of an unknown layout are stored with the body. */
-function receiptsOf({ snapshot, pace }: RpcContext, number: number): readonly Receipt[] | undefined {
-  const receipts = snapshot.receipts(number, pace)
-  const annexes = snapshot.annex(number)?.hasUnknownParts ? snapshot.rawBlock(number)?.annexes : undefined
+function receiptsOf({ storeView, pace }: RpcContext, number: number): readonly Receipt[] | undefined {
+  const receipts = storeView.receipts(number, pace)
+  const annexes = storeView.annex(number)?.hasUnknownParts ? storeView.rawBlock(number)?.annexes : undefined
   return annexes
     ? receipts?.map((receipt, i) => withRawReceipt(receipt, decodeTransactionAnnex(annexes[i])))
     : receipts

@@ -77,12 +77,12 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   )
     throw new UnsupportedInput(NO_CLIENT)
   const pace = evmPace(context)
-  const trie = context.snapshot.trieRows(header.number, pace)
+  const trie = context.storeView.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
   context.offloadNow?.() // a block session cannot be suspended
   const { config, gasMax } = context
   const simulated = simulate(request, {
-    base: { header, view, trie, endIfGuessed: () => context.snapshot.pageCache.endIfMissed() },
+    base: { header, view, trie, endIfGuessed: () => context.storeView.pageCache.endIfMissed() },
     config,
     blocksMax: rpcLimits.simulatedBlocksMax.value,
     gasMax,

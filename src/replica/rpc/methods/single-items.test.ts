@@ -132,7 +132,7 @@ function openBlock(length: number) {
     store.commit(() => {}) // so that no state is cached
     rows = 0
     const response = await send()
-    handler.releaseIdleSnapshot()
+    handler.releaseIdleView()
     assert.deepEqual(response, first)
     assert.ok('items' in response)
     assert.match(responseText(response) ?? '', /^\{"jsonrpc":"2.0","id":1,"result":(?!null|\[\]|"0x")/)

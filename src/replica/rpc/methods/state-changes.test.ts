@@ -87,11 +87,11 @@ function rig({ isPartial = false, blockReadMs = 0 } = {}) {
     isPartial ? { header: genesis.header, hashesBelow: new Uint8Array() } : genesis,
   )
   const clock = createVirtualClock()
-  const snapshot = () => {
-    const taken = store.snapshot()
+  const view = () => {
+    const taken = store.view()
     return { ...taken, changedBy: (n: number) => (clock.pause(blockReadMs), taken.changedBy(n)) }
   }
-  const handle = handlerOn({ ...store, snapshot }, undefined, clock)
+  const handle = handlerOn({ ...store, view }, undefined, clock)
   const chain: Frame[] = []
   const deltas = new Map<string, readonly Frame['delta'][]>([[genesis.header.hash, []]])
   const stateAt = (hash: string): MapState => {

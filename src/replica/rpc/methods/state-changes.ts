@@ -36,7 +36,7 @@ import {
   type StateMatcher,
   type StatePage,
 } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import {
   ForwardRequired,
@@ -70,14 +70,14 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   if (limit < 1 || limit > PAGE_LENGTH_MAX)
     throw invalidArgument(2, `limit must be between 1 and ${PAGE_LENGTH_MAX} events`)
   checkStateFilter(filter, context.settings.logQueryLimit)
-  const { snapshot, head } = context
+  const { storeView, head } = context
   const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
   const end = Math.min(numberAt(context, to), head.head.number)
   // The page's cursor names the block before `first` if it has no event, and a tag must include that block.
   const firstMax = Math.min(end + 1, to.kind === 'number' ? to.number : Infinity)
   if (cursor === undefined && first > firstMax)
     throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
-  requireTrustedState(snapshot)
+  requireTrustedState(storeView)
   if (first < oldestStored(context)) throw unavailable(first, context)
   if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
 
@@ -92,12 +92,12 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   for (let [listed, scanned] = [0, 0]; at < last && scanned < SCANNED_KEYS_MAX; at++) {
     const number = at + 1
     if (changes.length > 0 && context.nowMs() >= endsMs) break
-    if (!isExact(snapshot, number)) {
+    if (!isExact(storeView, number)) {
       if (changes.length > 0) break
       throw unavailable(number, context)
     }
     offloadLargeBlock(context, number)
-    const stored = snapshot.changedBy(number)
+    const stored = storeView.changedBy(number)
     const changed = yield* selectKeys(stored, matcher.hashed, context)
     scanned += stored.keys.length
     listed += changed.keys.length
@@ -134,33 +134,33 @@ function* reorgEvent({ block, to }: Cursor, matcher: StateMatcher, context: RpcC
   for (; hash !== hashAt(context, number); number--) {
     if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
     // The cursor's block has been served, even if the head is now below it.
-    const snapshot =
-      number < block.number && context.snapshot.hashAt(number) === hash
-        ? context.snapshot
+    const storeView =
+      number < block.number && context.storeView.hashAt(number) === hash
+        ? context.storeView
         : sideBlock({ number, hash }, block, context)
-    if (snapshot === undefined) throw unknownBlock(block, context)
-    if (number < oldestStored(context) || !isExact(snapshot, number)) throw unavailable(number, context)
-    const changed = yield* selectKeys(snapshot.changedBy(number), matcher.hashed, context)
+    if (storeView === undefined) throw unknownBlock(block, context)
+    if (number < oldestStored(context) || !isExact(storeView, number)) throw unavailable(number, context)
+    const changed = yield* selectKeys(storeView.changedBy(number), matcher.hashed, context)
     for (const key of changed.keys) {
       if (context.isSliceOver?.()) yield
       context.pace()
       addKey(keys, toHex(key.tagged), key)
-      before.set(toHex(key.tagged), snapshot.valueAt(number - 1, key.tagged))
+      before.set(toHex(key.tagged), storeView.valueAt(number - 1, key.tagged))
     }
     for (const account of changed.cleared) addKey(invalidated, account.account, account)
     checkSize(keys.size, `the reorg of block ${block.number}`)
-    hash = headerAt({ snapshot }, number).parentHash
+    hash = headerAt({ storeView }, number).parentHash
   }
-  if (context.snapshot.header(number) === undefined) throw unavailable(number, context)
-  const valueAt: Snapshot['valueAt'] = (at, key) =>
-    context.snapshot.valueAt(at, key) ?? before.get(toHex(key))
+  if (context.storeView.header(number) === undefined) throw unavailable(number, context)
+  const valueAt: StoreView['valueAt'] = (at, key) =>
+    context.storeView.valueAt(at, key) ?? before.get(toHex(key))
   const restored = [...keys.values()].filter(
     ({ account, slot }) => slot === undefined || !invalidated.has(account),
   )
   const changed = { keys: restored, cleared: [...invalidated.values()] }
   const { clearedStorage, hashedClearedStorage, ...values } = yield* valuesAt(number, changed, {
     ...context,
-    snapshot: { ...context.snapshot, valueAt },
+    storeView: { ...context.storeView, valueAt },
   })
   const delta = {
     ...values,
@@ -181,19 +181,19 @@ function eventAt(number: number, delta: StateDelta, context: RpcContext): StateC
 }
 
 /** Returns the hash of a served block. A store that began at a snapshot knows its first one only as a parent. */
-function hashAt({ snapshot, head }: RpcContext, number: number): BlockHash | undefined {
+function hashAt({ storeView, head }: RpcContext, number: number): BlockHash | undefined {
   if (number >= head.head.number) return number === head.head.number ? head.head.hash : undefined
-  return snapshot.hashAt(number) ?? snapshot.header(number + 1)?.parentHash
+  return storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash
 }
 
 /** The frames that heal a gap carry the changes of other blocks. */
-function isExact(snapshot: Snapshot, number: number): boolean {
-  return !snapshot.isInGap(number) && !snapshot.isInGap(number - 1)
+function isExact(storeView: StoreView, number: number): boolean {
+  return !storeView.isInGap(number) && !storeView.isInGap(number - 1)
 }
 
 /** Returns the oldest block whose changes are stored, which may be the next one. */
-function oldestStored({ snapshot }: RpcContext): number {
-  return Math.max(snapshot.historyFrom + 1, snapshot.chainFrom)
+function oldestStored({ storeView }: RpcContext): number {
+  return Math.max(storeView.historyFrom + 1, storeView.chainFrom)
 }
 
 function checkSize(keys: number, subject: string): void {
@@ -217,7 +217,7 @@ function unavailable(number: number, context: RpcContext): Error {
 
 function nextExact(from: number, context: RpcContext): number {
   let number = Math.max(from, oldestStored(context))
-  for (; number <= context.head.head.number && !isExact(context.snapshot, number); number++) context.pace()
+  for (; number <= context.head.head.number && !isExact(context.storeView, number); number++) context.pace()
   return number
 }
 

@@ -109,11 +109,11 @@ function codeText(code: Uint8Array): EncodedResult {
   return new EncodedResult(jsonBytes((out) => void out.hex(code)))
 }
 
-function codeOf(view: StateView, record: Uint8Array, { snapshot }: RpcContext): Uint8Array {
+function codeOf(view: StateView, record: Uint8Array, { storeView }: RpcContext): Uint8Array {
   const hash = record.subarray(40, 72)
   if (hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH) return NO_CODE
   const code = view.code(hash)
-  if (code === undefined && snapshot.hasPartialState) throw notSynced()
+  if (code === undefined && storeView.hasPartialState) throw notSynced()
   if (code === undefined) throw new Fault('store/damaged', `the code ${toHex(hash)} is not in the store`)
   return code
 }

@@ -41,15 +41,15 @@ export function storageRange(params: unknown, context: RpcContext): Json {
   const [account, start, limit, selector] = readParams(params, ...SHAPE)
   if (limit < 1 || limit > SLOTS_MAX)
     throw invalidArgument(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
-  const { snapshot, pace } = context
-  if (snapshot.hasPartialState)
+  const { storeView, pace } = context
+  if (storeView.hasPartialState)
     throw failed(
       'server',
       'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
   const { view, header } = viewAndHeaderAt(context, selector)
   const hash = keccak256(account)
-  if (snapshot.hasHashOnlySlots(hash, header.number))
+  if (storeView.hasHashOnlySlots(hash, header.number))
     throw failed(
       'server',
       'some storage keys of this account are known only by their hashes: read known slots with eth_getStorageValues',
@@ -78,11 +78,11 @@ export function storageRange(params: unknown, context: RpcContext): Json {
 function* keysFrom(
   first: Uint8Array,
   count: number,
-  { snapshot }: RpcContext,
+  { storeView }: RpcContext,
 ): Generator<Uint8Array, undefined> {
   const range = slotsOf(first, Math.max(count, BATCH_KEYS_MIN) + 1)
   for (let from: Uint8Array | undefined = first; from !== undefined; ) {
-    const keys = snapshot.plainSlots({ ...range, from })
+    const keys = storeView.plainSlots({ ...range, from })
     from = keys.length === range.count ? keys.pop() : undefined
     for (const key of keys) yield key.subarray(32)
   }

@@ -74,10 +74,10 @@ export function traceMethods() {
     },
     debug_traceTransaction: (params, context) => {
       const [hash, config] = readParams(params, required(hash32), CONFIG)
-      const { snapshot, head } = context
-      const found = snapshot.transaction(hash)
+      const { storeView, head } = context
+      const found = storeView.transaction(hash)
       if (found === undefined || found.number > head.head.number) {
-        if (snapshot.chainFrom > 0) throw prunedHistory(context)
+        if (storeView.chainFrom > 0) throw prunedHistory(context)
         throw failed('server', 'transaction not found')
       }
       const range = { ...tracing(config), first: found.index, last: found.index, around: unwrapped }

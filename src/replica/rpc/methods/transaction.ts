@@ -47,15 +47,15 @@ export const transactionMethods = {
     if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
     // Every stored block has its receipts, so this one does not exist unless it predates the oldest stored
     // block.
-    if (context.snapshot.chainFrom > 0) throw prunedHistory(context)
+    if (context.storeView.chainFrom > 0) throw prunedHistory(context)
     return null
   },
-  drover_transactionStatus: (params, { snapshot, head }) => {
+  drover_transactionStatus: (params, { storeView, head }) => {
     const [hash] = readParams(params, TRANSACTION)
-    const { number = Infinity } = snapshot.transaction(hash) ?? {}
+    const { number = Infinity } = storeView.transaction(hash) ?? {}
     if (number > head.head.number)
       throw new ForwardRequired({ reason: 'unknown_transaction', error: NO_CLIENT })
-    const block = { blockNumber: quantityText(number), blockHash: headerAt({ snapshot }, number).hash }
+    const block = { blockNumber: quantityText(number), blockHash: headerAt({ storeView }, number).hash }
     return { status: 'included', ...block, finalized: number <= head.finalized.number }
   },
   eth_getTransactionByBlockHashAndIndex: byBlockAndIndex(HASH, transactionResult, null),
@@ -74,14 +74,14 @@ export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
 }
 
 /** Forwards a lookup. A store that has pruned blocks must not deny a transaction that it used to serve. */
-function unknownTransaction({ snapshot }: RpcContext, result: Json): ForwardRequired {
-  const fallback = snapshot.prunedBelow > 0 ? { error: PRUNED_HISTORY } : { result }
+function unknownTransaction({ storeView }: RpcContext, result: Json): ForwardRequired {
+  const fallback = storeView.prunedBelow > 0 ? { error: PRUNED_HISTORY } : { result }
   return new ForwardRequired({ reason: 'unknown_transaction', ...fallback })
 }
 
 /** Finds a transaction by hash. Transactions above the served head count as absent. */
 function findTransaction(context: RpcContext, hash: Uint8Array): LoadedTransaction | undefined {
-  const location = context.snapshot.transaction(hash)
+  const location = context.storeView.transaction(hash)
   if (location === undefined || location.number > context.head.head.number) return undefined
   return transactionAt(context, location.number, location.index)
 }
@@ -108,7 +108,7 @@ function transactionResult(
   const blockFields = { ...block.transactionContext, extraOf: extraReader(context, number) }
   if (block.annex !== undefined) {
     // It need not be the hash of the bytes.
-    const hash = knownHash ?? (context.snapshot.logContext(number)?.transactionHash(index) as Uint8Array)
+    const hash = knownHash ?? (context.storeView.logContext(number)?.transactionHash(index) as Uint8Array)
     const write = opaqueTransactionWriter(blockFields, block.annex)
     return new EncodedResult(jsonBytes((out) => write(out, { raw: bytes, hash, sender, index, annex })))
   }

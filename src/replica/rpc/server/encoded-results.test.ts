@@ -20,7 +20,7 @@ import {
   transactionJson,
 } from '#ethereum/rpc/encode/encode.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -88,12 +88,12 @@ function replica(cacheBytes: number) {
       body: utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params })),
       signal: new AbortController().signal,
     })
-  const look = <T>(read: (snapshot: Snapshot) => T): T => {
-    const snapshot = store.snapshot()
+  const look = <T>(read: (storeView: StoreView) => T): T => {
+    const storeView = store.view()
     try {
-      return read(snapshot)
+      return read(storeView)
     } finally {
-      snapshot.release()
+      storeView.release()
     }
   }
   return { request, chain, look, meter, post, store }
@@ -109,8 +109,8 @@ for (const cacheBytes of [0, 10_000_000]) {
     const frame = chain.next({ ...BUSY, parent: chain.genesis, ommers: [ommer] })
     store.commit((writer) => writer.apply(frame))
     const { header, transactions, senders } = frame.block
-    const block = look((snapshot) => snapshot.block(1))
-    const receipts = look((snapshot) => snapshot.receipts(1))
+    const block = look((storeView) => storeView.block(1))
+    const receipts = look((storeView) => storeView.receipts(1))
     assert.ok(block !== undefined && receipts !== undefined)
     const receiptJsons = transactions.map((transaction, index) =>
       receiptJson({
@@ -170,7 +170,7 @@ test('after a reorg, a number resolves to the new block and the old block is unk
     writer.undo()
     writer.apply(other)
   })
-  const block = look((snapshot) => snapshot.block(1))
+  const block = look((storeView) => storeView.block(1))
   assert.ok(block !== undefined)
   const after = await request('eth_getBlockByNumber', '0x1', true)
   assert.equal(after, response(blockJson(block, 'full')))

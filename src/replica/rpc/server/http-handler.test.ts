@@ -24,7 +24,7 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
       },
       served: () => assert.fail('nobody asks'),
       settings: () => assert.fail('nobody asks'),
-      releaseIdleSnapshot: () => {},
+      releaseIdleView: () => {},
     },
     log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },
     notReadyReason: () => (isReady ? undefined : 'the disk is full'),

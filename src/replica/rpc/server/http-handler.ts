@@ -25,7 +25,7 @@ export interface ReplicaHttpDeps {
   readonly rpcHandler: RpcHandler
   readonly log: Logger
   /** Identifies the caller. If absent, all requests count as coming from one caller. */
-  readonly clientOf?: (request: HttpRequest) => CallerKey
+  readonly callerKeyOf?: (request: HttpRequest) => CallerKey
   /** Returns the deadline of a request that has waited at the gate for this long. If absent, there is none. */
   readonly deadlineOf?: (waitedMs?: number) => number
   /** Returns why the replica is not ready, or undefined if it is. */
@@ -40,7 +40,7 @@ export interface ReplicaHttpDeps {
 export function createReplicaHttpHandler({
   rpcHandler,
   log,
-  clientOf,
+  callerKeyOf,
   deadlineOf,
   notReadyReason,
   condition,
@@ -51,7 +51,7 @@ export function createReplicaHttpHandler({
   const contextOf = (request: HttpRequest, minBlock: number): RequestContext =>
     new HttpRequestContext(request, {
       minBlock,
-      client: clientOf?.(request),
+      callerKey: callerKeyOf?.(request),
       untilMs: deadlineOf?.(request.waitedMs),
     })
   const endpoints: Endpoints<HttpRequest> = {
@@ -89,15 +89,15 @@ function post(
 
 class HttpRequestContext implements RequestContext {
   readonly minBlock: number
-  readonly client: CallerKey
+  readonly callerKey: CallerKey
   readonly untilMs: number | undefined
   readonly #request: HttpRequest
 
   constructor(
     request: HttpRequest,
-    { minBlock, client, untilMs }: Pick<HttpRequestContext, 'minBlock' | 'client' | 'untilMs'>,
+    { minBlock, callerKey, untilMs }: Pick<HttpRequestContext, 'minBlock' | 'callerKey' | 'untilMs'>,
   ) {
-    this.client = client
+    this.callerKey = callerKey
     this.untilMs = untilMs
     this.#request = request
     this.minBlock = minBlock

@@ -6,7 +6,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { triePermille } from '#store/trie/trie-status.ts'
 import type { SyncProgress, ReplicaStatus } from '#cluster/link/codec/link.ts'
@@ -18,9 +18,9 @@ import { isTrusted } from '#store/base-state/repair-marker.ts'
 const INDEX_LAG_BLOCKS_MAX = 128
 
 export interface LinkStatusDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   readonly sharedStatus: SharedStatus
-  readonly served: (snapshot: Snapshot) => HeadContext
+  readonly served: (storeView: StoreView) => HeadContext
   /** Heads that were decided since the last status. */
   readonly decided: readonly HeadContext[]
   readonly clock: Pick<Clock, 'wallMs'>
@@ -29,7 +29,7 @@ export interface LinkStatusDeps {
   readonly isShort?: boolean
 }
 
-/** Reads the replica's current status from a store snapshot and the shared status. */
+/** Reads the replica's current status from a store view and the shared status. */
 export function linkStatus({
   store,
   sharedStatus,
@@ -39,15 +39,15 @@ export function linkStatus({
   settings,
   isShort = false,
 }: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
-  // Read before the snapshot, so that the snapshot may be ahead of the reported position but never behind.
+  // Read before the view, so that the view may be ahead of the reported position but never behind.
   const applied = sharedStatus.applied()
-  const snapshot = store.snapshot()
+  const storeView = store.view()
   try {
     const cover = sharedStatus.feedRetention()
-    const head = served(snapshot)
+    const head = served(storeView)
     const seconds = cover?.seconds
     const headAtMs = sharedStatus.headAtMs()
-    const copied = snapshot.stateSyncMarker()
+    const copied = storeView.stateSyncMarker()
     const [history, base] = [sharedStatus.backfillProgress(), sharedStatus.baseProgress()]
     const conditions = sharedStatus.conditions()
     // A progress bar would suggest that waiting helps.
@@ -57,21 +57,21 @@ export function linkStatus({
         ? stateSyncProgress(copied)
         : undefined
       : base && { what: 'state', ...base }
-    const repair = snapshot.repairMarker()
+    const repair = storeView.repairMarker()
     // A stale replica stays available to gateways, which send it requests only while it has the served head.
     const isServing = sharedStatus.isReady() && repair.verdict !== 'wrongRows'
-    const chainFrom = Math.max(snapshot.chainFrom, snapshot.hasPartialState ? snapshot.headersFrom + 1 : 0)
+    const chainFrom = Math.max(storeView.chainFrom, storeView.hasPartialState ? storeView.headersFrom + 1 : 0)
     return {
       kind: 'status',
-      phase: isServing && snapshot.catchingUpTo === undefined ? 'ready' : 'catchingUp',
+      phase: isServing && storeView.catchingUpTo === undefined ? 'ready' : 'catchingUp',
       applied,
       head,
       rollbacks: sharedStatus.rollbacks(),
       announcedNumber: sharedStatus.announcedNumber(),
-      verifiedNumber: snapshot.heads.verified.number,
-      historyFrom: snapshot.historyFrom,
+      verifiedNumber: storeView.heads.verified.number,
+      historyFrom: storeView.historyFrom,
       chainFrom,
-      backfilledFrom: snapshot.chainFrom < chainFrom ? snapshot.chainFrom : undefined,
+      backfilledFrom: storeView.chainFrom < chainFrom ? storeView.chainFrom : undefined,
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
@@ -79,12 +79,12 @@ export function linkStatus({
       passed: decided.filter(({ position }) => position < head.position),
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
-      hasPartialState: snapshot.hasPartialState,
+      hasPartialState: storeView.hasPartialState,
       syncProgress: [
         isTrusted(repair) || state?.permille !== 1_000 ? state : undefined,
-        trieProgress(snapshot, sharedStatus),
+        trieProgress(storeView, sharedStatus),
         history && { what: 'backfill', ...history },
-        indexProgress(snapshot, sharedStatus),
+        indexProgress(storeView, sharedStatus),
       ].filter((fill) => fill !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })
         .map(([name, value]) => `${name}=${typeof value === 'string' ? value : Number(value ?? 0)}`)
@@ -92,7 +92,7 @@ export function linkStatus({
       joinFrom: copied?.joinFrom || undefined,
     }
   } finally {
-    snapshot.release()
+    storeView.release()
   }
 }
 
@@ -101,8 +101,8 @@ function stateSyncProgress({ next, secondsLeft }: StateSyncMarker): SyncProgress
 }
 
 /** Reports the build of the store's trie. Gateways send calls that need a trie once it is complete. */
-function trieProgress(snapshot: Snapshot, sharedStatus: SharedStatus): SyncProgress | undefined {
-  const status = snapshot.trieStatus()
+function trieProgress(storeView: StoreView, sharedStatus: SharedStatus): SyncProgress | undefined {
+  const status = storeView.trieStatus()
   if (status.kind === 'none') return undefined
   return { what: 'trie', permille: triePermille(status), secondsLeft: sharedStatus.trieSecondsLeft() }
 }
@@ -112,7 +112,7 @@ function trieProgress(snapshot: Snapshot, sharedStatus: SharedStatus): SyncProgr
  * blocks are indexed as they are stored.
  */
 export function indexProgress(
-  { heads: { head }, indexed, chainFrom }: Pick<Snapshot, 'heads' | 'indexed' | 'chainFrom'>,
+  { heads: { head }, indexed, chainFrom }: Pick<StoreView, 'heads' | 'indexed' | 'chainFrom'>,
   sharedStatus: Pick<SharedStatus, 'indexUs'>,
 ): SyncProgress | undefined {
   const left = head.number - indexed

@@ -3,7 +3,7 @@
  * and link requests.
  *
  * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
- * requests are served from store snapshots, and the link reports every change to the gateways.
+ * requests are served from store views, and the link reports every change to the gateways.
  */
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
 import type { ChannelMailbox } from '#base/io/channel.ts'
@@ -107,7 +107,7 @@ export async function startRpcService(
     await orAborted(applier.opened, signal)
     if (signal.aborted) return
     store = deps.openStore()
-    scope.defer(() => rpcHandler.releaseIdleSnapshot())
+    scope.defer(() => rpcHandler.releaseIdleView())
     storeOpened.resolve()
     if (draining) return
     const port = await openLink(options, deps, { rpcHandler, store, applier })
@@ -119,7 +119,7 @@ export async function startRpcService(
     handle: createReplicaHttpHandler({
       rpcHandler,
       log: deps.log,
-      clientOf: gate.clientOf,
+      callerKeyOf: gate.callerKeyOf,
       deadlineOf,
       condition: sharedStatus.shownCondition,
       countRetry,
@@ -161,7 +161,7 @@ function readOnlyStore(requireStore: () => Store): Store {
     keepsTrie: () => requireStore().keepsTrie(),
     trieStatus: () => requireStore().trieStatus(),
     hasPartialState: () => requireStore().hasPartialState(),
-    snapshot: () => requireStore().snapshot(),
+    view: () => requireStore().view(),
     initialise: rejectWrites,
     commit: rejectWrites,
     bulk: rejectWrites,

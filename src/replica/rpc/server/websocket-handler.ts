@@ -35,7 +35,7 @@ export interface WebSocketHandlerDeps {
 export interface WebSocketHandler {
   readonly deps: SocketDeps
   /** Notifies subscriptions that the served head may have changed. */
-  onHeadChange(store: Pick<Store, 'snapshot'>, moves: readonly HeadMove[]): void
+  onHeadChange(store: Pick<Store, 'view'>, moves: readonly HeadMove[]): void
 }
 
 export function createWebSocketHandler(
@@ -46,35 +46,35 @@ export function createWebSocketHandler(
   const request = async (
     body: Uint8Array,
     signal: AbortSignal,
-    client?: CallerKey,
+    callerKey?: CallerKey,
     waitedMs?: number,
   ): Promise<RpcResponse | undefined> => {
     try {
-      const response = await rpcHandler.handle(body, { signal, client, untilMs: deadlineOf(waitedMs) })
+      const response = await rpcHandler.handle(body, { signal, callerKey, untilMs: deadlineOf(waitedMs) })
       return 'kind' in response ? undefined : response
     } catch (error) {
       if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
       return undefined
     }
   }
-  const response: BodyHandler = async (body, { signal, client, waitedMs }) => {
-    const responded = await request(body, signal, client, waitedMs)
+  const response: BodyHandler = async (body, { signal, callerKey, waitedMs }) => {
+    const responded = await request(body, signal, callerKey, waitedMs)
     if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: responseTexts(responded), free: responded.free }
   }
   const events = createChainEvents(
-    { request: (body, signal, client) => request(body, signal, client), clock, log, metrics },
+    { request: (body, signal, callerKey) => request(body, signal, callerKey), clock, log, metrics },
     scope,
   )
   return {
     deps: { handle: response, settings: rpcHandler.settings, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {
       for (const move of moves) events.addMove(move)
-      const snapshot = store.snapshot()
+      const storeView = store.view()
       try {
-        events.served(rpcHandler.served(snapshot))
+        events.served(rpcHandler.served(storeView))
       } finally {
-        snapshot.release()
+        storeView.release()
       }
     },
   }

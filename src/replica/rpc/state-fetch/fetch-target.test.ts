@@ -11,9 +11,9 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereu
 import { bigintTo, fromHex } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { type FetchedValue, openBaseStore } from '#store/base-state/base.ts'
-import { branchSnapshot } from '#store/branch-view.ts'
+import { branchView } from '#store/branch-view.ts'
 import { openStore } from '#store/open-store.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder, headerOf, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -45,7 +45,7 @@ const VIEWS = {
     stateOfCalls({ ...context, supplied: { kind: 'nothing', of: 'calls' } }, number, []),
   nextBlock(context, number) {
     if (number === context.head.head.number) return undefined
-    const replay = { block: { header: context.snapshot.header(number + 1) } }
+    const replay = { block: { header: context.storeView.header(number + 1) } }
     return stateOfBlock({ ...context, supplied: { kind: 'nothing', of: number + 1 } }, replay as never)
   },
 } satisfies Record<string, (context: RpcContext, number: number) => StateView | undefined>
@@ -69,13 +69,13 @@ function walk(seed: number, counts: Record<'right' | 'fetched' | 'onSideChains',
   let oldest = 0
 
   const record = (): void =>
-    inSnapshot(whole, ({ heads: { head }, stateAt }) => {
+    withView(whole, ({ heads: { head }, stateAt }) => {
       const values = KEYS.map((key) => read(stateAt(head.number), key))
       states.set(head.hash, values)
     })
   const block = (stores = [whole, partial]): void => {
-    const frame = inSnapshot(whole, (snapshot) => {
-      const [state, address] = [snapshot.stateAt(frames.length), pick(ADDRESSES)]
+    const frame = withView(whole, (storeView) => {
+      const [state, address] = [storeView.stateAt(frames.length), pick(ADDRESSES)]
       const isDeleted = state.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found && chance(0.2)
       const made = chain.next({
         parent: frames.at(-1) ?? chain.genesis,
@@ -105,16 +105,16 @@ function walk(seed: number, counts: Record<'right' | 'fetched' | 'onSideChains',
     partial.commit((writer) => writer.pruneHistory(oldest, 100))
   }
   const check = (): void =>
-    inSnapshot(partial, (canonical) => {
+    withView(partial, (canonical) => {
       const onSide = sideChain.length > 0 && chance(0.5)
-      const snapshot = onSide ? branchSnapshot(canonical, sideChain) : canonical
-      const last = snapshot.heads.head.number
-      if (snapshot.historyFrom > last) return
+      const storeView = onSide ? branchView(canonical, sideChain) : canonical
+      const last = storeView.heads.head.number
+      if (storeView.historyFrom > last) return
       if (onSide) counts.onSideChains++
       // The served head may be behind the store's.
       const head = onSide ? last : between(Math.max(oldest, last - 2), last)
       const [number, i] = [between(Math.max(oldest, head - 3), head), between(0, KEYS.length - 1)]
-      const expected = states.get(snapshot.hashAt(number) ?? '')?.[i]
+      const expected = states.get(storeView.hashAt(number) ?? '')?.[i]
       const where = `seed ${seed}, key ${i}, block ${number}`
       const missed = ({ first, block: at }: MissingKeys): void => {
         const fetched = states.get(at)?.[i] ?? assert.fail()
@@ -122,8 +122,8 @@ function walk(seed: number, counts: Record<'right' | 'fetched' | 'onSideChains',
         fetches.push(() => base.insert(first, [fetched]))
       }
       const context = {
-        snapshot,
-        head: { head: refOf(snapshot.header(head) ?? headerOf(chain.genesis)) },
+        storeView,
+        head: { head: refOf(storeView.header(head) ?? headerOf(chain.genesis)) },
         missed,
       }
       try {

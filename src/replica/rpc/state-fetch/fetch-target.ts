@@ -10,7 +10,7 @@ import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
 import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { MissingKey, MissingKeys } from './missing-keys.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
@@ -18,17 +18,17 @@ const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 const CODE_HASH_AT = 40
 
 interface View {
-  readonly snapshot: Snapshot
+  readonly storeView: StoreView
   readonly head: HeadContext
 }
 
 /** Describes a fetch at block `number`. Returns undefined if nothing can be fetched there. */
-export function fetchTarget({ snapshot }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
-  if (!snapshot.hasPartialState) return undefined
-  const base = snapshot.baseMarker()?.block ?? snapshot.first()
+export function fetchTarget({ storeView }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
+  if (!storeView.hasPartialState) return undefined
+  const base = storeView.baseMarker()?.block ?? storeView.first()
   // Fetched state is stored as that of the base's block, and outlives this store and its markers.
-  if (number < base.number || snapshot.isInGap(number)) return undefined
-  const header = snapshot.header(number)
+  if (number < base.number || storeView.isInGap(number)) return undefined
+  const header = storeView.header(number)
   assert(header !== undefined, 'a block whose state can be read has its header')
   // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(header.stateRoot, EMPTY_ROOT)) return undefined
@@ -37,19 +37,19 @@ export function fetchTarget({ snapshot }: View, number: number): Omit<MissingKey
 
 /** Returns the block at which to fetch a key that is missing at block `number`. */
 export function blockToFetch(view: View, number: number, key: MissingKey): number {
-  const { snapshot } = view
-  if (snapshot.isSideChain) return number
+  const { storeView } = view
+  if (storeView.isSideChain) return number
   const head = view.head.head.number
   const address = fromHex(key.address)
   switch (key.kind) {
     case 'account':
       return head
     case 'slot':
-      return snapshot.lastClearedAt > number && snapshot.isCleared(keccak256(address)) ? number : head
+      return storeView.lastClearedAt > number && storeView.isCleared(keccak256(address)) ? number : head
     case 'code': {
       const [before, now] = [number, head].map((at) => {
         const account = new Uint8Array(ACCOUNT_BYTES)
-        const lookup = snapshot.stateAt(at).account(address, account)
+        const lookup = storeView.stateAt(at).account(address, account)
         return lookup === Lookup.found ? toHex(account, CODE_HASH_AT) : lookup
       })
       return now === before || now === Lookup.missing ? head : number

@@ -126,7 +126,7 @@ export function createMasterClient(
     call: {
       readonly body: Uint8Array
       readonly deadlineMs: number
-      readonly client: CallerKey
+      readonly callerKey: CallerKey
       readonly awaitedMs: number
       readonly responseBytesMax: number
     },
@@ -147,7 +147,7 @@ export function createMasterClient(
       deadlineMs > 0
         ? await link?.request(
             { body: call.body, deadlineMs: Math.max(deadlineMs, call.awaitedMs) },
-            { signal: deps.signal, client: call.client },
+            { signal: deps.signal, callerKey: call.callerKey },
           )
         : undefined
     if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
@@ -178,7 +178,7 @@ export function createMasterClient(
     await Promise.all(masters.map(measure))
   }
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
-    const { client, onUnavailable, onLost, hasLostNode, traceFormat } = caller
+    const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat } = caller
     const heavy = isHeavy({ method, params })
     // Witnesses and prestates consist of long strings, which take less memory than objects.
     const responseBytesMax =
@@ -201,7 +201,11 @@ export function createMasterClient(
       if (heavy && hasLostNode?.()) break
       const awaitedMs =
         heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
-      const sent = await send(address, { body, deadlineMs, client, awaitedMs, responseBytesMax }, onStalled)
+      const sent = await send(
+        address,
+        { body, deadlineMs, callerKey, awaitedMs, responseBytesMax },
+        onStalled,
+      )
       const response = sent === 'lost' ? undefined : sent
       if (response !== undefined && responses.add(address, response)) {
         if (index !== first) preferred = index

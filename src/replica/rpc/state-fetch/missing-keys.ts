@@ -14,7 +14,7 @@ export interface MissingKeys {
   /** The state root of `block`. */
   readonly stateRoot: Uint8Array
   /** The caller whose call has missed them. */
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   readonly keys: readonly MissingKey[]
 }
 

@@ -3,7 +3,7 @@
  *
  * The call that missed the state does not wait: it is forwarded to a master's node, and the next
  * call that reads the same state is served locally. A value is stored only from a block at which its key was
- * missing. At a later block the key may have changed, and an older snapshot would then read the new value.
+ * missing. At a later block the key may have changed, and an older view would then read the new value.
  */
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
@@ -110,12 +110,12 @@ export function createStateFetcher({
       if (wanted === undefined) return
       waiting.delete(wanted.address)
       running++
-      void fetch(wanted, (method, params) => request(method, params, { client: wanted.client })).finally(
-        () => {
-          running--
-          next()
-        },
-      )
+      void fetch(wanted, (method, params) =>
+        request(method, params, { callerKey: wanted.callerKey }),
+      ).finally(() => {
+        running--
+        next()
+      })
     }
   }
   return {

@@ -79,7 +79,7 @@ export type SuppliedState = { readonly of?: Subject } & Resumable &
 /** The caller for whom a call to a node is made. */
 export interface FetchCaller {
   /** Its share of a master's permits is used. */
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   /** The deadline of its request. A heavy call is awaited until then, because it may go to no other node. */
   readonly untilMs?: number
   /** Called if a heavy call was sent, and got no response. */

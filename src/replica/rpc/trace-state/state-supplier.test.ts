@@ -31,7 +31,7 @@ function rig(responses: Readonly<Record<string, unknown>> = {}, isDiskLow = () =
   }
   const fetcher = createStateFetcher({ request, log: silent, kept: { add() {} }, base: { insert() {} } })
   const open = createStateSupplierFactory({ request, clock, fetcher, isDiskLow })
-  return { requested, clock, begin: (account: FetchAccount = { client: 1, fetches: 0 }) => open(account) }
+  return { requested, clock, begin: (account: FetchAccount = { callerKey: 1, fetches: 0 }) => open(account) }
 }
 
 test('concurrent traces of one block share one witness request', async () => {
@@ -100,7 +100,7 @@ test('the fetches of one call stay within its budget, and a round that exceeds i
     assert.equal(await begin()({ ...KEYS, cold: { ...KEYS.cold, keys } }, signal), undefined)
   assert.equal(await begin()(calls(1, max + 1), signal), undefined)
   assert.equal(requested.length, 0)
-  const account = { client: 1, fetches: 0 }
+  const account = { callerKey: 1, fetches: 0 }
   const supply = begin(account)
   assert.ok(await supply(calls(1, max), signal))
   assert.equal(await supply(calls(1, 1), signal), undefined)
@@ -111,9 +111,9 @@ test('the fetches of one call stay within its budget, and a round that exceeds i
 test('fetches name their caller, and end when a node is lost during one', async () => {
   const callers: unknown[] = []
   let isLost = false
-  const account = { client: 9, fetches: 0, onLost: () => void (isLost = true), hasLostNode: () => isLost }
+  const account = { callerKey: 9, fetches: 0, onLost: () => void (isLost = true), hasLostNode: () => isLost }
   const supply = createStateSupplierFactory({
-    request: async (_method, _params, options) => (callers.push(options?.client), options?.onLost?.()),
+    request: async (_method, _params, options) => (callers.push(options?.callerKey), options?.onLost?.()),
     clock: createVirtualClock(),
     fetcher: { store: () => true, fetch: async () => true },
   })(account)

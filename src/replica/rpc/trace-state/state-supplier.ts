@@ -73,7 +73,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
         account.onFetch?.(units)
         return deps.request(method, params, { ...options, ...account })
       }
-      await fetches.acquire({ caller: account.client })
+      await fetches.acquire({ caller: account.callerKey })
       try {
         // Always store proven state, so that the next attempt gets further.
         if (need.kind !== 'keep' && !isWanted()) return undefined

@@ -42,12 +42,12 @@ function replica() {
   store.initialise(identity, { header: world.header, hashesBelow: new Uint8Array(0) })
   /** Runs a trace and returns the forward that it throws, or undefined if it needs no state. */
   const forwardOf = (supplied: SuppliedState, run = runBlock): ForwardRequired | undefined => {
-    const snapshot = store.snapshot()
+    const storeView = store.view()
     try {
       run({
-        snapshot,
+        storeView,
         supplied,
-        head: { ...snapshot.heads, position: 0 },
+        head: { ...storeView.heads, position: 0 },
         announcedNumber: 0,
         config: world.config,
         cache: createResultCache(0, createMeterRegistry()),
@@ -62,14 +62,14 @@ function replica() {
       if (error instanceof ForwardRequired) return error
       throw error
     } finally {
-      snapshot.release()
+      storeView.release()
     }
   }
   return { base, forwardOf }
 }
 
 function runBlock(context: RpcContext): void {
-  const replay = { block, rules: world.rules, view: context.snapshot.stateAt(0), pace: unpaced }
+  const replay = { block, rules: world.rules, view: context.storeView.stateAt(0), pace: unpaced }
   assert.ok(!('reason' in stateBeforeTransaction({ ...replay, view: stateOfBlock(context, replay) }, 1)))
 }
 

@@ -41,13 +41,13 @@ const CODE_HASH_AT = 40
  * @throws ForwardRequired, as does the returned view at a missing key
  */
 export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>): StateView {
-  const { supplied, snapshot } = context
+  const { supplied, storeView } = context
   const { number: of, hash: block } = replay.block.header
   // A key that is missing at the parent may have changed since, if it was cleared or the block is not canonical.
-  const isAtParent = snapshot.isSideChain || snapshot.lastClearedAt >= of
+  const isAtParent = storeView.isSideChain || storeView.lastClearedAt >= of
   const target = supplied && fetchTarget(context, isAtParent ? of - 1 : context.head.head.number)
   if (supplied === undefined || target === undefined) return replay.view
-  const view = snapshot.stateAt(of - 1)
+  const view = storeView.stateAt(of - 1)
   if (supplied.of === of && supplied.kind === 'witness') {
     const found = provenBy(
       supplied.json,
@@ -79,9 +79,9 @@ export function stateOfCalls(
   number: number,
   rawCalls: readonly RawCall[],
 ): StateView | undefined {
-  const { supplied, snapshot } = context
+  const { supplied, storeView } = context
   if (supplied === undefined || fetchTarget(context, context.head.head.number) === undefined) return undefined
-  const view = snapshot.stateAt(number)
+  const view = storeView.stateAt(number)
   const of = 'calls'
   return new PartialStateView(view, (key) => {
     const fetchAt = blockToFetch(context, number, key)
@@ -93,7 +93,7 @@ export function stateOfCalls(
       const { fallback } = fetchAt < context.head.head.number ? lostState(number, key) : notSynced()
       throw new ForwardRequired(fallback, { of, kind: 'keys', cold: { ...target, keys } })
     }
-    const at = { blockHash: snapshot.hashAt(number) }
+    const at = { blockHash: storeView.hashAt(number) }
     const calls = prestateCalls(rawCalls, at, context.settings).map(([, params]) => params)
     throw requireState({ of, kind: 'prestates', calls })
   })

@@ -109,32 +109,32 @@ export function requireBlock(source: TraceSource, where: BlockSelector): number 
 }
 
 /** The fallback error is not retryable, because the node may have no trace_* for the forwarded call. */
-function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardRequired {
-  const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
+function untraceable({ storeView, head }: RpcContext, reason: string): ForwardRequired {
+  const range = `${storeView.historyFrom + 1} to ${head.head.number}`
   const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
   return new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
 }
 
 function storeSource(context: RpcContext): TraceSource {
-  const { snapshot, head } = context
+  const { storeView, head } = context
   return {
     findBlock: (where) => findStored(context, where),
     findTransaction(hash) {
-      const found = snapshot.transaction(hash)
+      const found = storeView.transaction(hash)
       if (found !== undefined) return found.number <= head.head.number ? found : undefined
-      if (snapshot.hasPartialState || snapshot.chainFrom > 0) throw prunedHistory(context)
+      if (storeView.hasPartialState || storeView.chainFrom > 0) throw prunedHistory(context)
       return undefined
     },
     readyTraces: () => undefined,
     replay(number, index) {
       // A backfilled block (`--block-history`) is stored without its parent's state.
-      if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw prunedHistory(context)
+      if (storeView.hasPartialState && number <= storeView.headersFrom) throw prunedHistory(context)
       const replay = replayOf(context, number, { index })
       const range = { ...UNTIMED, first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {
         header: replay.block.header,
         rules: replay.rules,
-        ommers: () => snapshot.blockSummary(number)?.ommers ?? [],
+        ommers: () => storeView.blockSummary(number)?.ommers ?? [],
         trace: (tracing, output) => traceTransactions(context, replay, { ...tracing, ...range }, output),
       }
     },
@@ -224,8 +224,8 @@ class ClientSource implements TraceSource {
   }
 
   findTransaction(hash: Uint8Array): TransactionLocation | undefined {
-    const { snapshot, head } = this.#context
-    const stored = snapshot.transaction(hash)
+    const { storeView, head } = this.#context
+    const stored = storeView.transaction(hash)
     if (stored !== undefined) return stored.number <= head.head.number ? stored : undefined
     const json = this.#lookUp(['eth_getTransactionReceipt', [toHex(hash)]])
     // geth's trace_* fails if the transaction may be older than its index.
@@ -360,7 +360,7 @@ class ClientSource implements TraceSource {
 
   /** A block that is older than the store is final, so every node that has it agrees on its hash. */
   #peekHash(number: number): BlockHash | undefined {
-    const stored = this.#context.snapshot.hashAt(number)
+    const stored = this.#context.storeView.hashAt(number)
     if (stored !== undefined) return stored
     const response = this.#client.peek(['eth_getBlockByNumber', [quantityText(number), false]])
     if (response === undefined) return undefined
@@ -376,7 +376,7 @@ class ClientSource implements TraceSource {
 
   /** Looks something up by hash. Null counts only from a node that has reached the store's first block. */
   #lookUp(call: ClientCall): unknown {
-    const older = quantityText(Math.max(0, this.#context.snapshot.chainFrom - 1))
+    const older = quantityText(Math.max(0, this.#context.storeView.chainFrom - 1))
     const [json, lastOlderBlock] = this.#client.results(call, ['eth_getBlockByNumber', [older, false]])
     if (json === undefined || (json === null && lastOlderBlock == null)) throw notSynced()
     return json

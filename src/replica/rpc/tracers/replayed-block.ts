@@ -71,16 +71,16 @@ export function replayOf(
 ): Replay {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
-  const { snapshot } = context
+  const { storeView } = context
   requireRules(context, number) // before the block is decoded
   // A partial-state store has the state of its start block, but not its body.
   const isFirst =
-    snapshot.hasPartialState &&
-    parent.number === snapshot.headersFrom &&
-    parent.number >= snapshot.historyFrom
-  if (isFirst) requireTrustedState(snapshot)
-  const view = isFirst ? snapshot.stateAt(parent.number) : viewAt(context, parent)
-  const [header, count] = [snapshot.header(number), snapshot.blockSummary(number)?.transactionCount]
+    storeView.hasPartialState &&
+    parent.number === storeView.headersFrom &&
+    parent.number >= storeView.historyFrom
+  if (isFirst) requireTrustedState(storeView)
+  const view = isFirst ? storeView.stateAt(parent.number) : viewAt(context, parent)
+  const [header, count] = [storeView.header(number), storeView.blockSummary(number)?.transactionCount]
   if (header === undefined || count === undefined) throw prunedHistory(context)
   // A witness is requested once for a block, so all of the state that it proves is kept.
   const range =
@@ -99,17 +99,17 @@ export function replayOf(
 
 /** Decodes the transactions `[from, to)` of a stored block. They keep their indexes, so the arrays start with holes. */
 function readTransactions(
-  { snapshot }: RpcContext,
+  { storeView }: RpcContext,
   header: Header,
   { from, to }: { readonly from: number; readonly to: number },
 ): ReplayedBlock {
   const [transactions, senders] = [new Array<Transaction>(from), new Array<Address>(from)]
-  const hashes = snapshot.logContext(header.number)
+  const hashes = storeView.logContext(header.number)
   let group: Group | undefined
   for (let i = from; i < to; i++) {
     const at = i % GROUP_TRANSACTIONS
     if (i === from || at === 0)
-      group = snapshot.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
+      group = storeView.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
     const [raw, sender, hash] = [group?.transactions[at], group?.senders[at], hashes?.transactionHash(i)]
     assert(raw !== undefined && sender !== undefined && hash !== undefined, 'a stored block is complete')
     transactions.push(decodeKnownTransaction(raw, hash))
@@ -119,14 +119,14 @@ function readTransactions(
 }
 
 /** Loads the cold state of the transactions from `first` on side by side, where a replay would meet it in turn. */
-function prefetchReplay({ snapshot }: RpcContext, { block, rules, pace }: Replay, first: number): void {
-  const { pageCache } = snapshot
+function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Replay, first: number): void {
+  const { pageCache } = storeView
   // A first trial shows by itself whether the state is cold.
   if (pageCache.trials?.totalMisses === 0) return
   const { header } = block
   const [transactions, senders] = [block.transactions.slice(first), block.senders.slice(first)]
   // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
-  const view = snapshot.stateAt(header.number - 1)
+  const view = storeView.stateAt(header.number - 1)
   prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })
 }
 
@@ -162,7 +162,7 @@ export function stateBeforeIndex(
 ): BlockState & { readonly logsBefore: number } {
   if (number === 0) throw failed('server', 'no transaction in genesis')
   const index = BigInt.asIntN(64, txIndex)
-  const count = context.snapshot.blockSummary(number)?.transactionCount ?? 0
+  const count = context.storeView.blockSummary(number)?.transactionCount ?? 0
   const isInRange = index === 0n || (index > 0n && index < count)
   const replay = replayOf(context, number, { index: isInRange ? Number(index) : 0 })
   const { header } = replay.block

@@ -87,7 +87,7 @@ function createContext() {
     cache,
     nowMs: () => 0,
     pace: unpaced,
-    snapshot: { hasPartialState: true, pageCache: alwaysWarm() },
+    storeView: { hasPartialState: true, pageCache: alwaysWarm() },
   }
 }
 

@@ -39,7 +39,7 @@ export function firstUncached(cache: RpcContext['cache'], hash: BlockHash, index
  */
 export function resumeReplay(
   context: Pick<RpcContext, 'cache'> & {
-    readonly snapshot: Pick<RpcContext['snapshot'], 'pageCache' | 'hasPartialState'>
+    readonly storeView: Pick<RpcContext['storeView'], 'pageCache' | 'hasPartialState'>
   },
   replay: Replay,
   index: number,
@@ -58,7 +58,7 @@ export function resumeReplay(
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction(resumed, to)
-      context.snapshot.pageCache.endIfMissed()
+      context.storeView.pageCache.endIfMissed()
       if ('reason' in step) throw missingState(context)
       return step.hasInvalid ? undefined : encodeStep(step)
     })

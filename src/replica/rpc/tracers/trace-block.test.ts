@@ -37,7 +37,7 @@ function trace(
   { nowMs = (): number => 0, pace = unpaced, bytesMax = undefined as number | undefined } = {},
 ): void {
   traceTransactions(
-    { nowMs, pace, snapshot: { hasPartialState: false } },
+    { nowMs, pace, storeView: { hasPartialState: false } },
     { block, rules: world.rules, view: world.view },
     {
       tracer: (deps) => createTracer(config, deps),
@@ -125,7 +125,7 @@ function traceInFork(fork: Fork, bytecode: Uint8Array, tracer: string) {
 function traceToJson(replay: Omit<Replay, 'pace'>, config: TraceConfig) {
   const out = new JsonBytes()
   traceTransactions(
-    { nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: false } },
+    { nowMs: () => 0, pace: unpaced, storeView: { hasPartialState: false } },
     replay,
     { tracer: (deps) => createTracer(config, deps), first: 0, last: 0, around: (_, run) => run() },
     { out, budget: createTraceBudget() },

@@ -25,7 +25,7 @@ export interface TracedRange {
 
 /** The subset of `RpcContext` that a trace needs. */
 export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace'> & {
-  readonly snapshot: Pick<RpcContext['snapshot'], 'hasPartialState'>
+  readonly storeView: Pick<RpcContext['storeView'], 'hasPartialState'>
 }
 
 /**

@@ -7,11 +7,11 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { Fault, unlessFault } from '#base/lib/fault.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 
 /** The part of an `RpcContext` that decides about rules. */
 interface View {
-  readonly snapshot: Snapshot
+  readonly storeView: StoreView
   readonly head: HeadContext
   readonly announcedNumber: number
   readonly config: ChainConfig
@@ -38,7 +38,7 @@ export function requireRules(context: View, number: number): void {
   if (lacksRules(context, number))
     throw new Fault(
       'chain/unknown-fork',
-      noRulesMessage(Math.min(Math.max(number, context.snapshot.chainFrom), context.head.head.number)),
+      noRulesMessage(Math.min(Math.max(number, context.storeView.chainFrom), context.head.head.number)),
     )
 }
 
@@ -53,8 +53,8 @@ export function noRulesMessage(number: number): string {
   return `there are no trusted rules for block ${number}, so only a node that has this method can serve it, through a gateway`
 }
 
-function lacksRules({ snapshot, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
-  const stored = Math.max(Math.min(number, head.head.number), snapshot.chainFrom)
-  const isOnItsWay = stored > snapshot.heads.head.number && stored <= announcedNumber
-  return isOnItsWay || (!usesNearestRules && snapshot.isWithoutRules(stored))
+function lacksRules({ storeView, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
+  const stored = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
+  const isOnItsWay = stored > storeView.heads.head.number && stored <= announcedNumber
+  return isOnItsWay || (!usesNearestRules && storeView.isWithoutRules(stored))
 }

@@ -6,18 +6,18 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { bigintFrom, fromHex } from '#base/lib/bytes.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createRevisionReader } from './revision.ts'
 import { HeadUnavailable } from './rpc-context.ts'
-import { openRenewingSnapshot } from './renewing-view.ts'
+import { openRenewingView } from './renewing-view.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const OLD_MS = 501
 
-/** A store in which Alice's balance at block n is n, with a count of its open snapshots. */
+/** A store in which Alice's balance at block n is n, with a count of its open views. */
 function world() {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -25,15 +25,15 @@ function world() {
   let open = 0
   let bound = 0
   const counted = {
-    snapshot(): Snapshot {
-      const snapshot = store.snapshot()
+    view(): StoreView {
+      const storeView = store.view()
       open++
       bound++
       return {
-        ...snapshot,
+        ...storeView,
         release() {
           open--
-          snapshot.release()
+          storeView.release()
         },
       }
     },
@@ -51,18 +51,18 @@ function world() {
   return { store, deps, add, clock, open: () => open, bound: () => bound }
 }
 
-function balance(view: ReturnType<Snapshot['stateAt']>): bigint {
+function balance(view: ReturnType<StoreView['stateAt']>): bigint {
   const record = new Uint8Array(ACCOUNT_BYTES)
   view.account(ALICE, record)
   return bigintFrom(record.subarray(8, 40))
 }
 
-test('a renewing snapshot stays at its block and holds one recent store snapshot at a time', async () => {
+test('a renewing view stays at its block and holds one recent store view at a time', async () => {
   const { deps, add, clock, open, bound } = world()
   add()
   const head = add()
-  const renewed = openRenewingSnapshot(head, deps)
-  const view = renewed.snapshot.stateAt(1)
+  const renewed = openRenewingView(head, deps)
+  const view = renewed.storeView.stateAt(1)
   for (let i = 0; i < 5; i++) {
     add()
     renewed.pace()
@@ -75,10 +75,10 @@ test('a renewing snapshot stays at its block and holds one recent store snapshot
   assert.equal(open(), 0)
 })
 
-test('a renewing snapshot throws and is released once the store cannot serve its head', async () => {
+test('a renewing view throws and is released once the store cannot serve its head', async () => {
   const { store, deps, add, clock, open } = world()
   add()
-  const renewed = openRenewingSnapshot(add(), deps)
+  const renewed = openRenewingView(add(), deps)
   store.commit((writer) => void writer.undo())
   renewed.pace() // not due for renewal, and still a correct view of that head
   await clock.advance(OLD_MS)
@@ -87,11 +87,11 @@ test('a renewing snapshot throws and is released once the store cannot serve its
   assert.equal(open(), 0)
 })
 
-test('openRenewingSnapshot throws for an unavailable head', () => {
+test('openRenewingView throws for an unavailable head', () => {
   const { store, deps, add, open } = world()
   add()
   const reorged = add()
   store.commit((writer) => void writer.undo())
-  assert.throws(() => openRenewingSnapshot(reorged, deps), HeadUnavailable)
+  assert.throws(() => openRenewingView(reorged, deps), HeadUnavailable)
   assert.equal(open(), 0)
 })

@@ -1,30 +1,30 @@
 /**
- * A self-renewing store snapshot at a fixed head, for calls that run longer than a read transaction may stay
- * open. The underlying snapshot is replaced periodically, and each read uses the newest one. The call is
+ * A self-renewing store view at a fixed head, for calls that run longer than a read transaction may stay
+ * open. The underlying view is replaced periodically, and each read uses the newest one. The call is
  * aborted if the store can no longer serve the head, or has revised what the call may have read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import type { Pace } from '#base/lib/pace.ts'
 import type { Clock } from '#base/io/clock.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import type { RevisionOf } from './revision.ts'
 import { HeadUnavailable, canServeHead } from './rpc-context.ts'
-import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
+import { VIEW_MS_MAX } from '#replica/rpc/limits.ts'
 
-export interface RenewingSnapshot {
-  readonly snapshot: Snapshot
+export interface RenewingView {
+  readonly storeView: StoreView
   /**
-   * Replaces the underlying snapshot if it is too old, unless a read is in progress.
+   * Replaces the underlying view if it is too old, unless a read is in progress.
    *
    * @throws HeadUnavailable
    */
   readonly pace: Pace
-  /** Releases the underlying snapshot. Nothing may be read until `renew`. */
+  /** Releases the underlying view. Nothing may be read until `renew`. */
   release(): void
   /**
-   * Replaces the underlying snapshot now.
+   * Replaces the underlying view now.
    *
    * @throws HeadUnavailable
    */
@@ -32,28 +32,28 @@ export interface RenewingSnapshot {
 }
 
 export interface RenewalDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   readonly clock: Clock
   readonly revisionOf: RevisionOf
 }
 
 /**
- * Opens a renewing snapshot at `head`. The caller must release it.
+ * Opens a renewing view at `head`. The caller must release it.
  *
- * @param borrowed a snapshot that serves the head, to read until the first renewal. It is not released.
+ * @param borrowed a view that serves the head, to read until the first renewal. It is not released.
  * @throws HeadUnavailable if the store cannot serve that head
  */
-export function openRenewingSnapshot(
+export function openRenewingView(
   head: BlockRef,
   { store, clock, revisionOf }: RenewalDeps,
-  borrowed?: Snapshot,
-): RenewingSnapshot {
+  borrowed?: StoreView,
+): RenewingView {
   const current = borrowed ?? openAt(store, head)
   const underlying: Underlying = { current, chainFrom: current.chainFrom, activeReads: 0, head }
   const revision = revisionOf(underlying.current)
   let isHeld = borrowed === undefined
-  let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
-  const snapshot = facade(underlying)
+  let untilMs = clock.nowMs() + VIEW_MS_MAX
+  const storeView = facade(underlying)
   const release = (): void => {
     if (isHeld) underlying.current.release()
     isHeld = false
@@ -66,13 +66,13 @@ export function openRenewingSnapshot(
     }
     release()
     isHeld = true
-    if (fresh !== underlying.current) Object.assign(snapshot, facade(underlying, fresh))
+    if (fresh !== underlying.current) Object.assign(storeView, facade(underlying, fresh))
     underlying.current = fresh
     underlying.chainFrom = Math.min(underlying.chainFrom, fresh.chainFrom)
-    untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+    untilMs = clock.nowMs() + VIEW_MS_MAX
   }
   return {
-    snapshot,
+    storeView,
     pace() {
       if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) current.pageCache.run(undefined, renew)
     },
@@ -81,15 +81,15 @@ export function openRenewingSnapshot(
   }
 }
 
-function openAt(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
-  const snapshot = store.snapshot()
-  if (canServeHead(snapshot, head)) return snapshot
-  snapshot.release()
+function openAt(store: Pick<Store, 'view'>, head: BlockRef): StoreView {
+  const storeView = store.view()
+  if (canServeHead(storeView, head)) return storeView
+  storeView.release()
   throw new HeadUnavailable(head)
 }
 
 interface Underlying {
-  current: Snapshot
+  current: StoreView
   /** The oldest block that the call may have found in the store. */
   chainFrom: number
   /** Reads in progress that call `pace`. Their transaction must stay open. */
@@ -98,14 +98,14 @@ interface Underlying {
 }
 
 /**
- * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
- * `Snapshot` member fails to compile until it is added here.
+ * Delegates each method to the view that is current at call time. There is no spread, so that a new
+ * `StoreView` member fails to compile until it is added here.
  *
  * @param fields supplies the plain fields. V8 would allocate getters in the old generation, where they retain each
  *   call's garbage.
  */
-function facade(underlying: Underlying, fields = underlying.current): Snapshot {
-  const reading = <T>(read: (from: Snapshot) => T): T => {
+function facade(underlying: Underlying, fields = underlying.current): StoreView {
+  const reading = <T>(read: (from: StoreView) => T): T => {
     underlying.activeReads++
     try {
       return read(underlying.current)
@@ -215,13 +215,13 @@ function stateAt(underlying: Underlying, number: number): StateView {
   }
 }
 
-/** Caches a value derived from the snapshot, and derives it again after each renewal. */
-function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () => T {
+/** Caches a value derived from the view, and derives it again after each renewal. */
+function derived<T>(underlying: Underlying, derive: (from: StoreView) => T): () => T {
   let from = underlying.current
   let found = derive(from)
   return () => {
     if (from !== underlying.current) {
-      // In this order: the EVM may read again after `derive` has thrown, and the old snapshot is released.
+      // In this order: the EVM may read again after `derive` has thrown, and the old view is released.
       found = derive(underlying.current)
       from = underlying.current
     }

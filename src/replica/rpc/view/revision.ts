@@ -1,11 +1,11 @@
 /** Determines when results that were read from an earlier snapshot of the store become stale. */
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { ResultCache } from './result-cache.ts'
 
 /** Two snapshots with the same revision agree about every block that both have. */
-export type RevisionOf = (snapshot: Revised) => string
-type Revised = Pick<Snapshot, 'sequence' | 'repairMarker'>
+export type RevisionOf = (storeView: Revised) => string
+type Revised = Pick<StoreView, 'sequence' | 'repairMarker'>
 
 /**
  * Returns a function that reads a snapshot's revision, once per commit.
@@ -15,12 +15,12 @@ type Revised = Pick<Snapshot, 'sequence' | 'repairMarker'>
  */
 export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
   let last = { sequence: -1, forks: 0, revision: '' }
-  return (snapshot) => {
+  return (storeView) => {
     const forks = sharedStatus.forksRevision()
-    if (snapshot.sequence !== last.sequence || forks !== last.forks) {
-      const { verdict, copyNumberMin } = snapshot.repairMarker()
+    if (storeView.sequence !== last.sequence || forks !== last.forks) {
+      const { verdict, copyNumberMin } = storeView.repairMarker()
       const revision = [forks, verdict, copyNumberMin].join()
-      last = { sequence: snapshot.sequence, forks, revision }
+      last = { sequence: storeView.sequence, forks, revision }
     }
     return last.revision
   }
@@ -30,10 +30,10 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
 export function withInvalidation(
   cache: ResultCache,
   revisionOf: RevisionOf,
-): (snapshot: Revised) => ResultCache {
+): (storeView: Revised) => ResultCache {
   let last: string | undefined
-  return (snapshot) => {
-    const revision = revisionOf(snapshot)
+  return (storeView) => {
+    const revision = revisionOf(storeView)
     if (revision !== last) cache.clear()
     last = revision
     return cache

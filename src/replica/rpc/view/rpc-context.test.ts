@@ -7,7 +7,7 @@ import { type RpcContext, findNumber, ForwardRequired } from './rpc-context.ts'
 function finalizedIn(finalized: number): number | undefined {
   const block = (number: number) => ({ number, hash: hashOf(`${number}`) })
   const head = { position: 1, head: block(12), safe: block(finalized), finalized: block(finalized) }
-  return findNumber({ head, snapshot: { chainFrom: 10 } } as RpcContext, {
+  return findNumber({ head, storeView: { chainFrom: 10 } } as RpcContext, {
     kind: 'tag',
     tag: 'finalized',
   })

@@ -1,5 +1,5 @@
 /**
- * The context that JSON-RPC method handlers run in: one store snapshot and one head for all calls of a
+ * The context that JSON-RPC method handlers run in: one store view and one head for all calls of a
  * request (P8 in docs/internals/promises.md).
  *
  * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
@@ -18,7 +18,7 @@ import type { Spools } from '#base/io/storage/spools.ts'
 import type { Json } from '#ethereum/rpc/encode/encode.ts'
 import { CODE, failed, PRUNED_HISTORY, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { BlockSelector, Tag } from '#ethereum/rpc/decode/params.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
 import type { MissingKey, MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
@@ -64,8 +64,8 @@ export const NO_CLIENT: RpcError = {
 }
 
 /** Forwards a call for a block below the oldest stored one. If it was pruned, the fallback is geth's error (EIP-4444). */
-export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): ForwardRequired {
-  const error = snapshot.hasPartialState && snapshot.prunedBelow === 0 ? NO_CLIENT : PRUNED_HISTORY
+export function prunedHistory({ storeView }: Pick<RpcContext, 'storeView'>): ForwardRequired {
+  const error = storeView.hasPartialState && storeView.prunedBelow === 0 ? NO_CLIENT : PRUNED_HISTORY
   return new ForwardRequired({ reason: 'old_block', error })
 }
 
@@ -83,27 +83,27 @@ export function notSynced(): ForwardRequired {
  * @throws Fault store/damaged if the store has full state
  */
 export function missingState({
-  snapshot,
+  storeView,
 }: {
-  readonly snapshot: Pick<RpcContext['snapshot'], 'hasPartialState'>
+  readonly storeView: Pick<RpcContext['storeView'], 'hasPartialState'>
 }): ForwardRequired {
-  if (snapshot.hasPartialState) return notSynced()
+  if (storeView.hasPartialState) return notSynced()
   throw new Fault('store/damaged', 'execution read state that is missing from the store')
 }
 
 /** Forwards a call that needs the state trie, which this replica lacks. */
 export function noTrie(
-  { snapshot }: Pick<RpcContext, 'snapshot'>,
+  { storeView }: Pick<RpcContext, 'storeView'>,
   needed: 'proofs' | 'state roots',
 ): ForwardRequired {
-  const from = snapshot.proofsFrom()
+  const from = storeView.proofsFrom()
   const problem =
     from !== undefined
       ? `has only from block ${from} on`
-      : snapshot.trieStatus().kind === 'none'
+      : storeView.trieStatus().kind === 'none'
         ? 'does not store'
         : 'has not finished building'
-  const remedy = snapshot.hasPartialState
+  const remedy = storeView.hasPartialState
     ? 'they need a gateway that has --masters, and a node that serves them'
     : 'see --trie'
   const message = `${needed} require the state trie, which this replica ${problem} (${remedy})`
@@ -203,7 +203,7 @@ export class UnknownBlockHash extends Error {
 }
 
 export interface RpcContext {
-  readonly snapshot: Snapshot
+  readonly storeView: StoreView
   readonly head: HeadContext
   readonly announcedNumber: number
   /** If true, an unknown block hash is reported as not found, instead of being forwarded to a node. */
@@ -223,7 +223,7 @@ export interface RpcContext {
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
   readonly hasRoom?: RoomCheck | undefined
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
   readonly cache: ResultCache
   readonly settings: RpcSettings
   /** Returns the priority fee that the nodes suggested at a block, if masters announce it. */
@@ -240,12 +240,12 @@ export interface RpcContext {
   readonly paging?: Paging | undefined
   /**
    * Cooperative checkpoint: call it in each iteration of every loop over blocks, transactions, keys, slots or
-   * logs. It may renew the snapshot, so finish reading borrowed rows first.
+   * logs. It may renew the view, so finish reading borrowed rows first.
    *
    * @throws OffloadRequired, DeadlineExceeded, HeadUnavailable
    */
   readonly pace: Pace
-  /** A resumable handler yields when this is true. Its snapshot is released meanwhile, as `pace` may do. */
+  /** A resumable handler yields when this is true. Its view is released meanwhile, as `pace` may do. */
   readonly isSliceOver?: (() => boolean) | undefined
   /**
    * Offloads the call to a compute worker, where it starts again. A handler calls it before it does the work, if
@@ -266,11 +266,11 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
   const { head } = context.head
   switch (selector.kind) {
     case 'hash': {
-      const { snapshot } = context
-      const number = snapshot.numberOf(selector.hash)
+      const { storeView } = context
+      const number = storeView.numberOf(selector.hash)
       if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
       const branch = branchTo(selector.hash, head, context)
-      if (branch === undefined && snapshot.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
+      if (branch === undefined && storeView.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
       if (branch === undefined && context.treatsUnknownHashAsAbsent !== true) throw new UnknownBlockHash()
       if (branch === undefined) return undefined
       if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
@@ -289,13 +289,13 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
  * @throws ForwardRequired if it is below the oldest stored block
  */
 function requireStored(context: RpcContext, number: number): number {
-  if (number < context.snapshot.chainFrom) throw prunedHistory(context)
+  if (number < context.storeView.chainFrom) throw prunedHistory(context)
   return number
 }
 
 /** Returns a view of the same chain in which an unknown block hash is reported as not found. */
 export function withUnknownHashAbsent(context: RpcContext): RpcContext {
-  return inBranch(context, { snapshot: context.snapshot, head: context.head.head })
+  return inBranch(context, { storeView: context.storeView, head: context.head.head })
 }
 
 /** Returns a view of the same chain in which calls run under `config`, although it is not trusted. */
@@ -303,15 +303,15 @@ export function withNearestRules(context: RpcContext, config: ChainConfig): RpcC
   return { ...withUnknownHashAbsent(context), config, usesNearestRules: true, evidence: undefined }
 }
 
-function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
+function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext {
   const { config, cache, gasMax, options, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, hasRoom, client, offloadNow, isSliceOver, settings, clientTip } = context
+  const { paging, spools, hasRoom, callerKey, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
     evidence: context.evidence,
     settings,
     clientTip,
-    snapshot,
+    storeView,
     head: { ...context.head, head },
     announcedNumber,
     config,
@@ -325,7 +325,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
     paging,
     spools,
     hasRoom,
-    client,
+    callerKey,
     offloadNow,
     isSliceOver,
   }
@@ -343,12 +343,12 @@ function withinHead(context: RpcContext, number: number): number | undefined {
  *
  * @throws RpcFailure, ForwardRequired
  */
-export function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
+export function tagNumber({ head, storeView }: RpcContext, tag: Tag): number {
   switch (tag) {
     case 'latest':
       return head.head.number
     case 'earliest':
-      return earliestNumber(snapshot)
+      return earliestNumber(storeView)
     case 'safe':
     case 'finalized': {
       if (isUnsetFinalityTag({ head }, { kind: 'tag', tag })) throw failed('server', `${tag} block not found`)
@@ -375,12 +375,12 @@ export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector:
 }
 
 /** Returns the block that `earliest` resolves to. It may predate the store, or have been pruned. */
-export function earliestNumber({ hasPartialState, headersFrom }: Snapshot): number {
+export function earliestNumber({ hasPartialState, headersFrom }: StoreView): number {
   return hasPartialState ? 0 : headersFrom
 }
 
-export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: number): Header {
-  const header = snapshot.header(number)
+export function headerAt({ storeView }: Pick<RpcContext, 'storeView'>, number: number): Header {
+  const header = storeView.header(number)
   assert(header !== undefined, 'every block from the base to the head has its header')
   return header
 }
@@ -444,25 +444,25 @@ export function viewAt(context: RpcContext, selector: BlockSelector): StateView 
 const PREFETCHED_ACCOUNTS_MAX = 4
 
 function viewOf(context: RpcContext, number: number): StateView {
-  const { snapshot, missed, offloadNow } = context
+  const { storeView, missed, offloadNow } = context
   // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
   // until then the call may still be forwarded.
-  if (offloadNow !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
+  if (offloadNow !== undefined && number < context.head.head.number && storeView.seeksAt(number) > SEEKS_MAX)
     return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
-  const view = snapshot.stateAt(number)
+  const view = storeView.stateAt(number)
   const head = context.head.head.number
-  if (missed === undefined || !snapshot.hasPartialState) return view
+  if (missed === undefined || !storeView.hasPartialState) return view
   let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
-    snapshot.pageCache.endIfMissed() // the key may follow from a guess
+    storeView.pageCache.endIfMissed() // the key may follow from a guess
     const at = blockToFetch(context, number, key)
     // The key can be fetched at the next head. A compute thread serves no removed head, so the gateway waits for that.
-    if (at < head && snapshot.isSideChain) offloadNow?.()
+    if (at < head && storeView.isSideChain) offloadNow?.()
     const target = fetchTarget(context, at)
     // A call that waits for its state has a budget instead.
     const isWanted =
       context.supplied || (accounts ??= new Set()).add(key.address).size <= PREFETCHED_ACCOUNTS_MAX
-    if (target !== undefined && isWanted) missed({ ...target, client: context.client, keys: [key] })
+    if (target !== undefined && isWanted) missed({ ...target, callerKey: context.callerKey, keys: [key] })
     if (at < head) throw lostState(number, key)
   })
 }
@@ -494,43 +494,43 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
   if (number === undefined) {
     throw failed('server', selector.kind === 'hash' ? 'header for hash not found' : 'header not found')
   }
-  const { snapshot, head } = context
-  if (number < snapshot.historyFrom) {
-    const isOutdated = snapshot.heads.finalized.number >= snapshot.historyFrom
+  const { storeView, head } = context
+  if (number < storeView.historyFrom) {
+    const isOutdated = storeView.heads.finalized.number >= storeView.historyFrom
     if (selector.kind === 'tag' && selector.tag !== 'earliest' && isOutdated)
       throw new TaggedStatePruned(number)
-    const range = `${snapshot.historyFrom} to ${head.head.number}`
+    const range = `${storeView.historyFrom} to ${head.head.number}`
     const reason =
-      snapshot.historyFrom > head.head.number
+      storeView.historyFrom > head.head.number
         ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
     throw oldState(number, reason)
   }
-  if (snapshot.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
-  requireTrustedState(snapshot)
+  if (storeView.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
+  requireTrustedState(storeView)
   return number
 }
 
 /** Forwards a call that reads state while the store does not match its state root. @throws ForwardRequired */
-export function requireTrustedState(snapshot: Snapshot): void {
-  if (!isTrusted(snapshot.repairMarker())) throw notSynced()
+export function requireTrustedState(storeView: StoreView): void {
+  if (!isTrusted(storeView.repairMarker())) throw notSynced()
 }
 
 /** Resolves the block of a restored snapshot or the start block, whose state is available without its body. */
-function startNumber({ snapshot, missed }: RpcContext, selector: BlockSelector): number | undefined {
-  if (selector.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
-  const number = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)
-  const isAvailable = missed !== undefined || number === snapshot.baseMarker()?.block.number
-  return number === snapshot.historyFrom && isAvailable ? number : undefined
+function startNumber({ storeView, missed }: RpcContext, selector: BlockSelector): number | undefined {
+  if (selector.kind === 'tag' || storeView.historyFrom >= storeView.chainFrom) return undefined
+  const number = selector.kind === 'number' ? selector.number : storeView.numberOf(selector.hash)
+  const isAvailable = missed !== undefined || number === storeView.baseMarker()?.block.number
+  return number === storeView.historyFrom && isAvailable ? number : undefined
 }
 
-/** Returns true if the head is on this snapshot's canonical chain and its state is retained. */
-export function canServeHead(snapshot: Snapshot, head: BlockRef): boolean {
-  if (snapshot.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
-  if (sameBlock(snapshot.heads.head, head)) return true
+/** Returns true if the head is on this view's canonical chain and its state is retained. */
+export function canServeHead(storeView: StoreView, head: BlockRef): boolean {
+  if (storeView.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
+  if (sameBlock(storeView.heads.head, head)) return true
   // This head's state is pruned. Forwarding "latest" instead would return a result at the node's own head.
-  if (head.number < snapshot.historyFrom) return false
-  return head.number < snapshot.heads.head.number && hashIs(snapshot.hashAt(head.number), head.hash)
+  if (head.number < storeView.historyFrom) return false
+  return head.number < storeView.heads.head.number && hashIs(storeView.hashAt(head.number), head.hash)
 }
 
 function hashIs(found: BlockHash | undefined, wanted: BlockHash): boolean {

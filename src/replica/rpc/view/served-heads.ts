@@ -1,31 +1,31 @@
 /**
- * Derives the latest, safe and finalized heads to serve from a store snapshot. They are those of its commit.
+ * Derives the latest, safe and finalized heads to serve from a store view. They are those of its commit.
  *
  * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
  * but the heads reported for a feed position must never change.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { readPlan } from '#store/progress/commit-plan.ts'
 
-/** Creates a function that returns a snapshot's served heads, memoized per commit. */
-export function createServedHeads(): (snapshot: Snapshot) => HeadContext {
+/** Creates a function that returns a view's served heads, memoized per commit. */
+export function createServedHeads(): (storeView: StoreView) => HeadContext {
   // The position is stored together with the whole fork choice state, so decode it once per commit, not per
   // request.
   let last: { readonly sequence: number; readonly heads: HeadContext } | undefined
-  return (snapshot) => {
-    const { sequence } = snapshot
-    if (last?.sequence !== sequence) last = { sequence, heads: servedHeads(snapshot) }
+  return (storeView) => {
+    const { sequence } = storeView
+    if (last?.sequence !== sequence) last = { sequence, heads: servedHeads(storeView) }
     return last.heads
   }
 }
 
-function servedHeads(snapshot: Snapshot): HeadContext {
-  const plan = readPlan(snapshot)
-  const { head, safe, finalized } = plan?.from ?? snapshot.heads
-  const state = snapshot.machine()
+function servedHeads(storeView: StoreView): HeadContext {
+  const plan = readPlan(storeView)
+  const { head, safe, finalized } = plan?.from ?? storeView.heads
+  const state = storeView.machine()
   const position = plan?.decidedAt ?? (state === undefined ? 0 : decodeFeedProgress(state).decidedAt)
   const capped = (block: BlockRef): BlockRef => (block.number > head.number ? head : block)
   return { position, head, safe: capped(safe), finalized: capped(finalized) }

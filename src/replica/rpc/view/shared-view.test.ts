@@ -1,71 +1,71 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { createSharedSnapshots } from './shared-view.ts'
+import { createSharedViews } from './shared-view.ts'
 
-/** A fake store that tracks which of its snapshots are open. */
+/** A fake store that tracks which of its views are open. */
 function shared() {
   const clock = createVirtualClock()
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const bound: number[] = []
   let sequence = 1
   let made = 0
-  const snapshots = createSharedSnapshots(
+  const views = createSharedViews(
     {
-      snapshot: () => {
+      view: () => {
         const number = ++made
         bound.push(number)
         const release = (): void => {
-          assert.ok(bound.includes(number), 'a snapshot is released once')
+          assert.ok(bound.includes(number), 'a view is released once')
           bound.splice(bound.indexOf(number), 1)
         }
-        return { sequence, release } as Snapshot
+        return { sequence, release } as StoreView
       },
     },
     { sharedStatus, clock },
   )
   sharedStatus.setSequence(sequence)
-  return { clock, sharedStatus, bound, snapshots, committed: () => (sequence = sharedStatus.sequence()) }
+  return { clock, sharedStatus, bound, views, committed: () => (sequence = sharedStatus.sequence()) }
 }
 
-test('requests share the snapshot of the latest commit', () => {
-  const { bound, snapshots } = shared()
-  const [first, second] = [snapshots.acquire(), snapshots.acquire()]
+test('requests share the view of the latest commit', () => {
+  const { bound, views } = shared()
+  const [first, second] = [views.acquire(), views.acquire()]
   assert.equal(first, second)
   first.release()
   second.release()
   assert.deepEqual(bound, [1], 'kept open for the next request')
 })
 
-test('once a commit is announced, each request opens its own snapshot until one contains that commit', () => {
-  const { sharedStatus, bound, committed, snapshots } = shared()
-  const old = snapshots.acquire()
+test('once a commit is announced, each request opens its own view until one contains that commit', () => {
+  const { sharedStatus, bound, committed, views } = shared()
+  const old = views.acquire()
   sharedStatus.setSequence(2)
-  const [during, alsoDuring] = [snapshots.acquire(), snapshots.acquire()]
+  const [during, alsoDuring] = [views.acquire(), views.acquire()]
   assert.notEqual(during, alsoDuring)
   committed()
-  const after = snapshots.acquire()
+  const after = views.acquire()
   assert.equal(after.sequence, 2)
-  assert.equal(snapshots.acquire(), after)
+  assert.equal(views.acquire(), after)
   for (const one of [old, during, alsoDuring]) one.release()
-  assert.deepEqual(bound, [4], 'unused snapshots are released')
+  assert.deepEqual(bound, [4], 'unused views are released')
 })
 
-test('an idle snapshot is released, and one in use is released by its last user', async () => {
-  const { clock, bound, snapshots } = shared()
-  snapshots.acquire().release()
+test('an idle view is released, and one in use is released by its last user', async () => {
+  const { clock, bound, views } = shared()
+  views.acquire().release()
   await clock.advance(251)
   assert.deepEqual(bound, [])
-  const used = snapshots.acquire()
+  const used = views.acquire()
   await clock.advance(251)
   assert.deepEqual(bound, [2])
-  const later = snapshots.acquire()
+  const later = views.acquire()
   assert.notEqual(later, used)
   used.release()
   assert.deepEqual(bound, [3])
   later.release()
-  snapshots.releaseIdle()
+  views.releaseIdle()
   assert.deepEqual(bound, [])
 })

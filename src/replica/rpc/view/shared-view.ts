@@ -1,41 +1,41 @@
 /**
- * Shares one reference-counted store snapshot among all requests on an RPC thread, for as long as it reflects
+ * Shares one reference-counted store view among all requests on an RPC thread, for as long as it reflects
  * the latest commit.
  *
- * The applier increments the sequence number in the shared status before it commits, so a snapshot with the
+ * The applier increments the sequence number in the shared status before it commits, so a view with the
  * same sequence number is up to date. Otherwise each request opens a new one (docs/concepts/architecture.md). No
- * snapshot is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
- * Frequently decoded data, such as the head's header and state view, is cached with the snapshot.
+ * view is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
+ * Frequently decoded data, such as the head's header and state view, is cached with the view.
  */
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
-/** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
+/** Age up to which new requests share a view. With VIEW_MS_MAX it stays under one second. */
 const SHARED_MS_MAX = 250
 const MEMOIZED_BLOCKS_MAX = 64
 
-export interface SharedSnapshots {
-  /** Returns an up-to-date snapshot, which the caller must release. */
-  acquire(): Snapshot
-  /** Stops sharing the current snapshot, and releases it once unused. Call it before closing the store. */
+export interface SharedViews {
+  /** Returns an up-to-date view, which the caller must release. */
+  acquire(): StoreView
+  /** Stops sharing the current view, and releases it once unused. Call it before closing the store. */
   releaseIdle(): void
 }
 
 interface Shared {
-  readonly snapshot: Snapshot
-  readonly facade: Snapshot
+  readonly storeView: StoreView
+  readonly facade: StoreView
   users: number
 }
 
-/** Creates the snapshot pool of one RPC thread. */
-export function createSharedSnapshots(
-  store: Pick<Store, 'snapshot'>,
+/** Creates the view pool of one RPC thread. */
+export function createSharedViews(
+  store: Pick<Store, 'view'>,
   { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Clock },
-): SharedSnapshots {
+): SharedViews {
   let current: Shared | undefined
   let timer: Timer | undefined
 
@@ -43,14 +43,14 @@ export function createSharedSnapshots(
     timer?.cancel()
     const retired = current
     current = undefined
-    if (retired?.users === 0) retired.snapshot.release()
+    if (retired?.users === 0) retired.storeView.release()
   }
   const release = (shared: Shared): void => {
-    if (--shared.users === 0 && shared !== current) shared.snapshot.release()
+    if (--shared.users === 0 && shared !== current) shared.storeView.release()
   }
   const renew = (): Shared => {
     releaseIdle()
-    const shared = share(store.snapshot(), () => release(shared))
+    const shared = share(store.view(), () => release(shared))
     current = shared
     timer = clock.after(SHARED_MS_MAX, releaseIdle)
     return shared
@@ -58,34 +58,34 @@ export function createSharedSnapshots(
   return {
     releaseIdle,
     acquire() {
-      const shared = current?.snapshot.sequence === sharedStatus.sequence() ? (current as Shared) : renew()
+      const shared = current?.storeView.sequence === sharedStatus.sequence() ? (current as Shared) : renew()
       shared.users++
       return shared.facade
     },
   }
 }
 
-function share(snapshot: Snapshot, release: () => void): Shared {
+function share(storeView: StoreView, release: () => void): Shared {
   let lastState: { readonly number: number; readonly view: StateView } | undefined
   let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
   let repairMarker: RepairMarker | undefined
-  const facade: Snapshot = {
-    ...snapshot,
-    repairMarker: () => (repairMarker ??= snapshot.repairMarker()),
-    header: memoized((number) => snapshot.header(number)),
-    hashAt: memoized((number) => snapshot.hashAt(number)),
-    rawBlock: (number) => snapshot.rawBlock(number, facade.header(number)),
+  const facade: StoreView = {
+    ...storeView,
+    repairMarker: () => (repairMarker ??= storeView.repairMarker()),
+    header: memoized((number) => storeView.header(number)),
+    hashAt: memoized((number) => storeView.hashAt(number)),
+    rawBlock: (number) => storeView.rawBlock(number, facade.header(number)),
     isWithoutRules(number) {
-      if (lastFlag?.number !== number) lastFlag = { number, isWithoutRules: snapshot.isWithoutRules(number) }
+      if (lastFlag?.number !== number) lastFlag = { number, isWithoutRules: storeView.isWithoutRules(number) }
       return lastFlag.isWithoutRules
     },
     stateAt(number) {
-      if (lastState?.number !== number) lastState = { number, view: snapshot.stateAt(number) }
+      if (lastState?.number !== number) lastState = { number, view: storeView.stateAt(number) }
       return lastState.view
     },
     release,
   }
-  return { snapshot, facade, users: 0 }
+  return { storeView, facade, users: 0 }
 }
 
 function memoized<T>(read: (number: number) => T): (number: number) => T {

@@ -7,7 +7,7 @@ import { encodeFrame } from '#cluster/feed/codec/frame.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { Pace } from '#base/lib/pace.ts'
-import { snapshotsForPage } from '#replica/rpc/compute/streamed-pages.ts'
+import { viewsForPage } from '#replica/rpc/compute/streamed-pages.ts'
 import { blockToFetch } from '#replica/rpc/state-fetch/fetch-target.ts'
 import { openStore } from '#store/open-store.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
@@ -15,7 +15,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
-import { openRenewingSnapshot } from './renewing-view.ts'
+import { openRenewingView } from './renewing-view.ts'
 import { createResultCache } from './result-cache.ts'
 import { HeadUnavailable, OffloadRequired, type RpcContext, viewAt as stateViewAt } from './rpc-context.ts'
 import { chainBeforeReorg } from './side-chain.ts'
@@ -31,14 +31,14 @@ function afterReorg() {
     for (const { block } of frames.slice(2).toReversed())
       retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
   })
-  const snapshot = store.snapshot()
+  const storeView = store.view()
   const cache = createResultCache(0, createMeterRegistry())
   const viewAt = (number: number) =>
-    chainBeforeReorg(refOf((frames[number - 1] as Frame).block.header), snapshot, cache) ?? assert.fail()
+    chainBeforeReorg(refOf((frames[number - 1] as Frame).block.header), storeView, cache) ?? assert.fail()
   return { store, viewAt }
 }
 
-test('requests at a removed head apply its branch once per snapshot', () => {
+test('requests at a removed head apply its branch once per view', () => {
   const { viewAt } = afterReorg()
   assert.equal(viewAt(5).stateAt(5), viewAt(5).stateAt(5))
   assert.equal(viewAt(4).heads.head.number, 4)
@@ -58,10 +58,10 @@ test('a resumable call does not fetch an older value at a removed head, whose br
   const view = viewAt(5)
   const { head } = view.heads
   const deps = { store, clock: createVirtualClock(), revisionOf: () => '' }
-  const { snapshot } = openRenewingSnapshot(head, deps, view)
+  const { storeView } = openRenewingView(head, deps, view)
   const key = { kind: 'slot', address: toHex(makeAddress(1)), slot: toHex(new Uint8Array(32)) } as const
   assert.equal(
-    blockToFetch({ snapshot, head: { position: 0, head, safe: head, finalized: head } }, 2, key),
+    blockToFetch({ storeView, head: { position: 0, head, safe: head, finalized: head } }, 2, key),
     2,
   )
 })
@@ -75,12 +75,12 @@ test('a running page is interrupted if a reorg replaces blocks of its log index'
   store.commit((writer) => writer.apply(frame))
   store.commit((writer) => void writer.index(1_000))
   const cache = createResultCache(0, createMeterRegistry())
-  const startPage = () => snapshotsForPage(refOf(header), store, () => cache)
+  const startPage = () => viewsForPage(refOf(header), store, () => cache)
   const running = startPage()
-  assert.equal(running.snapshot().indexed, 1)
+  assert.equal(running.view().indexed, 1)
   store.commit((writer) => retainRemoved(writer, header, encodeFrame(writer.undo(), stored)))
-  assert.throws(() => running.snapshot(), HeadUnavailable)
-  assert.equal(startPage().snapshot().hashAt(1), header.hash)
+  assert.throws(() => running.view(), HeadUnavailable)
+  assert.equal(startPage().view().hashAt(1), header.hash)
 })
 
 test('a key that is missing below a removed head is not reported as lost', () => {
@@ -88,7 +88,7 @@ test('a key that is missing below a removed head is not reported as lost', () =>
   const { head } = view.heads
   const stateAt = (number: number) => ({ ...view.stateAt(number), account: () => Lookup.missing })
   const context = {
-    snapshot: { ...view, hasPartialState: true, stateAt },
+    storeView: { ...view, hasPartialState: true, stateAt },
     head: { position: 0, head, safe: head, finalized: head },
     missed: () => assert.fail('a node may have pruned that block'),
     offloadNow() {

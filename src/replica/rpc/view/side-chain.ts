@@ -10,9 +10,9 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { fromHex } from '#base/lib/bytes.ts'
 import { type Pace, unpaced } from '#base/lib/pace.ts'
-import { branchSnapshot } from '#store/branch-view.ts'
+import { branchView } from '#store/branch-view.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ResultCache } from './result-cache.ts'
@@ -24,7 +24,7 @@ export const INLINE_BLOCKS_MAX = 2
 const REMOVED_BLOCKS_MAX = 8
 
 export interface Branch {
-  readonly snapshot: Snapshot
+  readonly storeView: StoreView
   readonly head: BlockRef
 }
 
@@ -43,22 +43,22 @@ export function branchTo(
   const frames = framesTo(hash, served.number, reads, blocksMax)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
-  const base = startingAt((frames[0] as Frame).block.header, reads.snapshot)
-  return { snapshot: branchSnapshot(base, frames, reads.pace), head: refOf(last.block.header) }
+  const base = startingAt((frames[0] as Frame).block.header, reads.storeView)
+  return { storeView: branchView(base, frames, reads.pace), head: refOf(last.block.header) }
 }
 
 /** Builds a view of one block of a side chain, for a caller that walks the branch. See {@link branchTo}. */
-export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext): Snapshot | undefined {
+export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext): StoreView | undefined {
   const branch = branchTo(block.hash, served, reads, 1)
-  return branch?.head.number === block.number ? branch.snapshot : undefined
+  return branch?.head.number === block.number ? branch.storeView : undefined
 }
 
 /** Hides the canonical chain, as if it were pruned, unless it has the parent of this block. */
-function startingAt({ number, parentHash }: Header, snapshot: Snapshot): Snapshot {
-  if (snapshot.hashAt(number - 1) === parentHash) return snapshot
+function startingAt({ number, parentHash }: Header, storeView: StoreView): StoreView {
+  if (storeView.hashAt(number - 1) === parentHash) return storeView
   const nothing = () => undefined
   return {
-    ...snapshot,
+    ...storeView,
     chainFrom: number,
     historyFrom: number,
     hashAt: (at) => (at === number - 1 ? parentHash : undefined),
@@ -77,20 +77,20 @@ function startingAt({ number, parentHash }: Header, snapshot: Snapshot): Snapsho
  */
 export function chainBeforeReorg(
   head: BlockRef,
-  snapshot: Snapshot,
+  storeView: StoreView,
   cache: ResultCache,
-): Snapshot | undefined {
-  const last = lastViews.get(snapshot)
+): StoreView | undefined {
+  const last = lastViews.get(storeView)
   if (last?.heads.head.hash === head.hash) return last
-  if (snapshot.catchingUpTo !== undefined || !wasRemoved(snapshot, head.hash)) return undefined
-  const frames = framesTo(head.hash, head.number, { snapshot, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
+  if (storeView.catchingUpTo !== undefined || !wasRemoved(storeView, head.hash)) return undefined
+  const frames = framesTo(head.hash, head.number, { storeView, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
   if (frames === undefined) return undefined
   const fork = { number: head.number - frames.length, hash: (frames[0] as Frame).block.header.parentHash }
-  if (fork.number < snapshot.historyFrom || snapshot.numberOf(fork.hash) !== fork.number) return undefined
-  const branch = branchSnapshot(snapshot, frames)
+  if (fork.number < storeView.historyFrom || storeView.numberOf(fork.hash) !== fork.number) return undefined
+  const branch = branchView(storeView, frames)
   const { heads } = branch
   const states = new Map<number, StateView>()
-  const view: Snapshot = {
+  const view: StoreView = {
     ...branch,
     heads: heads.verified.number > fork.number ? { ...heads, verified: fork } : heads,
     stateAt(number) {
@@ -103,15 +103,15 @@ export function chainBeforeReorg(
       return branch.trieRows(number, pace)
     },
   }
-  lastViews.set(snapshot, view)
+  lastViews.set(storeView, view)
   return view
 }
 
-/** All requests of a gateway ask for the same head, so those that share a snapshot share its view and its states. */
-const lastViews = new WeakMap<Snapshot, Snapshot>()
+/** All requests of a gateway ask for the same head, so those that share a store view share its branch and its states. */
+const lastViews = new WeakMap<StoreView, StoreView>()
 
 interface ReadContext {
-  readonly snapshot: Snapshot
+  readonly storeView: StoreView
   readonly cache: ResultCache
   readonly pace: Pace
   readonly offloadNow?: (() => never) | undefined
@@ -124,30 +124,30 @@ const UNPACKED_FACTOR = 4
 function framesTo(
   hash: BlockHash,
   headNumber: number,
-  { snapshot, cache, pace, offloadNow }: ReadContext,
+  { storeView, cache, pace, offloadNow }: ReadContext,
   blocksMax: number,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
   for (let at = hash; frames.length < blocksMax; ) {
     pace()
-    const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
+    const bytes = storeView.side(fromHex(at)) ?? removedFrame(storeView, at)
     if (bytes === undefined) return undefined
     if (frames.length === INLINE_BLOCKS_MAX) offloadNow?.()
     const cached = cache.get(`frame ${at}`, () => ({
-      frame: decodeFrame(bytes, snapshot.compress, 'covered'),
+      frame: decodeFrame(bytes, storeView.compress, 'covered'),
       heldBytes: UNPACKED_FACTOR * bytes.length,
     }))
     const frame = cached?.frame as Frame
     const { number, parentHash } = frame.block.header
-    if (number > headNumber && !wasRemoved(snapshot, at)) return undefined
+    if (number > headNumber && !wasRemoved(storeView, at)) return undefined
     frames.push(frame)
-    if (snapshot.numberOf(parentHash) === number - 1)
+    if (storeView.numberOf(parentHash) === number - 1)
       return number > headNumber ? undefined : frames.reverse()
     at = parentHash
   }
   return frames.reverse()
 }
 
-function wasRemoved(snapshot: Snapshot, hash: BlockHash): boolean {
-  return snapshot.numberOf(hash) === undefined && removedFrame(snapshot, hash) !== undefined
+function wasRemoved(storeView: StoreView, hash: BlockHash): boolean {
+  return storeView.numberOf(hash) === undefined && removedFrame(storeView, hash) !== undefined
 }

@@ -56,7 +56,7 @@ export class SpooledResult {
 
 export type TraceResult = EncodedResult | ResultPage | SpooledResult
 
-type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasRoom' | 'client'>
+type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasRoom' | 'callerKey'>
 
 /**
  * Runs `write` and returns its output, spooled to disk if it is large. In a batch the output stays in memory,
@@ -74,10 +74,10 @@ export function writeTrace(
     resumed,
   }: { readonly of?: 'mined' | 'calls'; readonly resumed?: SpillState | undefined } = {},
 ): TraceResult {
-  const { paging, client } = context
+  const { paging, callerKey } = context
   const spools = paging && context.spools
   const check = (length: number): void => requireAtMost(length, spools?.responseBytesMax ?? HELD_BYTES_MAX)
-  const buffer = new SpillBuffer({ spools, client, check, heldBytesMax: UNSPOOLED_BYTES_MAX }, resumed)
+  const buffer = new SpillBuffer({ spools, callerKey, check, heldBytesMax: UNSPOOLED_BYTES_MAX }, resumed)
   const budget = of === 'mined' ? createSpillingBudget(context) : createTraceBudget()
   try {
     write({ out: buffer.out, budget }, buffer)
@@ -103,7 +103,7 @@ export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceB
   }
 }
 
-function createSpillingBudget({ spools, client, hasRoom }: Context): TraceBudget {
+function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBudget {
   if (spools === undefined) return createTraceBudget()
   let [held, granted, dataBytes] = [0, HELD_BYTES_MAX, 0]
   let spilled: SpillBuffer | undefined
@@ -121,7 +121,7 @@ function createSpillingBudget({ spools, client, hasRoom }: Context): TraceBudget
       requireAtMost(2 * (dataBytes += length), spools.responseBytesMax)
       if (length <= GETTER_BYTES || dataBytes <= UNSPOOLED_DATA_BYTES_MAX) return reserve(length)
       reserve(GETTER_BYTES)
-      const data = (spilled ??= new SpillBuffer({ spools, client, heldBytesMax: DATA_WRITE_BYTES }))
+      const data = (spilled ??= new SpillBuffer({ spools, callerKey, heldBytesMax: DATA_WRITE_BYTES }))
       const offset = data.length
       data.out.raw(owner[key])
       Object.defineProperty(owner, key, { get: () => data.readAt(offset, length) })

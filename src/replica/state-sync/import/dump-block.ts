@@ -6,8 +6,8 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { StateRoot } from '#store/trie/compute-root.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { settledNumber } from '#replica/state-sync/source.ts'
 
 /** Headers that are read in one transaction. */
@@ -20,18 +20,18 @@ const HEADERS_AT_ONCE = 4_096
  * @throws Fault state-import/mismatch, state-import/unknown-block
  */
 export function findDumpBlock(
-  store: Pick<Store, 'snapshot'>,
+  store: Pick<Store, 'view'>,
   { root, accounts, slots }: StateRoot,
   number: number | undefined,
 ): Header {
   const named = number === undefined ? undefined : requireDumpBlock(store, number)
   if (named !== undefined && equalBytes(named.stateRoot, root)) return named
-  const { oldest, head, settled } = inSnapshot(store, usableBlocks)
+  const { oldest, head, settled } = withView(store, usableBlocks)
   let found: Header | undefined
   for (let at = head; at >= oldest && (found === undefined || found.number > settled); )
-    inSnapshot(store, (snapshot) => {
+    withView(store, (storeView) => {
       for (const end = Math.max(oldest, at - HEADERS_AT_ONCE); at >= end; at--) {
-        const header = snapshot.header(at)
+        const header = storeView.header(at)
         if (header !== undefined && equalBytes(header.stateRoot, root)) found = header
       }
     })
@@ -57,10 +57,10 @@ export function findDumpBlock(
  * Returns the canonical header of block `number`, if a dump of that block can be imported.
  * @throws Fault state-import/unknown-block
  */
-export function requireDumpBlock(store: Pick<Store, 'snapshot'>, number: number): Header {
-  return inSnapshot(store, (snapshot) => {
-    const { oldest, head } = usableBlocks(snapshot)
-    const header = number < oldest ? undefined : snapshot.header(number)
+export function requireDumpBlock(store: Pick<Store, 'view'>, number: number): Header {
+  return withView(store, (storeView) => {
+    const { oldest, head } = usableBlocks(storeView)
+    const header = number < oldest ? undefined : storeView.header(number)
     if (header !== undefined) return header
     throw new Fault(
       'state-import/unknown-block',
@@ -72,10 +72,10 @@ export function requireDumpBlock(store: Pick<Store, 'snapshot'>, number: number)
 }
 
 /** A replica needs the dump's header and every later change, and cannot mix the dump with newer synced state. */
-function usableBlocks(snapshot: Snapshot) {
+function usableBlocks(storeView: StoreView) {
   const oldest = Math.max(
-    (snapshot.stateSyncMarker()?.since ?? snapshot.first()).number,
-    snapshot.prunedBelow,
+    (storeView.stateSyncMarker()?.since ?? storeView.first()).number,
+    storeView.prunedBelow,
   )
-  return { oldest, head: snapshot.heads.head.number, settled: settledNumber(snapshot) }
+  return { oldest, head: storeView.heads.head.number, settled: settledNumber(storeView) }
 }

@@ -37,7 +37,7 @@ export function markVerified(staging: KeyValue, block: BlockRef): void {
 /** Creates the source for a verified dump. Opening it removes a dump that the store can never use. */
 export function importSource(
   dump: VerifiedDump,
-  { store, clock }: { readonly store: Pick<Store, 'snapshot'>; readonly clock: Clock },
+  { store, clock }: { readonly store: Pick<Store, 'view'>; readonly clock: Clock },
 ): SourceCandidate {
   const name = 'the imported dump'
   return {

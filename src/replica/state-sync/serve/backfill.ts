@@ -7,7 +7,7 @@ import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { BlockRange, BlockResponse } from '#cluster/link/codec/state-sync.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 
 /** A response ends with the block that reaches one of these. */
 const [RESPONSE_BYTES_MAX, WORK_MS_MAX] = [4 << 20, 50]
@@ -15,7 +15,7 @@ const [RESPONSE_BYTES_MAX, WORK_MS_MAX] = [4 << 20, 50]
 const WAITING_MAX = 4
 
 export interface BlockServerDeps {
-  readonly store: Pick<Store, 'snapshot'>
+  readonly store: Pick<Store, 'view'>
   /** Returns this replica's part in the election. */
   readonly election: () => Pick<BlockResponse, 'rank' | 'claim'>
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
@@ -31,7 +31,7 @@ export function createBlockServer(
   const respond = ({ newest, count }: BlockRange): BlockResponse => {
     // Read the claim first: a replica gives it up only after it has stored what it fetched.
     const own = election()
-    return inSnapshot(store, (view) => {
+    return withView(store, (view) => {
       const hasBlocks = view.holds !== 'state' && view.catchingUpTo === undefined
       const [from, to] = hasBlocks ? [view.chainFrom, view.heads.head.number] : [1, 0]
       const frames: Uint8Array[] = []

@@ -12,7 +12,7 @@ import { putSyncMarker } from '#store/base-state/sync-marker.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { notReady, withSyncedState } from '#replica/state-sync/store-reads.ts'
 
@@ -30,20 +30,20 @@ export function createJoinPointUpdater(
     store,
     copy,
     clock,
-  }: { readonly store: Pick<Store, 'snapshot'>; readonly copy: KeyValue; readonly clock: Clock },
+  }: { readonly store: Pick<Store, 'view'>; readonly copy: KeyValue; readonly clock: Clock },
 ): () => void {
   let candidate: JoinPoint | undefined
   const backoff = new Backoff(interval)
   let dueMs = clock.nowMs()
   return () =>
-    withSyncedState(store, (snapshot, mark) => {
+    withSyncedState(store, (storeView, mark) => {
       if (clock.nowMs() < dueMs) return
       const point = candidate
-      if (point === undefined || !hasStayed(point.header, snapshot)) {
-        candidate = snapshot.joinPoint()
+      if (point === undefined || !hasStayed(point.header, storeView)) {
+        candidate = storeView.joinPoint()
         return
       }
-      if (point.header.number > snapshot.heads.finalized.number) return
+      if (point.header.number > storeView.heads.finalized.number) return
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))
         putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
@@ -57,8 +57,8 @@ export function createJoinPointUpdater(
  * Checks that the block is canonical and was never reorged out: a new store cannot undo its first block, even
  * briefly.
  */
-function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
-  return snapshot.hashAt(number) === hash && removedFrame(snapshot, hash) === undefined
+function hasStayed({ number, hash }: BlockRef, storeView: StoreView): boolean {
+  return storeView.hashAt(number) === hash && removedFrame(storeView, hash) === undefined
 }
 
 /**

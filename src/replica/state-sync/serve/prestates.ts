@@ -16,26 +16,24 @@ import { unpaced } from '#base/lib/pace.ts'
 import { notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-view.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 
 /** How far a master may execute ahead of this replica while using its state. */
 const AHEAD_BLOCKS_MAX = 128
 
-export function createPrestateHandler(
-  store: Pick<Store, 'snapshot'>,
-): NonNullable<StateHandlers['prestate']> {
+export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRepairedAt = 0
   return ({ rlp, senders, chainConfig }) =>
-    inSnapshot(store, (snapshot) => {
-      const mark = snapshot.stateSyncMarker()
-      const { repairedAt } = snapshot
-      requireTrusted(snapshot)
-      if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMarker()))
+    withView(store, (storeView) => {
+      const mark = storeView.stateSyncMarker()
+      const { repairedAt } = storeView
+      requireTrusted(storeView)
+      if (storeView.catchingUpTo !== undefined || !(mark ?? storeView.baseMarker()))
         throw notReady('replica has no synced state for its chain')
-      if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
+      if (storeView.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
       if (recentRepairedAt !== repairedAt) recent.clear()
       recentRepairedAt = repairedAt
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
@@ -43,7 +41,7 @@ export function createPrestateHandler(
         throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')
       const { header } = block
       const rules = parseConfig(chainConfig).rulesAt(header.number, header.timestamp)
-      const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
+      const { rows, delta } = recordPrestate(block, rules, stateBefore(header, storeView, recent))
       recent.set(header.hash, { block: { header }, delta })
       for (const hash of [...recent.keys()].slice(0, -AHEAD_BLOCKS_MAX)) recent.delete(hash)
       return { rows }
@@ -56,21 +54,21 @@ export function createPrestateHandler(
  */
 export function stateBefore(
   header: Header,
-  snapshot: Snapshot,
+  storeView: StoreView,
   recent: ReadonlyMap<BlockHash, BlockChanges>,
 ): StateView {
   const between: BlockChanges[] = []
   let oldest = header
-  while (snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
+  while (storeView.hashAt(oldest.number - 1) !== oldest.parentHash) {
     const parent = recent.get(oldest.parentHash)
     if (parent === undefined) throw notReady(`replica has not applied the parent of block ${header.number}`)
     between.unshift(parent)
     oldest = parent.block.header
   }
-  if (oldest.number <= snapshot.historyFrom)
+  if (oldest.number <= storeView.historyFrom)
     throw notReady(`block ${header.number} is older than the replica's state history`)
-  if (snapshot.isInGap(oldest.number - 1)) throw notReady(`block ${header.number} is in a gap of the feed`)
-  return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
+  if (storeView.isInGap(oldest.number - 1)) throw notReady(`block ${header.number} is in a gap of the feed`)
+  return stateAfter(storeView.stateAt(oldest.number - 1), between, unpaced)
 }
 
 function parseConfig(text: string): ChainConfig {

@@ -11,7 +11,7 @@ import { estimateSlotCount, readPacks } from '#store/base-state/synced-state.ts'
 import { isValidFor, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead } from '#replica/state-sync/source.ts'
@@ -28,7 +28,7 @@ const NOTHING = new Uint8Array(0)
 
 /** Creates the handler for state requests from other members. */
 export function createStateServer(
-  store: Pick<Store, 'snapshot'>,
+  store: Pick<Store, 'view'>,
   copy: Pick<KeyValue, 'read'>,
   {
     hasNoSource,
@@ -41,13 +41,13 @@ export function createStateServer(
   return createStateResponder({
     ...extraHandlers,
     range: ({ from }) =>
-      withSyncedState(store, (snapshot) =>
+      withSyncedState(store, (storeView) =>
         reading(copy, (tx) => {
           if (!isKey(from)) throw malformed()
-          requireTrusted(snapshot)
-          // The syncer may have written since the snapshot read its cursor.
+          requireTrusted(storeView)
+          // The syncer may have written since the view read its cursor.
           const mark = readSyncMarker(tx)
-          if (mark === undefined || !isValidFor(mark, snapshot))
+          if (mark === undefined || !isValidFor(mark, storeView))
             throw notReady('synced state changed during the request')
           if (compareBytes(from, mark.next) < 0)
             return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
@@ -56,30 +56,30 @@ export function createStateServer(
         }),
       ),
     rows: ({ from }) =>
-      withSyncedState(store, (snapshot, mark) => {
+      withSyncedState(store, (storeView, mark) => {
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
-        requireTrusted(snapshot)
+        requireTrusted(storeView)
         // Only after a complete sync does this replica have the code of every account at the rows' block.
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
-        if (hasMismatch(snapshot)) throw notReady('masters differ about a block, so its state may be wrong')
-        const at = blockToRead(snapshot)
-        const { rows, next = NOTHING } = snapshot.localRows(at.number, { from, rowsMax: ROWS_MAX })
-        return { first: snapshot.first().number, readAt: refOf(at), rows, next }
+        if (hasMismatch(storeView)) throw notReady('masters differ about a block, so its state may be wrong')
+        const at = blockToRead(storeView)
+        const { rows, next = NOTHING } = storeView.localRows(at.number, { from, rowsMax: ROWS_MAX })
+        return { first: storeView.first().number, readAt: refOf(at), rows, next }
       }),
     codes: ({ hashes }) =>
-      inSnapshot(store, (snapshot) => {
+      withView(store, (storeView) => {
         if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
-        const state = snapshot.stateAt(snapshot.heads.head.number)
+        const state = storeView.stateAt(storeView.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
       }),
     trieNodes: (request) =>
-      inSnapshot(store, (snapshot) => {
+      withView(store, (storeView) => {
         if (request.wanted.some(({ key }) => !isKey(key) || isEnd(key))) throw malformed()
-        const trie = snapshot.trieStatus()
+        const trie = storeView.trieStatus()
         // A build that has not begun waits for state, which cannot be synced during a gap.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
           return { root: NOTHING, nodes: [], head: 0 }
-        const found = readTrieNodes(snapshot, request)
+        const found = readTrieNodes(storeView, request)
         if ('reason' in found) throw notReady(found.reason)
         return found
       }),

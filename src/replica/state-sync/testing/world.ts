@@ -18,7 +18,7 @@ import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createStateRequester } from '#cluster/link/codec/state-sync.ts'
@@ -231,13 +231,13 @@ export class Replica {
   }
 
   #verdict(): RepairMarker['verdict'] {
-    return inSnapshot(this.store, (snapshot) => snapshot.repairMarker().verdict)
+    return withView(this.store, (storeView) => storeView.repairMarker().verdict)
   }
 
   peer(name: string, node: SnapNode): SourceCandidate {
     const { clock } = this.#world
     const open = async (signal: AbortSignal) => {
-      const deps = { clock, dialer: snapDialer(node, clock), chain: inSnapshot(this.store, ownChain) }
+      const deps = { clock, dialer: snapDialer(node, clock), chain: withView(this.store, ownChain) }
       const request = await dialSnap(parseEnode(ENODE), deps, signal)
       const pause = createThrottle(this.dutyCyclePercent, clock, signal)
       return { ...clientSource(name, request, () => withSyncedState(this.store, blockToRead)), pause }
@@ -287,8 +287,8 @@ export class Replica {
   }
 
   share(): number | undefined {
-    return inSnapshot(this.store, (snapshot) => {
-      const mark = snapshot.stateSyncMarker()
+    return withView(this.store, (storeView) => {
+      const mark = storeView.stateSyncMarker()
       return mark && fractionBelow(mark.next)
     })
   }
@@ -299,17 +299,17 @@ export class Replica {
 
   check() {
     const parts = { scratch: memoryKeyValue, onProgress() {} }
-    return inSnapshot(this.store, (snapshot) => checkSyncedState(snapshot, this.copy, parts))
+    return withView(this.store, (storeView) => checkSyncedState(storeView, this.copy, parts))
   }
 
   /** Checks the replica's state at the head and at its oldest block. */
   compare(): void {
     const isWhole = this.isWhole()
-    inSnapshot(this.store, (snapshot) => {
-      for (const number of [snapshot.historyFrom, snapshot.heads.head.number]) {
+    withView(this.store, (storeView) => {
+      for (const number of [storeView.historyFrom, storeView.heads.head.number]) {
         const expected = valuesOf(viewOf(this.#world.chain[number] as TestBlock))
-        for (const [i, value] of valuesOf(snapshot.stateAt(number)).entries())
-          if ((isWhole && snapshot.lastClearedAt <= number) || value !== Lookup.missing)
+        for (const [i, value] of valuesOf(storeView.stateAt(number)).entries())
+          if ((isWhole && storeView.lastClearedAt <= number) || value !== Lookup.missing)
             assert.equal(value, expected[i], `key ${i} at block ${number}`)
       }
     })

@@ -14,7 +14,7 @@ import { type Conditions, createConditions } from '#base/telemetry/conditions.ts
 import { isEnd } from '#store/base-state/entries.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -50,7 +50,7 @@ export interface TrieBuilderOptions {
 }
 
 export interface TrieBuilderDeps {
-  readonly store: Pick<Store, 'snapshot' | 'hasPartialState' | 'buildTrie' | 'rebuildTrie' | 'trieStatus'>
+  readonly store: Pick<Store, 'view' | 'hasPartialState' | 'buildTrie' | 'rebuildTrie' | 'trieStatus'>
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** Reports whether the applier has caught up, and is between two commits. */
@@ -170,9 +170,9 @@ class TrieBuilder {
   /** Makes readers skip the base state, and has it replaced unless that has failed too often. */
   #repair(reason: string): void {
     const { store, commit, log } = this.#deps
-    const { verdict, attempts, copy } = inSnapshot(store, (snapshot) => ({
-      ...snapshot.repairMarker(),
-      copy: snapshot.stateSyncMarker(),
+    const { verdict, attempts, copy } = withView(store, (storeView) => ({
+      ...storeView.repairMarker(),
+      copy: storeView.stateSyncMarker(),
     }))
     if (verdict === 'wrongRows') return this.#deps.onWrongRows?.()
     // A store that started at genesis has no copy, only its own rows.
@@ -209,7 +209,7 @@ class TrieBuilder {
     if (status.kind !== 'building') return space.hold(0)
     space.check(0)
     if (status.leaves === 0 && status.stage !== 'import') return
-    const bytes = inSnapshot(store, (view) =>
+    const bytes = withView(store, (view) =>
       view.repairMarker().verdict === 'trusted' ? estimateStore(view.identity().genesisHash).trieBytes : 0,
     )
     space.hold((1 - status.fraction) * bytes)
@@ -228,14 +228,14 @@ class TrieBuilder {
   /** Starts over if the state is being copied again, or if a base state that did not match has been replaced. */
   #followBase(): void {
     const { store } = this.#deps
-    const marker = inSnapshot(store, (snapshot) => snapshot.stateSyncMarker())
+    const marker = withView(store, (storeView) => storeView.stateSyncMarker())
     const isCopying = marker !== undefined && !isEnd(marker.next)
     // A trie verifies only the copy from which it was built.
     if (isCopying && !this.#wasCopying) store.rebuildTrie()
     this.#wasCopying = isCopying
-    const id = inSnapshot(store, (snapshot) => snapshot.baseMarker()?.id ?? snapshot.first().hash)
+    const id = withView(store, (storeView) => storeView.baseMarker()?.id ?? storeView.first().hash)
     if (id !== (this.#baseId ?? id)) {
-      if (inSnapshot(store, (snapshot) => snapshot.repairMarker().attempts) > 0) store.rebuildTrie()
+      if (withView(store, (storeView) => storeView.repairMarker().attempts) > 0) store.rebuildTrie()
       this.#hasTriedImport = false
     }
     this.#baseId = id
@@ -252,14 +252,14 @@ class TrieBuilder {
   #checkForState(isWaiting: boolean): void {
     const { store, clock } = this.#deps
     const isWithout =
-      isWaiting && inSnapshot(store, (snapshot) => !snapshot.stateSyncMarker() && !snapshot.baseMarker())
+      isWaiting && withView(store, (storeView) => !storeView.stateSyncMarker() && !storeView.baseMarker())
     this.#withoutStateSinceMs = isWithout ? (this.#withoutStateSinceMs ?? clock.nowMs()) : undefined
     const isLate = clock.nowMs() - (this.#withoutStateSinceMs ?? 0) >= NO_STATE_GRACE_MS
     this.#conditions.set('trie/no-state', isWithout && (isLate || !this.#options.mayFindState))
   }
 
   #showVerdict(): void {
-    const marker = inSnapshot(this.#deps.store, (snapshot) => snapshot.repairMarker())
+    const marker = withView(this.#deps.store, (storeView) => storeView.repairMarker())
     this.#conditions.set('trie/mismatch', !isTrusted(marker))
     this.#conditions.set('replica/wrong-state', marker.verdict === 'wrongRows')
   }

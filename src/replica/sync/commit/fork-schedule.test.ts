@@ -8,7 +8,7 @@ import { createConditions } from '#base/telemetry/conditions.ts'
 import { silent } from '#base/io/logger.ts'
 import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { storedConfig } from '#store/stored-config.ts'
@@ -155,7 +155,7 @@ test('a start block has no rules while its child is on the way, and then counts 
   const config = parseChainConfig(configAtFork('prague', 1))
   const head = { head: header, safe: header, finalized: header, position: 0 }
   const check = (announcedNumber: number) => () =>
-    inSnapshot(store, (snapshot) => requireRules({ snapshot, head, config, announcedNumber }, 1))
+    withView(store, (storeView) => requireRules({ storeView, head, config, announcedNumber }, 1))
   check(1)()
   assert.throws(check(2), { code: 'chain/unknown-fork' })
   const none = new Uint8Array()

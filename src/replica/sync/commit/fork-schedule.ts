@@ -22,7 +22,7 @@ import type { Conditions } from '#base/telemetry/conditions.ts'
 import type { ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { StoredFork } from '#store/identity.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { initialConfig, storedConfig } from '#store/stored-config.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
@@ -96,9 +96,9 @@ export function createForkTracker(
 
   /** Returns the header of a block, by default the head, if it is on the store's chain. */
   const headerOf = (block?: BlockRef) =>
-    inSnapshot(store, (snapshot) => {
-      const { number, hash } = block ?? snapshot.heads.head
-      const header = number <= snapshot.heads.head.number ? snapshot.header(number) : undefined
+    withView(store, (storeView) => {
+      const { number, hash } = block ?? storeView.heads.head
+      const header = number <= storeView.heads.head.number ? storeView.header(number) : undefined
       return header?.hash === hash ? header : undefined
     })
   const isReached = (fork: ScheduledFork): boolean => {
@@ -107,7 +107,7 @@ export function createForkTracker(
   }
 
   const isHeadWithoutRules = (): boolean =>
-    inSnapshot(store, (snapshot) => snapshot.isWithoutRules(snapshot.heads.head.number))
+    withView(store, (storeView) => storeView.isWithoutRules(storeView.heads.head.number))
 
   /** Returns the timestamps from which a master denies a fork that the cluster's chain has passed. */
   const denials = (master: Master): number[] => {

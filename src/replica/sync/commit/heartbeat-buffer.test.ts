@@ -20,7 +20,7 @@ import { heartbeatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testin
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
 import { configAtFork } from '#ethereum/chain/fork/reported-rules.ts'
@@ -48,7 +48,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
     ...kv,
     write(change) {
       const done = kv.write(change)
-      const header = isOpen && inSnapshot(store, (view) => view.header(view.heads.head.number))
+      const header = isOpen && withView(store, (view) => view.header(view.heads.head.number))
       if (header && !seen.has(header.number))
         seen.set(header.number, rules.rulesAt(header.number, header.timestamp).fork)
       return done

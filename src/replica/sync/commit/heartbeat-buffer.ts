@@ -8,7 +8,7 @@
  */
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import type { IncomingBlocks, ForkTracker } from './fork-schedule.ts'
 
 /**
@@ -34,7 +34,7 @@ export function createHeartbeatBuffer(
   const { store, sharedStatus, forks } = deps
   const buffered: { readonly by: string; readonly heartbeat: Heartbeat }[] = []
   const commit = (change: (writer: StoreWriter) => void): boolean => {
-    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     store.commit(change)
     return true
   }

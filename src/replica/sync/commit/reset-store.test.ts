@@ -65,13 +65,13 @@ test('a store is reset at the block after a feed gap and keeps nothing from befo
   const kv = memoryKeyValue()
   const moves = await runReplica(feed, kv)
   const store = openStore(kv, { compress: stored })
-  const snapshot = store.snapshot()
-  assert.deepEqual(snapshot.heads.head, refOf(last.block.header))
+  const storeView = store.view()
+  assert.deepEqual(storeView.heads.head, refOf(last.block.header))
   assert.deepEqual(
-    [snapshot.chainFrom, snapshot.historyFrom, snapshot.catchingUpTo, snapshot.hashAt(302)],
+    [storeView.chainFrom, storeView.historyFrom, storeView.catchingUpTo, storeView.hashAt(302)],
     [501, 500, undefined, undefined],
   )
-  assert.equal(snapshot.hashAt(500), createChainBuilder({ number: 500 }).genesis.header.hash)
+  assert.equal(storeView.hashAt(500), createChainBuilder({ number: 500 }).genesis.header.hash)
   assert.equal(store.identity()?.genesisHash, feed.chain.genesis.header.hash, 'it is the same store')
   assert.deepEqual(
     moves.map(({ change }) => (change === 'cut' ? 'cut' : change.added.map(({ number }) => number))),

@@ -50,10 +50,10 @@ export function resetStore(
     resumesAt: describeBlock(base),
     position,
   })
-  const snapshot = store.snapshot()
-  const { sequence } = snapshot
-  const keepCheckpoints = copyFeedCheckpoints(snapshot) // the feed may lose this very record
-  snapshot.release()
+  const storeView = store.view()
+  const { sequence } = storeView
+  const keepCheckpoints = copyFeedCheckpoints(storeView) // the feed may lose this very record
+  storeView.release()
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
     writer.restartAt({ header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow })

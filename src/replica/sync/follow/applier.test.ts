@@ -13,7 +13,7 @@ import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createLineage } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { pruneRemoved } from '#store/progress/removed-blocks.ts'
 import { dumpTables } from '#store/testing/dump.ts'
@@ -21,7 +21,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { hasMismatch } from '#replica/state-sync/store-reads.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -80,16 +80,16 @@ async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierO
       const batch = await feed.log.read(applier.position(), { maxBytes: 1e9 })
       applier.apply(batch.slice(0, count))
     },
-    see: <T>(look: (snapshot: Snapshot) => T): T => see(store, look),
+    see: <T>(look: (storeView: StoreView) => T): T => see(store, look),
     head: () => see(store, ({ heads }) => heads.head),
   }
 }
-function see<T>(store: Store, look: (snapshot: Snapshot) => T): T {
-  const snapshot = store.snapshot()
+function see<T>(store: Store, look: (storeView: StoreView) => T): T {
+  const storeView = store.view()
   try {
-    return look(snapshot)
+    return look(storeView)
   } finally {
-    snapshot.release()
+    storeView.release()
   }
 }
 const refAt = (frame: Frame | undefined) => refOf((frame as Frame).block.header)
@@ -179,7 +179,7 @@ test('gateways are notified of the blocks removed and added by each head move, e
         for (const move of slow.moves.slice(before)) lineage.addMove(move)
         const change = lineage.between(head, slow.head())
         assert.ok(!('parentless' in change))
-        const numbers = slow.see((snapshot) => change.added.map(({ hash }) => snapshot.numberOf(hash)))
+        const numbers = slow.see((storeView) => change.added.map(({ hash }) => storeView.numberOf(hash)))
         assert.deepEqual(
           numbers,
           change.added.map(({ number }) => number),
@@ -231,7 +231,7 @@ test('a reorg is one commit: a reader sees the old head or the new one', async (
   assert.equal(sharedStatus.sequence(), before + 1)
   const [first] = old
   assert.ok(
-    look((snapshot) => snapshot.side(bytesOf(first as Frame))) !== undefined,
+    look((storeView) => storeView.side(bytesOf(first as Frame))) !== undefined,
     'undone blocks are in the side-chain store',
   )
 })
@@ -497,7 +497,7 @@ test('state is kept for the history window and for all unfinalized blocks', asyn
   await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(at(300), at(100)))
   const { take, see: look, applier } = await replica(feed)
   await take()
-  const historyFrom = () => look((snapshot) => snapshot.historyFrom)
+  const historyFrom = () => look((storeView) => storeView.historyFrom)
   while (applier.compact());
   assert.equal(historyFrom(), 100, 'what is not final can be undone')
   await feed.publish('m1', headAt(at(300), at(290)))
@@ -520,7 +520,7 @@ test('the feed position that decided the head is stored with it', async () => {
   await feed.publish('m1', ...partsOf(a), headAt(a), heartbeatAt(refAt(a)))
   const { take, see: look } = await replica(feed)
   await take()
-  assert.equal(decodeFeedProgress(look((snapshot) => snapshot.machine()) as Uint8Array).decidedAt, 2)
+  assert.equal(decodeFeedProgress(look((storeView) => storeView.machine()) as Uint8Array).decidedAt, 2)
 })
 
 test('a feed with another genesis, a replaced feed and a truncated feed are each rejected with a specific Fault', async () => {
@@ -574,8 +574,8 @@ test('the first frame of a block stays applied, and a mismatch is stored at once
   const { delta, deltaHash } = feed.block(undefined, 'other', 11)
   await feed.publish('m1', ...partsOf(frame), headAt(frame))
   await take()
-  assert.equal(inSnapshot(store, hasMismatch), false)
+  assert.equal(withView(store, hasMismatch), false)
   await feed.publish('m2', ...partsOf({ ...frame, delta, deltaHash }))
   await take()
-  assert.deepEqual([head(), inSnapshot(store, hasMismatch)], [refAt(frame), true])
+  assert.deepEqual([head(), withView(store, hasMismatch)], [refAt(frame), true])
 })

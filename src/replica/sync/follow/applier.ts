@@ -21,7 +21,7 @@ import type { FeedEffect, CompleteFrame, Mismatch } from '#cluster/feed/fork-cho
 import type { FeedHeads, FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { RecordBody } from '#cluster/feed/records/records.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
-import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { withView, type StoreWriter } from '#store/store.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
 import type { VerifyMode } from '#cluster/feed/codec/frame-check.ts'
@@ -121,7 +121,7 @@ export class Applier {
     this.#decidedAt = start.decidedAt
     this.#compactor = new Compactor(options.horizon, deps)
     if (start.plan !== undefined) this.#pending = PendingHeadChange.of(start.plan)
-    this.#hold = new ReorgHold(deps.clock, () => inSnapshot(deps.store, headerBlockTimeMs))
+    this.#hold = new ReorgHold(deps.clock, () => withView(deps.store, headerBlockTimeMs))
     this.#reportAlarm = createAlarmLog(deps)
   }
 

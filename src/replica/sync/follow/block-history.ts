@@ -3,7 +3,7 @@
  * left the window, and a restore or backfill fills it. It always covers the state history and the finalized block.
  */
 import type { Horizon } from '#base/lib/options.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts'
 
@@ -17,12 +17,12 @@ type Sized = Pick<Store, 'blockBytes'>
 /** Returns the block below which a store is to be pruned, or undefined if none has left the window. */
 export function blocksToPrune(
   window: Horizon | undefined,
-  snapshot: Snapshot,
+  storeView: StoreView,
   store: Sized,
 ): number | undefined {
   if (window === undefined) return undefined
-  const { chainFrom, prunedTo, heads } = snapshot
-  const wanted = oldestRetained(window, { ...snapshot, historyFrom: chainFrom }, store.blockBytes)
+  const { chainFrom, prunedTo, heads } = storeView
+  const wanted = oldestRetained(window, { ...storeView, historyFrom: chainFrom }, store.blockBytes)
   const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
   return below > chainFrom ? below : undefined
 }
@@ -31,15 +31,15 @@ export function blocksToPrune(
  * Returns the block down to which a store is to be filled. For a duration or a size it is extrapolated from the stored
  * blocks, so call this again as they arrive.
  */
-export function oldestWanted(window: Horizon, snapshot: Snapshot, store: Sized): number {
-  const head = snapshot.heads.head.number
-  const oldest = Math.min(head, snapshot.chainFrom)
+export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized): number {
+  const head = storeView.heads.head.number
+  const oldest = Math.min(head, storeView.chainFrom)
   const extrapolate = (used: number, limit: number): number =>
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
-  const secondsAt = (number: number): number => snapshot.header(number)?.timestamp ?? 0
+  const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
   const bytesMax = sizeLimitOf(window)
   // The blocks below a gap count towards the size, but can be read only once the gap is closed.
-  const belowGap = snapshot.retainedTo() ?? Number.POSITIVE_INFINITY
+  const belowGap = storeView.retainedTo() ?? Number.POSITIVE_INFINITY
   return Math.max(
     0,
     window.kind === 'blocks' ? head - window.blocks : 0,

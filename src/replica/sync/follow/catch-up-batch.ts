@@ -13,7 +13,7 @@ import type { Memory } from '#base/io/memory.ts'
 import type { FeedEffect, CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import type { FramePart } from '#cluster/feed/records/records.ts'
 import { type BlockRows, blockRows } from '#store/rows/block-rows.ts'
-import { type BulkApply, inSnapshot } from '#store/store.ts'
+import { type BulkApply, withView } from '#store/store.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { ApplierOptions, ApplierDeps } from './applier.ts'
@@ -200,8 +200,8 @@ export class CatchUpBatch {
 
   #bytesOf(hash: BlockHash): Uint8Array {
     const { sideChain } = this.#start
-    return inSnapshot(this.#deps.store, (snapshot) => {
-      const bytes = sideChain.frame(hash, snapshot)
+    return withView(this.#deps.store, (storeView) => {
+      const bytes = sideChain.frame(hash, storeView)
       assertStored(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
       return bytes
     })
@@ -225,7 +225,7 @@ export class CatchUpBatch {
     const obsolete = new Set([...this.#applied.keys(), ...this.#pending.obsoleteAfter()])
     const lastRecord = this.#lastRecord
     assert(lastRecord !== undefined, 'a batch has records')
-    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     this.#bulk.finish((writer) => {
       sideChain.write(writer, obsolete)
       writer.setFinality({ safe: heads.safe, finalized: heads.finalized, verified: this.#verified })
@@ -248,7 +248,7 @@ export class CatchUpBatch {
 
 /** Returns the target block number of an interrupted catch-up, if there was one. */
 export function interruptedTarget({ store }: CatchUpBatchDeps): number | undefined {
-  const snapshot = store.snapshot()
-  snapshot.release()
-  return snapshot.catchingUpTo
+  const storeView = store.view()
+  storeView.release()
+  return storeView.catchingUpTo
 }

@@ -219,7 +219,7 @@ test('catch-up that is killed after any transaction and resumed on a longer feed
   )
 })
 
-test('during a batch, a snapshot reports the catch-up target and hides everything above the head', async () => {
+test('during a batch, a view reports the catch-up target and hides everything above the head', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 12)
@@ -231,15 +231,18 @@ test('during a batch, a snapshot reports the catch-up target and hides everythin
     ...kv,
     write(change) {
       const done = kv.write(change)
-      const snapshot = store.snapshot()
+      const storeView = store.view()
       const [frame] = frames as [Frame]
-      if (snapshot.heads.head.number === 0) {
-        writes += snapshot.catchingUpTo === frames.length ? 1 : 0
-        assert.equal(snapshot.numberOf(frame.block.header.hash), undefined)
-        assert.equal(snapshot.transaction(frame.block.transactions[0]?.hash ?? new Uint8Array(32)), undefined)
-        assert.equal(snapshot.header(1), undefined)
-      } else assert.equal(snapshot.catchingUpTo, undefined)
-      snapshot.release()
+      if (storeView.heads.head.number === 0) {
+        writes += storeView.catchingUpTo === frames.length ? 1 : 0
+        assert.equal(storeView.numberOf(frame.block.header.hash), undefined)
+        assert.equal(
+          storeView.transaction(frame.block.transactions[0]?.hash ?? new Uint8Array(32)),
+          undefined,
+        )
+        assert.equal(storeView.header(1), undefined)
+      } else assert.equal(storeView.catchingUpTo, undefined)
+      storeView.release()
       return done
     },
   }
@@ -275,10 +278,10 @@ for (const reader of [undefined, {}])
     const kv = memoryKeyValue()
     const applier = await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { reader })
     assert.match(applier.halted() ?? '', /block 10 /)
-    const snapshot = openStore(kv, { compress: stored }).snapshot()
-    assert.deepEqual(snapshot.heads.head, refOf((frames[8] as Frame).block.header))
-    assert.equal(snapshot.catchingUpTo, undefined)
-    snapshot.release()
+    const storeView = openStore(kv, { compress: stored }).view()
+    assert.deepEqual(storeView.heads.head, refOf((frames[8] as Frame).block.header))
+    assert.equal(storeView.catchingUpTo, undefined)
+    storeView.release()
   })
 
 /**
@@ -334,9 +337,9 @@ test('after catch-up, the verified head is the parent of the first unproven bloc
     await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   const kv = memoryKeyValue()
   await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 })
-  const snapshot = openStore(kv, { compress: stored }).snapshot()
-  snapshot.release()
-  assert.deepEqual([snapshot.heads.head.number, snapshot.heads.verified], [12, refOf(proven.block.header)])
+  const storeView = openStore(kv, { compress: stored }).view()
+  storeView.release()
+  assert.deepEqual([storeView.heads.head.number, storeView.heads.verified], [12, refOf(proven.block.header)])
 })
 
 test('catch-up rejects a store that was interrupted on its way to a block that the feed lacks', async () => {
@@ -351,9 +354,9 @@ test('catch-up rejects a store that was interrupted on its way to a block that t
     await runReplica(feed, killAfter(kv, transactions), { batchBlocks: 20, blocksMin: 1 }).catch(() => {})
     const store = openStore(kv, { compress: stored })
     if (store.identity() === undefined) continue
-    const snapshot = store.snapshot()
-    snapshot.release()
-    if (snapshot.catchingUpTo !== undefined) break
+    const storeView = store.view()
+    storeView.release()
+    if (storeView.catchingUpTo !== undefined) break
   }
   await assert.rejects(runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { until: 10 }), {
     code: 'replica/incomplete-batch',
@@ -406,10 +409,10 @@ test('catch-up batches blocks with a state trie too, and on a root mismatch the 
         (await incarnation).halted() ?? '',
         new RegExp(`state root mismatch after block ${last.number + 1} `),
       )
-    const snapshot = openStore(kv, { compress: stored }).snapshot()
-    snapshot.release()
-    assert.deepEqual(snapshot.heads.head, refOf(last))
-    assert.equal(snapshot.catchingUpTo, undefined)
+    const storeView = openStore(kv, { compress: stored }).view()
+    storeView.release()
+    assert.deepEqual(storeView.heads.head, refOf(last))
+    assert.equal(storeView.catchingUpTo, undefined)
   }
 })
 
@@ -474,7 +477,7 @@ test('a store catches up when its branch grows and is then replaced by a shorter
   for (const [i, one] of kept.entries())
     await feed.publish('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
   await runReplica(feed, kv, { batchBlocks: 99, blocksMin: 1 }, { commitRowsMax: 50 })
-  assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
+  assert.equal(openStore(kv, { compress: stored }).view().heads.head.number, 9)
 })
 
 test('catch-up prunes the blocks that leave the block history window, even below the disk floor', async () => {
@@ -491,6 +494,6 @@ test('catch-up prunes the blocks that leave the block history window, even below
       return result
     })
   await runReplica(feed, { ...kv, write }, { batchBlocks: 20, blocksMin: 1 }, { blockWindow })
-  const { chainFrom, heads } = openStore(kv, { compress: stored }).snapshot()
+  const { chainFrom, heads } = openStore(kv, { compress: stored }).view()
   assert.deepEqual([chainFrom, heads.head.number], [196 - 128, 200])
 })

@@ -13,7 +13,7 @@
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import {
@@ -163,9 +163,9 @@ async function runBatches(
 /** Keeps a long catch-up within the block history window, because the store's file never shrinks. */
 function pruneBlocks({ store, blockWindow, sharedStatus }: CatchUpDeps): void {
   for (let step = 0; step < BATCH_BLOCKS; step++) {
-    const below = inSnapshot(store, (snapshot) => blocksToPrune(blockWindow?.(), snapshot, store))
+    const below = withView(store, (storeView) => blocksToPrune(blockWindow?.(), storeView, store))
     if (below === undefined) return
-    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     store.commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX), 'reserve')
   }
 }
@@ -223,6 +223,6 @@ async function historyWanted(
   signal: AbortSignal,
 ): Promise<number> {
   if (horizon.kind !== 'time') return blocksWithHistory(horizon)
-  const inStore = inSnapshot(deps.store, blockSecondsInStore)
+  const inStore = withView(deps.store, blockSecondsInStore)
   return blocksWithHistory(horizon, inStore ?? (await blockSecondsInFeed(unread, deps, signal)))
 }

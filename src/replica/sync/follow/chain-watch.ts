@@ -13,7 +13,7 @@ import type { Clock } from '#base/io/clock.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Conditions } from '#base/telemetry/conditions.ts'
 import { headerBlockTimeMs } from './state-history.ts'
 
@@ -86,28 +86,28 @@ function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefine
 
 /** @param isDevNode true if the feed comes from anvil or Hardhat, which may have forked a public chain */
 export function readChainPace(
-  snapshot: Snapshot,
+  storeView: StoreView,
   { isDevNode }: { isDevNode: boolean },
 ): ChainPace | undefined {
-  const { number } = snapshot.heads.head
-  const timestamp = snapshot.header(number)?.timestamp
+  const { number } = storeView.heads.head
+  const timestamp = storeView.header(number)?.timestamp
   if (timestamp === undefined) return undefined
   const headTimestampMs = 1_000 * timestamp
-  const identity = snapshot.identity()
+  const identity = storeView.identity()
   if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
     const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
     // Mining on demand puts each transaction in a block of its own.
-    const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === HASH_BYTES)
+    const singles = recent.filter((each) => storeView.transactionHashes(each)?.length === HASH_BYTES)
     if (2 * singles.length >= recent.length) return { headTimestampMs, kind: 'onDemand' }
     // Only a timer spaces all blocks exactly alike.
-    const times = recent.flatMap((each) => snapshot.header(each)?.timestamp ?? [])
+    const times = recent.flatMap((each) => storeView.header(each)?.timestamp ?? [])
     const gaps = new Set(times.slice(1).map((time, i) => (times[i] as number) - time))
     const isTimed = times.length > 3 && gaps.size === 1
-    return { headTimestampMs, kind: 'dev', blockTimeMs: isTimed ? headerBlockTimeMs(snapshot) : undefined }
+    return { headTimestampMs, kind: 'dev', blockTimeMs: isTimed ? headerBlockTimeMs(storeView) : undefined }
   }
   const blockTimeMs = publicBlockTimeMs(identity)
   return blockTimeMs === undefined
-    ? { headTimestampMs, kind: 'private', blockTimeMs: headerBlockTimeMs(snapshot) }
+    ? { headTimestampMs, kind: 'private', blockTimeMs: headerBlockTimeMs(storeView) }
     : { headTimestampMs, kind: 'public', blockTimeMs }
 }
 

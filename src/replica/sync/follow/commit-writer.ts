@@ -15,7 +15,7 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { FeedHeads, FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { Heads } from '#store/identity.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { writeFeedState } from '#replica/sync/commit/feed-checkpoints.ts'
@@ -29,7 +29,7 @@ import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.
 import { Fault } from '#base/lib/fault.ts'
 import { stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 
 export interface CommitWriterOptions {
   /** Overrides the row limit of one transaction, for tests and the simulation. */
@@ -117,8 +117,8 @@ export class CommitWriter {
       if (error instanceof Fault && error.code === 'store/state-root')
         return { kind: 'wrongRoot', number: Number(error.detail['number']), reason: error.message }
       if (!(error instanceof TooLarge)) throw error
-      const wrong = inSnapshot(this.#deps.store, (snapshot) =>
-        this.#findWrongRoot(pending.blocks(), snapshot),
+      const wrong = withView(this.#deps.store, (storeView) =>
+        this.#findWrongRoot(pending.blocks(), storeView),
       )
       if (wrong !== undefined) return wrong
       this.#writePlan(pending, read)
@@ -152,7 +152,7 @@ export class CommitWriter {
 
   commit(change: (writer: StoreWriter) => void, space?: WriteSpace): void {
     const startedMs = this.#deps.clock.nowMs()
-    // Raise the sequence before the commit, so that a reader whose snapshot has an older one can detect that
+    // Raise the sequence before the commit, so that a reader whose view has an older one can detect that
     // a newer one may exist.
     this.#deps.sharedStatus.setSequence(this.#sequence + 1)
     this.#sequence = this.#deps.store.commit(change, space)
@@ -180,12 +180,12 @@ export class CommitWriter {
   }
 
   /** Checks the state roots in memory, even those that a master claims to have proven, because a plan cannot be abandoned. */
-  #findWrongRoot({ apply }: HeadChangeBlocks, snapshot: Snapshot): Outcome | undefined {
-    const below = apply[0] && snapshot.trieRows(apply[0].number - 1)
+  #findWrongRoot({ apply }: HeadChangeBlocks, storeView: StoreView): Outcome | undefined {
+    const below = apply[0] && storeView.trieRows(apply[0].number - 1)
     if (below === undefined) return undefined
     const rows = stagedRows(below)
     for (const ref of apply) {
-      const { block, delta, level } = this.#deps.frames.read(ref, snapshot)
+      const { block, delta, level } = this.#deps.frames.read(ref, storeView)
       if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot) || level === 'healing') continue
       const reason = `state root mismatch after block ${describeBlock(ref)}: the block's delta is wrong`
       return { kind: 'wrongRoot', number: ref.number, reason }

@@ -8,7 +8,7 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -31,7 +31,7 @@ test('Compactor spreads a merge over blocks that arrive quickly, and finishes it
   const taskAfter = (ms: number) => {
     nowMs += ms
     while (compactor.waitMs() === 0 && compactor.step(store.commit));
-    return inSnapshot(store, ({ nextMaintenanceTask }) => nextMaintenanceTask())
+    return withView(store, ({ nextMaintenanceTask }) => nextMaintenanceTask())
   }
   const merging: number[] = []
   for (let number = 1; number <= 47; number++) {

@@ -9,7 +9,7 @@
 import type { Clock } from '#base/io/clock.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
@@ -114,17 +114,17 @@ export class Compactor {
   }
 
   #due() {
-    return inSnapshot(this.#store, (snapshot) => {
-      const { prunedTo, indexed, heads } = snapshot
-      const task = snapshot.nextMaintenanceTask()
-      const blocksFrom = blocksToPrune(this.#blockWindow?.(), snapshot, this.#store)
+    return withView(this.#store, (storeView) => {
+      const { prunedTo, indexed, heads } = storeView
+      const task = storeView.nextMaintenanceTask()
+      const blocksFrom = blocksToPrune(this.#blockWindow?.(), storeView, this.#store)
       // The size of the history is meaningful only after the old rows are deleted.
       if (task === 'prune') return { task, from: prunedTo, blocksFrom, isAny: true }
-      const wanted = this.#historyLimit.oldest({ ...snapshot, historyFrom: prunedTo })
+      const wanted = this.#historyLimit.oldest({ ...storeView, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined
       const isAny = (task ?? from ?? blocksFrom) !== undefined || indexed < heads.head.number
-      if (!isAny) this.#historyLimit.updateMetrics(snapshot)
+      if (!isAny) this.#historyLimit.updateMetrics(storeView)
       return { task, from, blocksFrom, isAny }
     })
   }

@@ -79,9 +79,9 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue(), { isArchive = false
   const statuses: { readonly head: number; readonly ready: boolean }[] = []
   let applier: ApplierMethods | undefined
   const look = () => {
-    const snapshot = store.snapshot()
-    const { heads, historyFrom, indexed } = snapshot
-    snapshot.release()
+    const storeView = store.view()
+    const { heads, historyFrom, indexed } = storeView
+    storeView.release()
     return { head: heads.head, historyFrom, indexed }
   }
   const running = runApplier(
@@ -419,9 +419,9 @@ test('a replica continues after a feed gap and follows the later blocks', async 
   assert.equal(cuts.filter(({ change }) => change === 'cut').length, 1)
   await feed.publish('m1', headAt(newest, newest))
   await clock.advance(10)
-  const snapshot = store.snapshot()
-  assert.deepEqual(snapshot.heads.finalized, refAt(newest))
-  snapshot.release()
+  const storeView = store.view()
+  assert.deepEqual(storeView.heads.finalized, refAt(newest))
+  storeView.release()
   await close()
 })
 

@@ -35,11 +35,11 @@ export class HistoryLimit {
   }
 
   /** Returns the oldest block whose state is to be kept, and updates the condition `replica/short-history`. */
-  oldest(snapshot: Reads): number {
+  oldest(storeView: Reads): number {
     const { store, conditions, isDiskLow } = this.#deps
     const horizon = this.#horizon
     const configured = sizeLimitOf(horizon)
-    if (configured === undefined) return oldestRetained(horizon, snapshot, store.historyBytes)
+    if (configured === undefined) return oldestRetained(horizon, storeView, store.historyBytes)
     const bytes = store.historyBytes()
     this.#lowDiskBytes = isDiskLow?.()
       ? (this.#lowDiskBytes ?? Math.max(bytes, LOW_DISK_BYTES_MIN))
@@ -47,16 +47,16 @@ export class HistoryLimit {
     const bytesMax = Math.min(configured, this.#lowDiskBytes ?? configured)
     // A size on its own is the window that the operator has asked for.
     const isSizeAlone = horizon.kind === 'bytes'
-    const intended = oldestRetained(horizon, snapshot, () => (isSizeAlone ? bytes : 0))
+    const intended = oldestRetained(horizon, storeView, () => (isSizeAlone ? bytes : 0))
     const oldest = Math.max(
       intended,
-      oldestRetained({ kind: 'bytes', bytes: bytesMax }, snapshot, () => bytes),
+      oldestRetained({ kind: 'bytes', bytes: bytesMax }, storeView, () => bytes),
     )
-    const share = intended > snapshot.historyFrom ? FULL_WINDOW_SHARE : 0.5
+    const share = intended > storeView.historyFrom ? FULL_WINDOW_SHARE : 0.5
     if (oldest > intended)
       conditions?.set('replica/short-history', true, {
         limitedBy: bytesMax < configured ? '--min-free-disk' : '--state-history',
-        blocks: snapshot.heads.head.number - oldest,
+        blocks: storeView.heads.head.number - oldest,
         bytes,
       })
     else if (isSizeAlone ? bytesMax === configured : bytes < share * bytesMax)

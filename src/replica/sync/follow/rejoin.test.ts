@@ -12,7 +12,7 @@ import { Feed, headAt, heartbeatAt, partsOf, stored } from '#replica/sync/testin
 import { feedWithGap, slotBlocks } from '#replica/sync/testing/gap.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -52,7 +52,7 @@ async function replicaOf({ chain, log }: Feed) {
   return {
     follow,
     rollbacks: sharedStatus.rollbacks,
-    heads: () => inSnapshot(store, ({ heads }) => heads),
+    heads: () => withView(store, ({ heads }) => heads),
     tables: () => comparable(dumpTables(kv)),
     /** Returns whether the records that are on the feed now suffice. */
     async rejoin(feed: RecordLog, { hasTrie = false } = {}): Promise<boolean> {

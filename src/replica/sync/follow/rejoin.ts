@@ -27,7 +27,7 @@ import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/f
 import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
-import { inSnapshot } from '#store/store.ts'
+import { withView } from '#store/store.ts'
 import type { ApplierDeps, ApplierOptions } from './applier.ts'
 import { CommitWriter } from './commit-writer.ts'
 import { readStartingPoint, type StartingPoint } from './starting-point.ts'
@@ -46,7 +46,7 @@ type Deps = ApplierDeps & { readonly feed: RecordLog; readonly onRecords: () => 
 export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSignal): Promise<void> {
   const { feed, store } = deps
   // A checkpoint lacks the parts of a frame that is being published, which may be needed.
-  const checkpoints = inSnapshot(store, readFeedCheckpoints)
+  const checkpoints = withView(store, readFeedCheckpoints)
   const isTrimmed = (await feed.bounds()).first > 0
   const whole = checkpoints.filter((one) => machineAt(one).unfinished().size === 0)
   const common =
@@ -194,7 +194,7 @@ class Replay {
 
   /** Within a gap, two frames of one block lead to the same state only if they make the same changes to the same state. */
   #hasStateAfter({ block, parent, level, deltaHash }: CompleteFrame): boolean {
-    return inSnapshot(this.#deps.store, (view) => {
+    return withView(this.#deps.store, (view) => {
       const own = view.provenance(block.number)
       if (own?.level !== 'healing') return level !== 'healing'
       const isSameDelta = view.holds === 'index' || toHex(own.deltaHash) === deltaHash // an index keeps no delta

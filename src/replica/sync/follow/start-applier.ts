@@ -4,7 +4,7 @@ import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import { createForkTracker } from '#replica/sync/commit/fork-schedule.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { Applier, type ApplierDeps, type ApplierOptions } from './applier.ts'
 import { catchUp } from './catch-up.ts'
 import { type FollowContext, type FollowDeps, type FollowOptions, retryWhileDiskFull } from './follow-feed.ts'
@@ -87,7 +87,7 @@ function reportTruncated({ conditions, store, sharedStatus }: FollowContext): vo
 }
 
 export function headNumber(store: Store): number {
-  return inSnapshot(store, ({ heads }) => heads.head.number)
+  return withView(store, ({ heads }) => heads.head.number)
 }
 
 /** Creates or validates the store, and notifies the RPC threads that they can open it. */

@@ -18,8 +18,8 @@ import type { Generation } from '#cluster/feed/records/records.ts'
 import { canonicalRetainedFrom } from '#cluster/feed/fork-choice/tree.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import type { Heads } from '#store/identity.ts'
-import type { Snapshot } from '#store/store-view.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { withView, type Store } from '#store/store.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
@@ -76,7 +76,7 @@ export async function joinTrimmedFeed(
   const identity = store.identity()
   if (identity && (identity.feed !== (await feed.identity()) || !store.hasPartialState())) return
   const { first } = await feed.bounds()
-  if (first <= (identity ? inSnapshot(store, ({ position }) => position) : 0)) return
+  if (first <= (identity ? withView(store, ({ position }) => position) : 0)) return
   const point = await fetch(first, signal)
   if (point.identity.feed !== (await feed.identity()))
     throw new Fault(
@@ -88,11 +88,11 @@ export async function joinTrimmedFeed(
 
 /** Reads the starting point from an initialised store, without checking it against the feed. */
 export function readStartingPoint(store: Store): StartingPoint {
-  return inSnapshot(store, restore)
+  return withView(store, restore)
 }
 
 function hasFeedState(store: Store): boolean {
-  return inSnapshot(store, (snapshot) => snapshot.machine() !== undefined)
+  return withView(store, (storeView) => storeView.machine() !== undefined)
 }
 
 async function initialiseFromFeed(
@@ -197,7 +197,7 @@ export async function matchFeed(
       `store has chain ID ${identity.chainId}, but the genesis file has chain ID ${genesis.config.chainId}: use a matching store and genesis file`,
     )
   }
-  const position = inSnapshot(store, (snapshot) => snapshot.position)
+  const position = withView(store, (storeView) => storeView.position)
   const feed = await log.identity()
   const { first, next } = await log.bounds()
   if (first > position) {
@@ -217,22 +217,22 @@ export async function matchFeed(
 
 /** Returns true if the feed has lost the last record that an initialised store has applied. */
 export function isAheadOfFeed(store: Store, log: RecordLog): Promise<boolean> {
-  const last = inSnapshot(store, (snapshot) => ({
-    position: snapshot.position - 1,
-    digest: toHex(decodeFeedProgress(snapshot.machine() as Uint8Array).lastDigest),
+  const last = withView(store, (storeView) => ({
+    position: storeView.position - 1,
+    digest: toHex(decodeFeedProgress(storeView.machine() as Uint8Array).lastDigest),
   }))
   return hasLost(log, last)
 }
 
-function restore(snapshot: Snapshot): StartingPoint {
-  const stored = snapshot.machine()
+function restore(storeView: StoreView): StartingPoint {
+  const stored = storeView.machine()
   assertStored(stored !== undefined, 'an initialised store has fork-choice state')
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
-  const plan = readPlan(snapshot)
-  const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))
-  const { position, sequence, heads, prunedTo: historyFrom, indexed } = snapshot
+  const plan = readPlan(storeView)
+  const machine = restoreFeedMachine(bytes, canonicalOf(storeView, plan))
+  const { position, sequence, heads, prunedTo: historyFrom, indexed } = storeView
   const sideHashes = machine.side().map(({ block }) => block.hash)
-  const sideChain = new SideChainStore(snapshot, sideHashes, machine.unfinished())
+  const sideChain = new SideChainStore(storeView, sideHashes, machine.unfinished())
   return { machine, sideChain, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
 }
 
@@ -240,13 +240,13 @@ function restore(snapshot: Snapshot): StartingPoint {
  * Returns the canonical chain as fork choice sees it. During a multi-transaction commit, this is the
  * resulting chain.
  */
-function canonicalOf(snapshot: Snapshot, plan: CommitPlan | undefined): BlockRef[] {
-  const { head, finalized } = snapshot.heads
+function canonicalOf(storeView: StoreView, plan: CommitPlan | undefined): BlockRef[] {
+  const { head, finalized } = storeView.heads
   const kept = plan === undefined ? head.number : commonAncestorNumber(plan)
   const added = plan?.apply ?? []
   const from = Math.max(0, canonicalRetainedFrom(finalized.number, kept + added.length))
   // Not `hashAt`: a store that started at a join point has only the hashes of the older blocks.
-  const state = snapshot.stateAt(head.number)
+  const state = storeView.stateAt(head.number)
   const hash = new Uint8Array(32)
   const canonical: BlockRef[] = []
   for (let number = kept; number >= from && state.blockHash(number, hash) === Lookup.found; number--)

@@ -20,14 +20,14 @@ import {
 
 /** A chain of 1,000 blocks, 12 s apart, finalized up to 930, with history from 100. */
 const ref = (number: number): BlockRef => ({ number, hash: '0x' as BlockRef['hash'] })
-const snapshot = {
+const storeView = {
   heads: { head: ref(1_000), finalized: ref(930), safe: ref(930), verified: ref(1_000) },
   historyFrom: 100,
   chainFrom: 0,
   header: (number: number) =>
     number <= 1_000 ? ({ number, timestamp: 1_700_000_000 + 12 * number } as unknown as Header) : undefined,
 }
-const kept = (horizon: Horizon, bytes = 0): number => oldestRetained(horizon, snapshot, () => bytes)
+const kept = (horizon: Horizon, bytes = 0): number => oldestRetained(horizon, storeView, () => bytes)
 
 test('a window in blocks keeps the state of that many blocks before the head', () => {
   assert.equal(kept({ kind: 'blocks', blocks: 128 }), 872)
@@ -67,7 +67,7 @@ function limited(horizon: Horizon) {
   const limit = new HistoryLimit(horizon, { store, metrics, conditions, isDiskLow: () => now.isDiskLow })
   return (bytes: number, { isDiskLow = false, historyFrom = 100 } = {}) => {
     now = { bytes, isDiskLow }
-    return [limit.oldest({ ...snapshot, historyFrom }), conditions.has('replica/short-history')]
+    return [limit.oldest({ ...storeView, historyFrom }), conditions.has('replica/short-history')]
   }
 }
 
@@ -123,7 +123,7 @@ test('headerBlockTimeMs returns the median gap between timestamps if it is a pla
   /** The chain halted for an hour after block 995. */
   const stamped = (seconds: number, chainFrom = 0) =>
     headerBlockTimeMs({
-      ...snapshot,
+      ...storeView,
       chainFrom,
       header: (n) => ({ timestamp: seconds * n + (n > 995 ? 3_600 : 0) }) as Header,
     })
@@ -132,11 +132,11 @@ test('headerBlockTimeMs returns the median gap between timestamps if it is a pla
 })
 
 test('blocksWithHistory overestimates the blocks that a window in time needs', () => {
-  assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSecondsInStore(snapshot)), 401)
+  assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSecondsInStore(storeView)), 401)
 })
 
 test('without a measured block time, a one-day window covers a chain with 200 ms blocks', () => {
-  const empty = { ...snapshot, heads: { ...snapshot.heads, head: ref(0) } }
+  const empty = { ...storeView, heads: { ...storeView.heads, head: ref(0) } }
   assert.ok(blocksWithHistory({ kind: 'time', seconds: 86_400 }, blockSecondsInStore(empty)) >= 432_000)
 })
 

@@ -11,7 +11,7 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
@@ -32,37 +32,37 @@ const SAMPLE_RECORDS = 512
 /** The shortest window, which equals geth's. It is enough for a store that serves no state to callers. */
 export const SHORTEST_WINDOW = { kind: 'blocks', blocks: 128 } as const satisfies Horizon
 
-export type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
+export type Reads = Pick<StoreView, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
 /**
  * Returns the oldest block whose state the window requires, but never one that is already pruned.
  * @param historyBytes returns the current size of the history
  */
-export function oldestRetained(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
-  const { heads, historyFrom } = snapshot
-  return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, snapshot, historyBytes)))
+export function oldestRetained(horizon: Horizon, storeView: Reads, historyBytes: () => number): number {
+  const { heads, historyFrom } = storeView
+  return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, storeView, historyBytes)))
 }
 
-function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+function wanted(horizon: Horizon, storeView: Reads, historyBytes: () => number): number {
   const bytesMax = sizeLimitOf(horizon)
   const isTooLarge = bytesMax !== undefined && historyBytes() > bytesMax
-  return Math.max(oldestByAge(horizon, snapshot), isTooLarge ? snapshot.historyFrom + BLOCKS_AT_ONCE : 0)
+  return Math.max(oldestByAge(horizon, storeView), isTooLarge ? storeView.historyFrom + BLOCKS_AT_ONCE : 0)
 }
 
 export function sizeLimitOf(horizon: Horizon): number | undefined {
   return horizon.kind === 'all' ? undefined : horizon.bytes
 }
 
-function oldestByAge(horizon: Horizon, snapshot: Reads): number {
-  const head = snapshot.heads.head.number
+function oldestByAge(horizon: Horizon, storeView: Reads): number {
+  const head = storeView.heads.head.number
   switch (horizon.kind) {
     case 'blocks':
       return head - horizon.blocks
     case 'time':
-      return firstAfter(snapshot, secondsOf(snapshot, head) - horizon.seconds) - 1
+      return firstAfter(storeView, secondsOf(storeView, head) - horizon.seconds) - 1
     case 'bytes':
     case 'all':
-      return snapshot.historyFrom
+      return storeView.historyFrom
   }
 }
 
@@ -70,12 +70,12 @@ function oldestByAge(horizon: Horizon, snapshot: Reads): number {
  * Finds the first block above `historyFrom` whose timestamp is after `seconds`. Binary search works because
  * timestamps never decrease.
  */
-function firstAfter(snapshot: Reads, seconds: number): number {
-  let low = snapshot.historyFrom + 1
-  let high = snapshot.heads.head.number
+function firstAfter(storeView: Reads, seconds: number): number {
+  let low = storeView.historyFrom + 1
+  let high = storeView.heads.head.number
   while (low < high) {
     const middle = Math.floor((low + high) / 2)
-    if (secondsOf(snapshot, middle) > seconds) high = middle
+    if (secondsOf(storeView, middle) > seconds) high = middle
     else low = middle + 1
   }
   return low
@@ -103,21 +103,21 @@ export function feedBytesWithHistory(horizon: Horizon): number {
 }
 
 /** Returns the recent block time in seconds, or undefined if the store has too few blocks. */
-export function blockSecondsInStore(snapshot: Reads): number | undefined {
-  const { number } = snapshot.heads.head
-  const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
-  return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
+export function blockSecondsInStore(storeView: Reads): number | undefined {
+  const { number } = storeView.heads.head
+  const from = Math.max(storeView.chainFrom + 1, number - SAMPLE_BLOCKS)
+  return from < number ? blockSecondsBetween(storeView.header(from), storeView.header(number)) : undefined
 }
 
 /**
  * Returns the block time for timers: the median gap between recent headers, which a chain halt does not skew.
  * Undefined if the timestamps are unusable.
  */
-export function headerBlockTimeMs(snapshot: Reads): number | undefined {
-  const { number } = snapshot.heads.head
+export function headerBlockTimeMs(storeView: Reads): number | undefined {
+  const { number } = storeView.heads.head
   const times: number[] = []
-  for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
-    const header = snapshot.header(n)
+  for (let n = Math.max(storeView.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
+    const header = storeView.header(n)
     if (header !== undefined) times.push(1_000 * header.timestamp)
   }
   const ms = medianGapMs(times) ?? 0
@@ -163,8 +163,8 @@ function blockSecondsBetween(older: Header | undefined, newer: Header | undefine
   return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
 }
 
-function secondsOf(snapshot: Reads, number: number): number {
-  const header = snapshot.header(number)
+function secondsOf(storeView: Reads, number: number): number {
+  const header = storeView.header(number)
   assertStored(header !== undefined, 'blocks from historyFrom to the head are stored')
   return header.timestamp
 }

@@ -8,7 +8,7 @@ import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Snapshot } from '#store/store-view.ts'
+import type { StoreView } from '#store/store-view.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { after, difference, FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
@@ -39,7 +39,7 @@ interface RunOptions {
   /** Number of records per batch. */
   readonly atOnce?: number
   /** Inspects the store after each transaction. */
-  readonly inspect?: (snapshot: Snapshot) => void
+  readonly inspect?: (storeView: StoreView) => void
 }
 
 /**
@@ -54,9 +54,9 @@ async function runReplica(feed: Feed, kv: KeyValue, runOptions: RunOptions = {})
       const done = kv.write(change)
       const seen = openStore(kv, { compress: stored })
       if (seen.identity() === undefined) return done
-      const snapshot = seen.snapshot()
-      runOptions.inspect?.(snapshot)
-      snapshot.release()
+      const storeView = seen.view()
+      runOptions.inspect?.(storeView)
+      storeView.release()
       return done
     },
   }
@@ -138,9 +138,9 @@ function chainRows(kv: KeyValue, atOnce: number): Record<string, readonly string
 function isMidCommit(kv: KeyValue): boolean {
   const store = openStore(kv, { compress: stored })
   if (store.identity() === undefined) return false
-  const snapshot = store.snapshot()
-  snapshot.release()
-  return snapshot.catchingUpTo !== undefined
+  const storeView = store.view()
+  storeView.release()
+  return storeView.catchingUpTo !== undefined
 }
 
 test('between two transactions of a split reorg, a reader sees a consistent store or that nothing may be served', async () => {
@@ -152,23 +152,23 @@ test('between two transactions of a split reorg, a reader sees a consistent stor
       const served = createServedHeads()
       const shown = new Map<number, string>()
       await runReplica(feed, memoryKeyValue(), {
-        inspect: (snapshot) =>
-          snapshot.position > 0 &&
-          shown.set(snapshot.position, JSON.stringify([snapshot.heads, served(snapshot)])),
+        inspect: (storeView) =>
+          storeView.position > 0 &&
+          shown.set(storeView.position, JSON.stringify([storeView.heads, served(storeView)])),
       })
       const limited = createServedHeads()
       let before = JSON.stringify(undefined)
       await runReplica(feed, memoryKeyValue(), {
         rowsMax,
-        inspect(snapshot) {
-          if (snapshot.position === 0) return
-          const now = JSON.stringify(limited(snapshot))
-          if (snapshot.catchingUpTo !== undefined) {
+        inspect(storeView) {
+          if (storeView.position === 0) return
+          const now = JSON.stringify(limited(storeView))
+          if (storeView.catchingUpTo !== undefined) {
             halves++
             assert.equal(now, before, 'the reported heads do not change until the reorg is complete')
             return
           }
-          assert.equal(JSON.stringify([snapshot.heads, limited(snapshot)]), shown.get(snapshot.position))
+          assert.equal(JSON.stringify([storeView.heads, limited(storeView)]), shown.get(storeView.position))
           before = now
         },
       })
@@ -191,8 +191,8 @@ test('gateways see the replica as unavailable, at its old head, until the last t
   const reported: string[] = []
   await runReplica(feed, memoryKeyValue(), {
     rowsMax: 60,
-    inspect(snapshot) {
-      const store = { snapshot: () => ({ ...snapshot, release: () => {} }) }
+    inspect(storeView) {
+      const store = { view: () => ({ ...storeView, release: () => {} }) }
       const { phase, head } = linkStatus({
         settings: DEFAULT_SETTINGS,
         store,
@@ -269,10 +269,10 @@ test('a long branch from one record is split at the row limit, and a short one t
         if (head.number !== heads.at(-1)) heads.push(head.number)
       },
     })
-    const snapshot = openStore(kv, { compress: stored }).snapshot()
-    assert.deepEqual(snapshot.heads.head, refOf(top.block.header))
-    assert.equal(snapshot.catchingUpTo, undefined)
-    snapshot.release()
+    const storeView = openStore(kv, { compress: stored }).view()
+    assert.deepEqual(storeView.heads.head, refOf(top.block.header))
+    assert.equal(storeView.catchingUpTo, undefined)
+    storeView.release()
     assert.equal(heads.at(-1), 32)
     assert.equal(heads.filter((number) => number > 0).length, transactions, heads.join())
   }

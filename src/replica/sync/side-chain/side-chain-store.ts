@@ -11,7 +11,7 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 
-/** Reads side-chain rows from a snapshot or a transaction. */
+/** Reads side-chain rows from a view or a transaction. */
 interface SideReader {
   side(key: Uint8Array): Uint8Array | undefined
 }

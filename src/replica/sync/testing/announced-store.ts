@@ -1,6 +1,6 @@
 /**
  * A store wrapper that asserts that the sequence in the shared status is raised before each commit. Otherwise
- * an RPC thread would keep reading the previous snapshot.
+ * an RPC thread would keep reading the previous view.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { Store } from '#store/store.ts'
@@ -8,9 +8,9 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 export function announcedStore(store: Store, sharedStatus: SharedStatus): Store {
   const check = (): void => {
-    const snapshot = store.snapshot()
-    snapshot.release()
-    assert(sharedStatus.sequence() > snapshot.sequence, 'the shared sequence is raised before the commit')
+    const storeView = store.view()
+    storeView.release()
+    assert(sharedStatus.sequence() > storeView.sequence, 'the shared sequence is raised before the commit')
   }
   return {
     ...store,

@@ -63,10 +63,10 @@ export async function startBlockExchange(
     }
     serveBlockSource(createBlockSource(readers), createMailbox(backfillPort))
   }
-  const snapshot: Store['snapshot'] = () => {
+  const view: Store['view'] = () => {
     if (sharedStatus.sequence() === 0) throw notReady('replica is starting')
     if (scope.signal.aborted) throw notReady('replica is shutting down')
-    return deps.openStore().snapshot()
+    return deps.openStore().view()
   }
   // A replica that knows no other will use the node whatever they do, so they follow it even before it begins.
   const willFetch = (): boolean =>
@@ -76,6 +76,6 @@ export async function startBlockExchange(
     !sharedStatus.conditions().some((code) => code.startsWith('backfill/'))
   const election = () => ({ ...peers.election(), ...(willFetch() && { claim: 'fetching' as const }) })
   return {
-    blocks: createBlockServer(options.syncDutyCyclePercent, { ...deps, store: { snapshot }, election }),
+    blocks: createBlockServer(options.syncDutyCyclePercent, { ...deps, store: { view }, election }),
   }
 }

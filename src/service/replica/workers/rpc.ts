@@ -1,5 +1,5 @@
 /**
- * Entry file of a replica's RPC thread. It serves JSON-RPC from snapshots of the store, to callers over HTTP
+ * Entry file of a replica's RPC thread. It serves JSON-RPC from views of the store, to callers over HTTP
  * and WebSocket and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'

@@ -20,7 +20,7 @@ import {
 import type { BaseOptions } from '#cluster/snapshot/options.ts'
 import type { BaseSources } from '#store/base-state/base-layers.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import { inSnapshot, type Store } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 const POLL_INTERVAL_MS = 50
@@ -56,7 +56,7 @@ export function startTrieBuilder(
   const { store, sharedStatus, clock } = deps
   scope.spawn('build the state trie', async (signal) => {
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
-    if (!options.trie && inSnapshot(store, (snapshot) => isTrusted(snapshot.repairMarker()))) return
+    if (!options.trie && withView(store, (storeView) => isTrusted(storeView.repairMarker()))) return
     await runTrieBuilder(
       options,
       {

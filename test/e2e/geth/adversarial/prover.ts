@@ -60,13 +60,13 @@ export function createProver(genesisText: string): Prover {
         senders: read.transactions.map((t) => recoverSender(t) ?? assert.fail('cannot recover a sender')),
       }
       assert.equal(blockDifference(block), undefined, what)
-      const snapshot = store.snapshot()
-      const executed = executeBlock(block, rules, snapshot.stateAt(parent.number), {
-        trie: snapshot.trieRows(),
+      const storeView = store.view()
+      const executed = executeBlock(block, rules, storeView.stateAt(parent.number), {
+        trie: storeView.trieRows(),
       })
       if (executed.kind === 'rejected') assert.fail(`${what}: ${executed.reason}`)
-      const before = valuesBefore(executed.delta, snapshot.stateAt(parent.number))
-      snapshot.release()
+      const before = valuesBefore(executed.delta, storeView.stateAt(parent.number))
+      storeView.release()
       const { receipts, delta, deltaHash } = executed
       assert.equal(executionDifference(block, executed), undefined, what)
       const frame: Frame = {
@@ -88,12 +88,12 @@ export function createProver(genesisText: string): Prover {
       return { header, delta, before }
     },
     proofs(read) {
-      const snapshot = store.snapshot()
-      const proofs = snapshot.proofsAt(parent.number) ?? assert.fail('the store has no state trie')
+      const storeView = store.view()
+      const proofs = storeView.proofsAt(parent.number) ?? assert.fail('the store has no state trie')
       try {
         return read(proofs)
       } finally {
-        snapshot.release()
+        storeView.release()
       }
     },
     gasUsed: () => gasUsed,

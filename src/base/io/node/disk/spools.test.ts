@@ -15,7 +15,7 @@ function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
     spools: createSpools(folder, {
       responseBytesMax: 1e7,
       bytesMax: 1e7,
-      clientBytesMax: 1e7,
+      callerBytesMax: 1e7,
       freeBytesMin: 0,
       ageMaxMs: 1e7,
       ...limits,
@@ -51,8 +51,8 @@ test('append and write keep the minimum of disk space free', async (t) => {
 })
 
 test('a caller that never reads its spools leaves capacity for others', (t) => {
-  const { spools } = rig(t, { clientBytesMax: 10 })
-  const fits = [1, 1, 2].map((client) => spools.append(spools.create(client), new Uint8Array(6)))
+  const { spools } = rig(t, { callerBytesMax: 10 })
+  const fits = [1, 1, 2].map((callerKey) => spools.append(spools.create(callerKey), new Uint8Array(6)))
   assert.deepEqual(fits, [true, false, true])
 })
 

@@ -36,7 +36,7 @@ export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
   /** The limit for all spools together. */
   readonly bytesMax: number
   /** The limit for the spools of one caller. */
-  readonly clientBytesMax: number
+  readonly callerBytesMax: number
   /** Disk space that spools must leave free. */
   readonly freeBytesMin: number
   readonly ageMaxMs: number
@@ -45,7 +45,7 @@ export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
 /** Creates a Spools implementation that keeps its files in `dir`. */
 export function createSpools(
   dir: string,
-  { responseBytesMax, bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
+  { responseBytesMax, bytesMax, callerBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
   const drop = (name: string): void => {
     // Freeing a large file's pages is slow. While it is open, that is left to `close`, which runs in the background.
@@ -55,7 +55,7 @@ export function createSpools(
   }
   /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
-    let [all, ofCaller] = [bytesMax, clientBytesMax]
+    let [all, ofCaller] = [bytesMax, callerBytesMax]
     for (const name of readdirSync(dir)) {
       const stat = statSync(join(dir, name), { throwIfNoEntry: false })
       if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
@@ -93,7 +93,7 @@ export function createSpools(
     readAt,
     readAll: (spool) => checkedRange(spool, { path: join(dir, spool.name), from: 0, to: spool.length }),
     drop: ({ name }) => drop(name),
-    create: (client) => ({ name: `${randomUUID()}.${client ?? 'own'}`, length: 0, checksums: [] }),
+    create: (callerKey) => ({ name: `${randomUUID()}.${callerKey ?? 'own'}`, length: 0, checksums: [] }),
     append(spool, bytes) {
       try {
         if (!hasRoom(spool, bytes)) return false

@@ -37,7 +37,7 @@ export interface ExchangeOwner {
   onAdmitted(): void
 }
 
-/** What a version of HTTP does for an exchange. It calls `close` once the response is over or the client has gone. */
+/** What a version of HTTP does for an exchange. It calls `close` once the response is over or the caller has gone. */
 export interface Channel {
   /** Called when a wait at the gate has ended, which changes `wantsBody` and `heldBytes`. */
   onWaited(): void
@@ -46,13 +46,13 @@ export interface Channel {
   sendContinue(): void
   /** @throws if a header is invalid */
   sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void
-  /** Sends parts of a stream, and calls `done` asynchronously once the client has accepted them. */
+  /** Sends parts of a stream, and calls `done` asynchronously once the caller has accepted them. */
   write(parts: ByteParts, done: () => void): void
   /** Sends the last parts, and calls those of the callbacks that apply. */
   end(parts: ByteParts, callbacks?: Pick<HttpResponse, 'taken' | 'sent'>): void
   /** @throws if a header is invalid */
   upgrade?(response: HttpUpgrade): void
-  /** Breaks off the response, so that the client cannot take it for a complete one. */
+  /** Breaks off the response, so that the caller cannot take it for a complete one. */
   abort(): void
 }
 
@@ -87,7 +87,7 @@ export class Exchange {
   get isReceiving(): boolean {
     return this.#phase === 'gate' || this.#phase === 'body'
   }
-  /** True while the client waits for the gate or the handler. */
+  /** True while the caller waits for the gate or the handler. */
   get isServersTurn(): boolean {
     return this.#phase === 'gate' || this.#phase === 'handling'
   }
@@ -234,7 +234,7 @@ export class Exchange {
     this.#pump.pull()
   }
 
-  /** Returns false if a header is invalid. The client then gets a 500 instead. */
+  /** Returns false if a header is invalid. The caller then gets a 500 instead. */
   #sendHead(response: HttpResponse, length: number | undefined): boolean {
     try {
       const headers = this.#owner.host.cors(response.headers, this.#request.headers['origin'])

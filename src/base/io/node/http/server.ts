@@ -13,7 +13,7 @@ import { HttpConnection } from './connection/connection.ts'
 import { Connections } from './connection/connections.ts'
 import { createParserServer } from './http1/parser.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
-import { SilentClients } from './silent-clients.ts'
+import { SilentCallers } from './silent-callers.ts'
 import { createSweeper } from '#base/io/node/clock/sweeper.ts'
 import { type ListenAddress, listenAt } from './listening.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
@@ -22,7 +22,7 @@ const SWEEP_MS = 500
 const REFILL_SWEEPS = 60
 /** A socket with more unsent bytes than this gets no further response. */
 const UNSENT_BYTES_MAX = 16_384
-/** Offered in the TLS handshake. Whichever the client picks, its first bytes select the protocol. */
+/** Offered in the TLS handshake. Whichever the caller picks, its first bytes select the protocol. */
 const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 
 /** Supplies the connections that another process has accepted at an address. Returns the port. */
@@ -69,7 +69,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
             largestHolder(connections.all, 'unreadBytes')?.dropUnread()
         },
       }
-      const blockList = new SilentClients(connections, newConnections, all)
+      const blockList = new SilentCallers(connections, newConnections, all)
       const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
       let open = 0
@@ -141,7 +141,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
 }
 
 /**
- * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its client and
+ * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its caller and
  * has the same timeout as a request head.
  */
 function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {

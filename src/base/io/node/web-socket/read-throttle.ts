@@ -1,7 +1,7 @@
 /**
- * Throttles the input of one WebSocket client by passing its bytes to the frame parser in slices.
+ * Throttles the input of one WebSocket caller by passing its bytes to the frame parser in slices.
  *
- * One read may hold thousands of small frames, so a flooding client must be stopped in the middle of a read.
+ * One read may hold thousands of small frames, so a flooding caller must be stopped in the middle of a read.
  * Its socket is then paused, and TCP backpressure makes it wait. After the pause its backlog is replayed one
  * short slice at a time; otherwise it would spend all of its accumulated rate limit budget in one event loop
  * turn.
@@ -53,7 +53,7 @@ export class ReadThrottle {
   }
 
   /**
-   * Counts a ping or pong, which the message rate limits do not see, and pauses a client that sends too many.
+   * Counts a ping or pong, which the message rate limits do not see, and pauses a caller that sends too many.
    */
   controlFrame(nowMs: number): void {
     if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]

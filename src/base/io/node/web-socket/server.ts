@@ -1,7 +1,7 @@
 /**
  * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
  * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
- * by `message-sender.ts`, so that many clients can share the same bytes.
+ * by `message-sender.ts`, so that many callers can share the same bytes.
  */
 import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -17,23 +17,23 @@ import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.t
 import { webSocketLimits } from './limits.ts'
 import { MessageSender } from './message-sender.ts'
 import { ReadThrottle } from './read-throttle.ts'
-import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
+import { checkIdle, markActive, type MonitoredCaller } from './idle-callers.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
 
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
 const CLOSE_INTERNAL_ERROR = 1011
-/** geth's client sends fragments of 1 KiB, so the default of `ws` would reject a message above 16 MiB. */
+/** geth's caller sends fragments of 1 KiB, so the default of `ws` would reject a message above 16 MiB. */
 const FRAGMENTS_MAX = 256 * 1024
-/** Waiting parts of at least this size are counted once, however many clients share them. */
+/** Waiting parts of at least this size are counted once, however many callers share them. */
 const SHARED_PART_BYTES_MIN = 4_096
 /** The first byte of a close frame. */
 const CLOSE_FRAME = 0x88
 const SWEEP_MS = 1_000
 /** With this many WebSockets or more, they take up most of the heap. */
 const MANY_SOCKETS = 2_000
-/** The size of an empty client frame. */
+/** The size of an empty caller frame. */
 const FRAME_BYTES = 6
 /**
  * The overhead of the objects that `ws` keeps per piece. It dominates for a message that arrives byte by
@@ -42,12 +42,12 @@ const FRAME_BYTES = 6
 const PIECE_BYTES = 256
 
 /**
- * Creates a WebSocket server. It pings idle clients, and limits the total memory of incomplete and of unsent
+ * Creates a WebSocket server. It pings idle callers, and limits the total memory of incomplete and of unsent
  * messages by disconnecting the largest holder.
  */
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
-  /** Without it, messages to many clients are written one by one. */
+  /** Without it, messages to many callers are written one by one. */
   readonly sender?: BatchSender | undefined
   /** Override the default limits, for tests. */
   readonly unfinishedBytesMax?: number
@@ -130,7 +130,7 @@ class OpenSockets {
     one.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
   }
 
-  /** Counts parts that start or stop waiting for a client. Above the limit, the largest backlog is dropped. */
+  /** Counts parts that start or stop waiting for a caller. Above the limit, the largest backlog is dropped. */
   holdUnsent(parts: ByteParts, change: 1 | -1): void {
     for (const part of parts) {
       if (typeof part !== 'string' && part.length >= SHARED_PART_BYTES_MIN) {
@@ -185,7 +185,7 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
   })
   const stream: Duplex = streamOver(socket, throttle, sender)
   // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
-  // is never reported to the client.
+  // is never reported to the caller.
   const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
   const request = { method: 'GET', headers } as unknown as IncomingMessage
   let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
@@ -255,7 +255,7 @@ function replyToPings(framed: WebSocket): void {
   })
 }
 
-interface TrackedSocket extends MonitoredClient {
+interface TrackedSocket extends MonitoredCaller {
   readonly sender: MessageSender
   /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
@@ -314,7 +314,7 @@ function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: Mess
   return new Duplex({
     read: () => throttle.resume(),
     write(bytes: Uint8Array, _encoding, done) {
-      // The first write of `ws` is the 101 response head, which the client has already received.
+      // The first write of `ws` is the 101 response head, which the caller has already received.
       if (begun) write([bytes])
       begun = true
       done()

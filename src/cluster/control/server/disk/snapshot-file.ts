@@ -1,5 +1,5 @@
 /**
- * File format of control store snapshots: a sequence of chunks. A chunk is the unit of writing, reading and
+ * File format of control store views: a sequence of chunks. A chunk is the unit of writing, reading and
  * transfer, and only one is held in memory at a time. All integers are little-endian.
  *   chunk: u32 length | u32 CRC-32C of the rows, seeded with the chunk's offset | rows
  *   row:   u8 table | u32 length, key | u32 length, value | u64 revision (0: deleted) | u64 lease

@@ -302,7 +302,7 @@ test('resume queues replays over the limit, and drops a queued one that is close
   const flood = Promise.all(Array.from({ length: most + 3 }, resume))
   gateway.close(String(most))
   assert.equal(
-    await gateway.resume('other', LOGS, { notify() {}, onLost: assert.fail, client: 2 }, cursor),
+    await gateway.resume('other', LOGS, { notify() {}, onLost: assert.fail, callerKey: 2 }, cursor),
     'resumed',
   )
   assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most + 2)

@@ -200,7 +200,7 @@ export class SocketSession {
     const caller = {
       waitedMs,
       signal: this.#disconnected.signal,
-      client: this.#gate.client,
+      callerKey: this.#gate.callerKey,
       burst: this.#currentBurst(),
     }
     const { own, others, response } = await runMessage(items, {
@@ -242,7 +242,7 @@ export class SocketSession {
     const entry = await this.#gate.enter(body, signal)
     if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]
     try {
-      const caller = { signal, client: this.#gate.client, waitedMs: entry.waitedMs }
+      const caller = { signal, callerKey: this.#gate.callerKey, waitedMs: entry.waitedMs }
       const response = await this.#deps.handle(body, caller)
       const context = { ...caller, quota: this.#deps.bufferQuota }
       const { texts, release } = await textsOf(response, [call], context)

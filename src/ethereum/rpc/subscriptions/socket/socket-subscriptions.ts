@@ -84,7 +84,7 @@ export interface SocketSubscriptionsDeps {
    */
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
-  readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
+  readonly gate: Pick<MessageGate, 'callerKey' | 'subscribe' | 'ended'>
   readonly send: (notification: ByteParts) => Backpressure
   readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
@@ -238,7 +238,7 @@ export class SocketSubscriptions {
       this.#open.delete(id)
     }
     const waiting = wantsWaiting && { notifyWaiting: notify }
-    return { notify, ...waiting, onError, onLost, owner: this.#open, client: gate.client, wantsCursors }
+    return { notify, ...waiting, onError, onLost, owner: this.#open, callerKey: gate.callerKey, wantsCursors }
   }
 
   async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {

@@ -57,11 +57,15 @@ function rig({ readMs = 0, deliveryMs = 0 } = {}) {
     /** Returns what the subscriber gets: block numbers, error codes and the reason for which it is lost. */
     subscribe(
       filter: StateFilter,
-      { client = 1, after, stalled }: { client?: number; after?: Cursor; stalled?: () => Backpressure } = {},
+      {
+        callerKey = 1,
+        after,
+        stalled,
+      }: { callerKey?: number; after?: Cursor; stalled?: () => Backpressure } = {},
     ) {
       const got: (number | string)[] = []
       const consumer = {
-        client,
+        callerKey,
         notify: (_: Uint8Array, at: Cursor) => (got.push(at.block.number), stalled?.()),
         onError: ({ code }: RpcError) => void got.push(code),
         onLost: (reason: string) => void got.push(reason),
@@ -78,7 +82,7 @@ test('a caller that resumes does not wait in the queue of another caller who has
   await using stream = rig({ readMs: 100 })
   await stream.serve(2)
   for (let position = 1; position <= 400; position++) stream.subscribe({}, { after: cursor(1, position) })
-  const got = stream.subscribe({}, { client: 2, after: cursor(1, 400) })
+  const got = stream.subscribe({}, { callerKey: 2, after: cursor(1, 400) })
   await stream.clock.advance(200)
   assert.deepEqual(got, [2])
 })
@@ -86,7 +90,7 @@ test('a caller that resumes does not wait in the queue of another caller who has
 test('a caller with many filters delays neither this event of other callers nor their next one', async () => {
   await using stream = rig({ deliveryMs: 5 })
   const heavy = Array.from({ length: 400 }, (_, i) => stream.subscribe(slot(i)))
-  const light = [slot(399), slot(400)].map((filter) => stream.subscribe(filter, { client: 2 }))
+  const light = [slot(399), slot(400)].map((filter) => stream.subscribe(filter, { callerKey: 2 }))
   await stream.serve(1, 3_000)
   await stream.serve(2, 100)
   await stream.serve(3, 300)

@@ -54,7 +54,7 @@ export interface StateConsumer {
   readonly onLost: (reason: 'unreadable' | 'slow') => void
   /** The connection that the consumer shares with others. */
   readonly owner?: object
-  readonly client?: CallerKey
+  readonly callerKey?: CallerKey
 }
 
 export interface StateStreamDeps {
@@ -222,7 +222,7 @@ export class StateStream {
       batch.failure = undefined
       return this.#report(subscribers, CURRENT)
     }
-    for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ client }) => client)) {
+    for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ callerKey }) => callerKey)) {
       if (waits.has(caller)) continue
       const wait = new AbortController()
       waits.set(caller, wait)
@@ -381,10 +381,10 @@ function pageRequest(filter: StateFilter, cursor: Cursor, previous: Uint8Array |
 function byFiltersOfCaller(groups: readonly Subscriber[][]): Subscriber[][][] {
   const counts = new Map<CallerKey, number>()
   for (const group of groups)
-    for (const caller of new Set(group.map(({ client }) => client)))
+    for (const caller of new Set(group.map(({ callerKey }) => callerKey)))
       counts.set(caller, (counts.get(caller) ?? 0) + 1)
   const tiers = Map.groupBy(groups, (group) =>
-    group.reduce((least, { client }) => Math.min(least, counts.get(client) as number), Infinity),
+    group.reduce((least, { callerKey }) => Math.min(least, counts.get(callerKey) as number), Infinity),
   )
   return [...tiers].sort(([a], [b]) => a - b).map(([, tier]) => tier)
 }

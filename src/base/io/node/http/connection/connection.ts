@@ -3,7 +3,7 @@
  * handed over to HTTP/2 or to the owner of an upgrade.
  *
  * A connection that has ended reads and discards input for a while (lingering close), because a reset could destroy
- * the last response before the client reads it.
+ * the last response before the caller reads it.
  */
 import type { Socket } from 'node:net'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -21,12 +21,12 @@ export class HttpConnection implements Http1Owner {
   readonly host: ConnectionHost
   readonly remote: string
   readonly openedMs: number
-  /** The last sweep at which the client had no backlog of responses, or a smaller one than before. */
+  /** The last sweep at which the caller had no backlog of responses, or a smaller one than before. */
   progressMs: number
   isHalfClosed = false
   #sweptUnreadBytes = 0
   readonly #writer: SocketWriter
-  /** Applies while the client has unread bytes, and after the connection has ended. */
+  /** Applies while the caller has unread bytes, and after the connection has ended. */
   readonly #deadline: Deadline
   #http1: Http1Connection | undefined
   #http2: Http2Connection | undefined
@@ -55,11 +55,11 @@ export class HttpConnection implements Http1Owner {
   get heldBytes(): number {
     return (this.#http1 ?? this.#http2)?.heldBytes ?? 0
   }
-  /** Response bytes that the client has not read yet. */
+  /** Response bytes that the caller has not read yet. */
   get unreadBytes(): number {
     return this.#writer.unreadBytes + (this.#http2?.unreadBytes ?? 0)
   }
-  /** The time of the last bytes from the client, or Infinity while a request is being handled. */
+  /** The time of the last bytes from the caller, or Infinity while a request is being handled. */
   get idleSinceMs(): number {
     return (this.#http1 ?? this.#http2)?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
   }
@@ -184,7 +184,7 @@ export class HttpConnection implements Http1Owner {
 }
 
 /**
- * Strips the prefix of an IPv4-mapped address, which an IPv6 listener reports for IPv4 clients (RFC 4291
+ * Strips the prefix of an IPv4-mapped address, which an IPv6 listener reports for IPv4 callers (RFC 4291
  * §2.5.5.2).
  */
 function unmapAddress(address: string): string {

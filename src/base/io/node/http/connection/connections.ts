@@ -1,7 +1,7 @@
 /**
- * Tracks the connections of one listener by client, and enforces the connection limit fairly.
+ * Tracks the connections of one listener by caller, and enforces the connection limit fairly.
  *
- * Over the limit, a client with the most connections loses one that has been idle for long. One host can
+ * Over the limit, a caller with the most connections loses one that has been idle for long. One host can
  * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
  * because a flood triggers it thousands of times a second.
  */
@@ -10,14 +10,14 @@ import type { HttpConnection } from './connection.ts'
 
 const CANDIDATES_MAX = 8
 
-type ClientConnections = Set<HttpConnection>
+type CallerConnections = Set<HttpConnection>
 
 export class Connections {
   readonly #connectionsMax: number
   readonly #all = new Set<HttpConnection>()
-  readonly #byClient = new Map<string, ClientConnections>()
-  /** Clients indexed by their number of connections. `#most` is the highest such number. */
-  readonly #bySize = new Map<number, Set<ClientConnections>>()
+  readonly #byCaller = new Map<string, CallerConnections>()
+  /** Callers indexed by their number of connections. `#most` is the highest such number. */
+  readonly #bySize = new Map<number, Set<CallerConnections>>()
   #most = 0
 
   constructor(connectionsMax: number) {
@@ -25,13 +25,13 @@ export class Connections {
   }
 
   add(connection: HttpConnection): void {
-    const client = callerAddress(connection.remote)
-    const own = this.#byClient.get(client) ?? new Set()
-    this.#byClient.set(client, own.add(connection))
+    const caller = callerAddress(connection.remote)
+    const own = this.#byCaller.get(caller) ?? new Set()
+    this.#byCaller.set(caller, own.add(connection))
     this.#resized(own, own.size - 1)
     if (this.#all.add(connection).size <= this.#connectionsMax) return
     const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
-    // A connection with a request in progress is evicted only for a client with fewer connections.
+    // A connection with a request in progress is evicted only for a caller with fewer connections.
     const victim = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most ? idlest : connection
     // Remove it now, not on the socket's close event: until then further evictions would pick the same one.
     this.delete(victim)
@@ -40,20 +40,20 @@ export class Connections {
 
   delete(connection: HttpConnection): void {
     if (!this.#all.delete(connection)) return
-    const client = callerAddress(connection.remote)
-    const own = this.#byClient.get(client) as ClientConnections
+    const caller = callerAddress(connection.remote)
+    const own = this.#byCaller.get(caller) as CallerConnections
     own.delete(connection)
     this.#resized(own, own.size + 1)
-    if (own.size === 0) this.#byClient.delete(client)
+    if (own.size === 0) this.#byCaller.delete(caller)
   }
 
-  countOf(client: string): number {
-    return this.#byClient.get(client)?.size ?? 0
+  countOf(caller: string): number {
+    return this.#byCaller.get(caller)?.size ?? 0
   }
 
-  /** Returns when the client's first connection in round-robin order was opened. */
-  openedMs(client: string): number {
-    return this.#byClient.get(client)?.values().next().value?.openedMs ?? Infinity
+  /** Returns when the caller's first connection in round-robin order was opened. */
+  openedMs(caller: string): number {
+    return this.#byCaller.get(caller)?.values().next().value?.openedMs ?? Infinity
   }
 
   /** Returns a live view. V8 copies a plain set many times faster than it runs an iterator. */
@@ -66,7 +66,7 @@ export class Connections {
    *
    * @param before the previous size, which differs from the current one by 1
    */
-  #resized(own: ClientConnections, before: number): void {
+  #resized(own: CallerConnections, before: number): void {
     const equals = this.#bySize.get(before)
     if (equals?.delete(own) && equals.size === 0) this.#bySize.delete(before)
     if (own.size > 0) this.#bySize.set(own.size, (this.#bySize.get(own.size) ?? new Set()).add(own))
@@ -75,7 +75,7 @@ export class Connections {
 
   #candidates(): HttpConnection[] {
     const greediest = rotate(
-      this.#bySize.get(this.#most) as Set<ClientConnections>,
+      this.#bySize.get(this.#most) as Set<CallerConnections>,
       Math.ceil(CANDIDATES_MAX / this.#most),
     )
     return greediest.flatMap((own) => rotate(own, CANDIDATES_MAX))

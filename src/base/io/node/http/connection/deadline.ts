@@ -1,5 +1,5 @@
 /**
- * The deadline until which a connection waits for its client. Each new deadline replaces the previous one.
+ * The deadline until which a connection waits for its caller. Each new deadline replaces the previous one.
  */
 import type { ConnectionHost } from './host.ts'
 
@@ -26,12 +26,12 @@ export class Deadline {
     this.#atMs = this.#host.nowMs + this.#host.limits.requestTimeMaxMs
   }
 
-  /** Waits for the next request, or for the client to read part of its response. */
+  /** Waits for the next request, or for the caller to read part of its response. */
   forClient(): void {
     this.#atMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
   }
 
-  /** Waits for the client to close. Further bytes extend the wait, up to a limit counted from `endedMs`. */
+  /** Waits for the caller to close. Further bytes extend the wait, up to a limit counted from `endedMs`. */
   forClose(endedMs = Number.POSITIVE_INFINITY): void {
     this.#atMs = Math.min(endedMs + this.#host.limits.lingerTimeMaxMs, this.#host.nowMs + LINGER_MS)
   }

@@ -4,7 +4,7 @@ import { Writable } from 'node:stream'
 import { test } from 'node:test'
 import { SocketWriter } from './socket-writer.ts'
 
-test('SocketWriter coalesces thousands of small messages for a slow client into a few buffers', () => {
+test('SocketWriter coalesces thousands of small messages for a slow caller into a few buffers', () => {
   const written: Buffer[] = []
   const socket = {
     cork() {},

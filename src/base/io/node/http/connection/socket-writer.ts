@@ -1,6 +1,6 @@
 /**
  * The write buffer of one connection. It counts the bytes that the OS has not accepted, and writes them in pieces, so
- * that the progress of a slow client is visible.
+ * that the progress of a slow caller is visible.
  */
 import type { Socket } from 'node:net'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -64,7 +64,7 @@ export class SocketWriter implements ShortWriter {
   }
 
   /**
-   * Queues a piece. Small pieces are coalesced, because a client that reads nothing can cause any number of
+   * Queues a piece. Small pieces are coalesced, because a caller that reads nothing can cause any number of
    * them.
    */
   #enqueue(piece: Buffer): void {

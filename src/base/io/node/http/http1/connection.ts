@@ -98,7 +98,7 @@ export class Http1Connection implements Channel {
   onHalfClosed(): void {
     this.#advance()
     this.#probe()
-    this.#probe() // the reset of a local client has already arrived
+    this.#probe() // the reset of a local caller has already arrived
   }
 
   onFlushed(): void {

@@ -1,5 +1,5 @@
 /**
- * An HTTP/2 connection (RFC 9113), which a client starts by sending the preface instead of an HTTP/1.1 request.
+ * An HTTP/2 connection (RFC 9113), which a caller starts by sending the preface instead of an HTTP/1.1 request.
  *
  * node:http2 does the framing. The socket stays with the listener, as after an upgrade, so it counts towards the
  * same limits on connections and memory, and each stream passes the same gate and handler.
@@ -20,7 +20,7 @@ const SESSION_MEMORY_MB = 64
 export class Http2Connection implements SocketOwner, StreamOwner {
   /** The request bytes of all streams that no handler has received yet. */
   heldBytes = 0
-  /** The response bytes of all streams that wait for the client. */
+  /** The response bytes of all streams that wait for the caller. */
   unreadBytes = 0
   readonly remote: string
   readonly host: ConnectionHost
@@ -113,7 +113,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     done?.()
   }
 
-  /** Sends GOAWAY, so that the client sends further requests elsewhere, and closes after the open streams. */
+  /** Sends GOAWAY, so that the caller sends further requests elsewhere, and closes after the open streams. */
   onDraining(): void {
     this.#session.close()
   }

@@ -7,7 +7,7 @@ import { type Channel, Exchange, type ExchangeOwner, overloaded } from '#base/io
 import type { RequestHead } from '#base/io/node/http/request.ts'
 import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
 
-/** A response is written in pieces, so that the progress of a slow client is visible. */
+/** A response is written in pieces, so that the progress of a slow caller is visible. */
 const PIECE_BYTES = 64 * 1024
 
 export interface StreamOwner extends ExchangeOwner {
@@ -23,7 +23,7 @@ export class Http2Stream implements Channel {
   readonly #stream: ServerHttp2Stream
   readonly #owner: StreamOwner
   readonly #hasPath: boolean
-  /** Applies while the client has to read. */
+  /** Applies while the caller has to read. */
   readonly #deadline: Deadline
 
   constructor(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, owner: StreamOwner) {
@@ -107,7 +107,7 @@ export class Http2Stream implements Channel {
       this.exchange.onData(bytes)
       return this.#update()
     }
-    // Discard the rest of a rejected request, within the listener's budget, so that the client reads the response.
+    // Discard the rest of a rejected request, within the listener's budget, so that the caller reads the response.
     if ((this.#owner.host.droppableBytes -= bytes.length) < 0 && this.#stream.writableEnded)
       this.#stream.close(constants.NGHTTP2_NO_ERROR)
   }
