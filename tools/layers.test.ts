@@ -19,11 +19,11 @@ const cli = sources.filter(({ path, text }) => moduleOf(path) === 'cli' || COMMA
 const WITHOUT_COMMAND = {
   'it selects the command': ['commands', 'main', 'program', 'run'],
   'it prints': [
-    'dashboard/cluster-view',
-    'dashboard/report-text',
-    'dashboard/screen',
-    'dashboard/status',
-    'dashboard/watch',
+    'status/cluster-view',
+    'status/report-text',
+    'status/screen',
+    'status/status',
+    'status/watch',
     'feed/summary',
     'help',
     'snapshot/status',

@@ -45,12 +45,12 @@ export const registry: Registry = [
   {
     name: 'dashboard',
     summary: 'Serve the web dashboard',
-    load: async () => (await import('./dashboard/dashboard.ts')).dashboardCommand,
+    load: async () => (await import('./status/dashboard.ts')).dashboardCommand,
   },
   {
     name: 'status',
     summary: "Show the cluster's health (--watch, --members, --json)",
-    load: async () => (await import('./dashboard/status-command.ts')).statusCommand,
+    load: async () => (await import('./status/status-command.ts')).statusCommand,
   },
   {
     name: 'drain',

@@ -4,7 +4,8 @@
  * One block: a replica reports it in a status (`member-events.ts`), the head decides whether to serve it
  * (`head/head.ts`, or `group/gateway-group.ts` among several gateways), and `newHeads` below passes it on.
  *
- * One request: `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A read goes to a
+ * One request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts` checks its API key,
+ * `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A read goes to a
  * replica that has the served head (`routing/router.ts`), and any other call to a master (`forward/forward.ts`).
  */
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'

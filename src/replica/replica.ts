@@ -3,12 +3,13 @@
  * here. The threads share only the store, a status in shared memory and messages, so each kind has its own function:
  *
  * - The applier runs `runApplier` below, and is the only writer. One block: `sync/follow/follow-feed.ts` receives its
- *   records, `applier.ts` beside it runs fork choice, `commit-writer.ts` commits the block, and `moved` announces it.
+ *   records, `applier.ts` beside it runs fork choice, and `commit-writer.ts` commits the block. `moved` then notifies
+ *   the RPC threads (`rpc/server/applier-client.ts`), which report it to gateways (`rpc/server/replica-link.ts`).
  * - An RPC thread runs `startRpcService` (`rpc/server/rpc-service.ts`). One request: it arrives over a gateway's link
  *   or HTTP, `rpc/batch/rpc-handler.ts` parses it, `batch-execution.ts` binds it to one block, and
  *   `rpc/call/run-call.ts` runs each call's handler from `rpc/methods/`.
  *
- * `src/service/replica/replica.ts` starts these threads, and those for heavy calls and for `state-sync/`.
+ * `src/service/replica/replica.ts` starts these threads, and those for heavy calls, `state-sync/` and `backfill/`.
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'

@@ -1,4 +1,4 @@
-/** Serves this process's report for the cluster's status at its internal port (dashboard/reports/). */
+/** Serves this process's report for the cluster's status at its internal port (cluster/status/reports/). */
 import { resolve } from 'node:path'
 import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { describeSelf } from '#service/runtime/about.ts'

@@ -19,7 +19,7 @@ import {
   withHeader,
 } from '#ethereum/rpc/server/http.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
-import type { Admission } from '#gateway/routing/admission.ts'
+import type { Admission } from './admission.ts'
 import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/forward/calls.ts'
 import { type MethodScan, scanMethods } from '#gateway/forward/method-scan.ts'
 import { type Pin, parsePin, type FreshnessChecker } from '#gateway/group/freshness.ts'

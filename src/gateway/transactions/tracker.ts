@@ -85,7 +85,7 @@ export class TransactionTracker {
   }
 
   /** Returns the changes that turn an empty tracker into a copy of this one. */
-  snapshot(): TrackerChange[] {
+  dump(): TrackerChange[] {
     const nowMs = this.#clock.nowMs()
     const pending = this.pending().flatMap((one): TrackerChange[] => [
       { kind: 'accept', accepted: acceptedOf(one), raw: one.raw, ageMs: nowMs - one.sinceMs },

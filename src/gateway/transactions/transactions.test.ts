@@ -398,7 +398,7 @@ test('TransactionTracker evicts the oldest finished transaction over its limit',
   assert.deepEqual([tracker.find('0', 1)?.status, tracker.find('1', 1)?.status], [undefined, 'replaced'])
 })
 
-test('the snapshot of a TransactionTracker restores statuses, rejections, owners and ages', async () => {
+test('the dump of a TransactionTracker restores statuses, rejections, owners and ages', async () => {
   const clock = createVirtualClock()
   const tracker = new TransactionTracker(clock)
   const accept = (hash: string, nonce: number, lane: 'public' | 'private') =>
@@ -411,7 +411,7 @@ test('the snapshot of a TransactionTracker restores statuses, rejections, owners
   await clock.advance(60_000)
 
   const copy = new TransactionTracker(clock)
-  for (const change of tracker.snapshot()) copy.apply(change)
+  for (const change of tracker.dump()) copy.apply(change)
 
   const viewOf = (one: TransactionTracker) =>
     [1, 2].map((callerKey) => [

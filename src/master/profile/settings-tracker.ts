@@ -15,7 +15,7 @@ import { waitForTick } from '#base/io/ticks.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
-import { createNotify } from '#master/notify.ts'
+import { createNotify } from '#base/lib/notify.ts'
 import { fetchSuggestedTip, probeSettings } from './probe-settings.ts'
 
 const CHECK_INTERVAL_MS = 500

@@ -17,7 +17,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import { fetchWitness, type WitnessMethod, type WitnessOutcome } from '#master/client/fetch-witness.ts'
 import { masterLimits } from '#master/limits.ts'
-import { createNotify } from '#master/notify.ts'
+import { createNotify } from '#base/lib/notify.ts'
 import { isTimeout } from '#master/client/calls.ts'
 
 /** The chain walker prefetches this many blocks in memory. */

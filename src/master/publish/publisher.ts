@@ -15,7 +15,7 @@ import type { Heartbeat, FeedRecord, RecordBody } from '#cluster/feed/records/re
 import { splitFrame } from '#cluster/feed/codec/frame.ts'
 import { encodeRecord } from '#cluster/feed/codec/record.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import type { Notify } from '#master/notify.ts'
+import type { Notify } from '#base/lib/notify.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'

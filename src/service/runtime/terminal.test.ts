@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { openScreen } from '#cli/dashboard/screen.ts'
+import { openScreen } from '#cli/status/screen.ts'
 import { createSteps } from '#cli/dev/start-progress.ts'
 import { startStatusLine } from '#cli/dev/status-line.ts'
 import { createLogger } from '#base/telemetry/node/logger.ts'

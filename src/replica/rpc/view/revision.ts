@@ -1,14 +1,14 @@
-/** Determines when results that were read from an earlier snapshot of the store become stale. */
+/** Determines when results that were read from an earlier view of the store become stale. */
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { ResultCache } from './result-cache.ts'
 
-/** Two snapshots with the same revision agree about every block that both have. */
+/** Two views with the same revision agree about every block that both have. */
 export type RevisionOf = (storeView: Revised) => string
 type Revised = Pick<StoreView, 'sequence' | 'repairMarker'>
 
 /**
- * Returns a function that reads a snapshot's revision, once per commit.
+ * Returns a function that reads a view's revision, once per commit.
  *
  * A block's hash does not fix everything that is served for it. A repair withdraws or replaces the state below it, and a hard fork may be
  * announced after its first block, which changes the rules of calls and the blob fees.
@@ -26,7 +26,7 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
   }
 }
 
-/** Returns a function that provides the cache for a snapshot, clearing it first if the revision has changed. */
+/** Returns a function that provides the cache for a view, clearing it first if the revision has changed. */
 export function withInvalidation(
   cache: ResultCache,
   revisionOf: RevisionOf,

@@ -197,7 +197,7 @@ class Primary {
       subscribe: () => {
         this.#subscribers.add(worker)
         channel.notify('update', this.#settings)
-        channel.notify('track', this.#tracker.snapshot())
+        channel.notify('track', this.#tracker.dump())
       },
       retire: () => {
         if (this.#isDraining) return false

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { Admission, type AdmissionRequest } from './admission.ts'
-import { SlotAllocator } from './shared-slots.ts'
+import { SlotAllocator } from '#gateway/routing/shared-slots.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
