@@ -19,6 +19,7 @@ import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { peerClients } from './client-care/peering.ts'
 import { createFrameReader } from './feed/feed-frames.ts'
+import { OlderFrames } from './feed/older-frames.ts'
 import { followNode } from './follower.ts'
 import { type MasterLinkDeps, type MasterLinkOptions, startMasterLink } from './forwarding/master-link.ts'
 import {
@@ -151,9 +152,10 @@ async function runPipeline(session: Session, parts: Parts, scope: Scope, signal:
   scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, until))
 
   const stored = () => ({ readBack, blockTime, frames: createFrameReader((...args) => link.read(...args)) })
+  const older = new OlderFrames(link, readBack)
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer nodes', (until) => peerClients(session, () => readBack.clients(), until))
-  scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, stored(), until))
+  scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { ...stored(), older }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
   scope.spawn('report mismatch', (until) => reportMismatch(session, stored(), until))
   await followNode(session, { ...node, ...feed, statusSource, blockTime }, scope, signal)

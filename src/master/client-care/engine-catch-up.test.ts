@@ -79,11 +79,13 @@ function createWorld(lag = 100) {
         return { block: refAt(at, feed.branch), parent: refAt(at - 1, feed.branch).hash }
       },
     },
+    older: { positionOf: async (number: number) => (number < feed.trimmedBelow ? undefined : number) },
     readBack: {
       heads: () => ({ head: refAt(feed.head, feed.branch), safe: refAt(START), finalized: refAt(START) }),
       index: {
         oldest: () => feed.oldest,
-        above: ({ number }: BlockRef) => (number < feed.head ? [number + 1] : []),
+        above: ({ number }: BlockRef) =>
+          number < feed.head && number + 1 >= feed.oldest ? [number + 1] : [],
       },
       leases: { open: () => feed.leases },
     },
@@ -259,15 +261,15 @@ for (const [debug, head, warning] of [
     assert.match(world.warnings.join('\n'), warning)
   })
 
-test('engine catch-up says what to do about a node whose next block is trimmed or no longer indexed', async () => {
-  for (const limit of ['trimmedBelow', 'oldest'] as const) {
+test('engine catch-up says what to do about a node whose next block is trimmed, and needs no index', async () => {
+  for (const oldest of [1, START + 4]) {
     await using world = createWorld(5)
-    world.feed[limit] = START + 2
+    Object.assign(world.feed, { oldest, trimmedBelow: START + 2 })
     world.startMaster()
     await world.clock.advance(CATCH_UP_MS)
     assert.deepEqual(world.changes, [])
     assert.match(world.warnings.join('\n'), /^stopped: the node is too far behind.*restore a backup.*$/)
-    world.feed[limit] = START + 1
+    world.feed.trimmedBelow = START + 1
     await world.clock.advance(CATCH_UP_MS)
     assert.equal(world.node.head.number, START + 5)
   }

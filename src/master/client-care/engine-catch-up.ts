@@ -19,6 +19,7 @@ import { fetchRef } from '#master/client/fetch.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
 import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
+import type { OlderFrames } from '#master/feed/older-frames.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { type Session } from '#master/session/session.ts'
@@ -47,6 +48,7 @@ const TOO_OLD =
 export interface EngineCatchUpDeps {
   readonly readBack: ReadBack
   readonly frames: FrameReader
+  readonly older: OlderFrames
   readonly blockTime: BlockTime
 }
 
@@ -125,7 +127,7 @@ class EngineCatchUp {
     let to = start
     do {
       signal.throwIfAborted()
-      const next = await this.#sendNext(to)
+      const next = await this.#sendNext(to, signal)
       if (typeof next !== 'object') {
         if (to === start) return next
         break
@@ -141,12 +143,11 @@ class EngineCatchUp {
   }
 
   /** Moves the head to the feed's next block. Returns that block, a problem, or undefined if the policy objects. */
-  async #sendNext(head: BlockRef): Promise<BlockRef | string | undefined> {
+  async #sendNext(head: BlockRef, signal: AbortSignal): Promise<BlockRef | string | undefined> {
     const { client, executor } = this.#session.deps
-    const { engine, readBack } = this.#deps
-    if (head.number + 1 < readBack.index.oldest()) return TOO_OLD
-    const frame = await this.#nextFrame(head)
-    if (frame === undefined) return 'waiting: the node is on a branch that is not on the feed'
+    const { engine } = this.#deps
+    const frame = await this.#nextFrame(head, signal)
+    if (typeof frame === 'string') return frame
     const { block } = frame
     const call = await executor.request('payload', frame)
     if ('reason' in call) return `stopped below block ${block.number}: ${call.reason}`
@@ -163,18 +164,25 @@ class EngineCatchUp {
     return isIgnored ? this.#deleteFrom(block) : block
   }
 
-  /** Returns the frame that follows `head` on the feed, or its last canonical ancestor if this master has set it. */
-  async #nextFrame(head: BlockRef): Promise<FeedFrame | undefined> {
-    const { readBack, frames } = this.#deps
+  /**
+   * Returns the frame that follows `head` on the feed, or its last canonical ancestor if this master has set it.
+   * Returns the problem if there is none.
+   */
+  async #nextFrame(head: BlockRef, signal: AbortSignal): Promise<FeedFrame | string> {
+    const { readBack, frames, older } = this.#deps
     const lowest = this.#policy.ownsHead() ? Math.max(0, head.number - REORG_BLOCKS_MAX) : head.number
     for (let parent: BlockRef | undefined = head; parent !== undefined; ) {
-      const [position] = readBack.index.above(parent, 1)
+      const isIndexed: boolean = parent.number + 1 >= readBack.index.oldest()
+      const position: number | undefined = isIndexed
+        ? readBack.index.above(parent, 1)[0]
+        : await older.positionOf(parent.number + 1, signal)
+      if (position === undefined && !isIndexed) return TOO_OLD
       const frame = position === undefined ? undefined : await frames.at(position)
       if (frame?.parent === parent.hash) return frame
       parent =
         parent.number > lowest ? await fetchRef(this.#session.deps.client, parent.number - 1) : undefined
     }
-    return undefined
+    return 'waiting: the node is on a branch that is not on the feed'
   }
 
   /**

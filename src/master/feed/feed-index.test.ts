@@ -15,6 +15,7 @@ import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
 import { createFrameReader } from './feed-frames.ts'
 import { FeedIndex } from './feed-index.ts'
+import { OlderFrames } from './older-frames.ts'
 
 /** A feed that indexes each record as it is appended. */
 class Feed {
@@ -66,6 +67,22 @@ class Feed {
   head(frame: Frame, finalized?: Frame): Promise<void> {
     const marks = finalized && { finalized: refOf(finalized.block.header) }
     return this.append('m1', { kind: 'headEvent', head: refOf(frame.block.header), ...marks })
+  }
+  /** Opens a search for a master whose index begins at block `oldest`. */
+  older(oldest: number, limits: ConstructorParameters<typeof OlderFrames>[2]) {
+    const view = {
+      base: () => ({ base: this.base }),
+      heads: () => this.#machine.heads(),
+      index: { oldest: () => oldest },
+    } as unknown as ConstructorParameters<typeof OlderFrames>[1]
+    const searches = { count: 0 }
+    const bounds = () => (searches.count++, this.log.bounds())
+    const older = new OlderFrames({ read: this.log.read, bounds }, view, limits)
+    const hashOf = async (number: number) => {
+      const position = await older.positionOf(number, new AbortController().signal)
+      return position === undefined ? undefined : ((await this.#frames.at(position))?.block.hash ?? 'broken')
+    }
+    return { hashOf, searches }
   }
   async above(from: { number: number; hash: string }, count = 10_000): Promise<FeedFrame[]> {
     const found: FeedFrame[] = []
@@ -138,6 +155,39 @@ test('FeedIndex returns the positions of finalized blocks, followed by those tha
     frames.slice(10).map(({ block }) => block.header.hash),
   )
   assert.deepEqual(numbers(await feed.above(refOf((frames[1_290] as Frame).block.header), 2)), [1_292, 1_293])
+})
+
+test('OlderFrames finds every canonical frame that the feed retains, however few the index has', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const chain: Frame[] = []
+  let fifthAt = 0
+  while (chain.length < 12) {
+    const parent = chain.at(-1) ?? feed.chain.genesis
+    const one = feed.chain.next({ parent })
+    const two = feed.chain.next({ parent: one })
+    if (chain.length === 4) fifthAt = (await feed.log.bounds()).next
+    chain.push(one, two)
+    // Siblings on both sides, a frame that is never completed, and a child before its parent.
+    await feed.publish(feed.chain.next({ parent, extra: 'before' }))
+    await feed.append('m1', partsOf(one, 100)[0] as RecordBody)
+    await feed.publish(two)
+    await feed.publish(one, 100)
+    await feed.publish(feed.chain.next({ parent, extra: 'after' }))
+    await feed.head(two)
+  }
+  const hashes = chain.map(({ block }) => block.header.hash)
+  for (const windowRecords of [1, 7, 1_000])
+    for (const positionsMax of [4, 1_000]) {
+      const { hashOf, searches } = feed.older(11, { windowRecords, positionsMax })
+      assert.equal(await hashOf(0), undefined)
+      for (let number = 1; number <= 10; number++) assert.equal(await hashOf(number), hashes[number - 1])
+      assert.equal(searches.count, Math.ceil(10 / positionsMax))
+    }
+  await feed.log.trim(fifthAt)
+  const { hashOf, searches } = feed.older(11, { windowRecords: 7, positionsMax: 1_000 })
+  assert.deepEqual([await hashOf(3), await hashOf(4), await hashOf(5)], [undefined, undefined, hashes[4]])
+  assert.equal(searches.count, 1)
 })
 
 test('FeedIndex handles 200,000 blocks that are finalized in one step', () => {

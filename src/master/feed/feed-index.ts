@@ -10,7 +10,7 @@ import type { FeedRecord } from '#cluster/feed/records/records.ts'
 
 /** Finalized blocks are compacted in batches, because each compaction walks all unfinalized blocks. */
 const COMPACT_BATCH_BLOCKS = 512
-/** Finalized blocks whose feed position is indexed. Older ones are fetched from the node. */
+/** Finalized blocks whose feed position is indexed. Older ones need a search (older-frames.ts). */
 const INDEXED_BLOCKS_MAX = 1_048_576
 
 interface RecentBlock {

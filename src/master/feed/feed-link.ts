@@ -14,7 +14,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Random } from '#base/io/random.ts'
 import { missingRecord } from '#base/io/record-log/read-range.ts'
-import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
+import type { LogBounds, LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 
 const READ_BYTES_MAX = 8 * 1024 * 1024
@@ -137,6 +137,11 @@ export class FeedLink {
    */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
     return this.#log().read(from, options)
+  }
+
+  /** @throws the errors of the record log */
+  bounds(): Promise<LogBounds> {
+    return this.#log().bounds()
   }
 
   /**

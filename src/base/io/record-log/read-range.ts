@@ -11,7 +11,7 @@ const READ_BYTES = 8_000_000
  * @throws Fault feed/lost if the feed ends before `end`, and the errors of its reads
  */
 export async function* readRange(
-  feed: RecordLog,
+  feed: Pick<RecordLog, 'read'>,
   from: number,
   end: number,
   signal?: AbortSignal,

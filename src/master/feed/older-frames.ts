@@ -1,0 +1,94 @@
+/**
+ * Finds the canonical frames that the feed still has, but the feed index lacks: a checkpoint saves only the newest
+ * positions, so a master loses the others when it restarts.
+ *
+ * The search reads the feed backwards from its end, in windows, and follows the parent hashes from the head. It keeps
+ * the positions that it has passed, so a node that asks for one block after another causes only one search.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { readRange } from '#base/io/record-log/read-range.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { decodeRecord } from '#cluster/feed/codec/record.ts'
+import type { ReadBack } from './read-back.ts'
+
+const LIMITS = {
+  /** The log can only be read forwards, so the headers of this many records are in memory at once. */
+  windowRecords: 65_536,
+  /** Positions to keep, at eight bytes each. Later blocks need another search. */
+  positionsMax: 1_048_576,
+}
+/** Masters publish concurrently, so a frame may begin after those of its descendants, by up to this many blocks. */
+const DISORDER_BLOCKS_MAX = 1_024
+
+type Feed = Pick<RecordLog, 'read' | 'bounds'>
+type View = Pick<ReadBack, 'base' | 'heads' | 'index'>
+
+export class OlderFrames {
+  readonly #feed: Feed
+  readonly #readBack: View
+  readonly #limits: typeof LIMITS
+  /** Entry `i` is the position of block `first + i`. `isOldest` is set if the feed has no earlier block. */
+  #found = { first: 0, positions: [] as number[], isOldest: false }
+
+  constructor(feed: Feed, readBack: View, limits = LIMITS) {
+    this.#feed = feed
+    this.#readBack = readBack
+    this.#limits = limits
+  }
+
+  /**
+   * Returns the position of the frame of a block below the index, or undefined if the feed does not reach
+   * back that far. The feed may have dropped that position since an earlier search.
+   *
+   * @throws the errors of the record log
+   */
+  async positionOf(number: number, signal: AbortSignal): Promise<number | undefined> {
+    if (number <= this.#readBack.base().base.number) return undefined
+    const { first, positions, isOldest } = this.#found
+    if (number < first ? !isOldest : number >= first + positions.length) await this.#search(number, signal)
+    return this.#found.positions[number - this.#found.first]
+  }
+
+  async #search(lowest: number, signal: AbortSignal): Promise<void> {
+    const { windowRecords, positionsMax } = this.#limits
+    const [head, indexed] = [this.#readBack.heads()?.head, this.#readBack.index.oldest()]
+    if (head === undefined) return
+    const { first, next } = await this.#feed.bounds()
+    const frames = new Map<BlockHash, { number: number; parent: BlockHash; position: number }>()
+    /** By producer, the digest of the frame whose last part was passed. A frame without one is incomplete. */
+    const ended = new Map<string, string>()
+    let wanted = head
+    let positions: number[] = []
+    for (let end = next; end > first && wanted.number >= lowest; end -= windowRecords) {
+      const parts = await this.#partsIn(Math.max(first, end - windowRecords), end, signal)
+      for (const { producer, position, block, parent, frameDigest, index, count } of parts.reverse()) {
+        if (index === count - 1) ended.set(producer, frameDigest)
+        if (index > 0 || ended.get(producer) !== frameDigest) continue
+        ended.delete(producer)
+        frames.set(block.hash, { number: block.number, parent, position })
+      }
+      const passed: number[] = []
+      for (let frame; wanted.number >= lowest && (frame = frames.get(wanted.hash)); ) {
+        passed.push(frame.position)
+        wanted = { number: wanted.number - 1, hash: frame.parent }
+      }
+      positions = passed.reverse().concat(positions).slice(0, positionsMax)
+      for (const [hash, { number }] of frames)
+        if (number > wanted.number || number < wanted.number - DISORDER_BLOCKS_MAX) frames.delete(hash)
+    }
+    // The blocks in the index may still reorg.
+    const older = positions.slice(0, Math.max(0, indexed - wanted.number - 1))
+    this.#found = { first: wanted.number + 1, positions: older, isOldest: wanted.number >= lowest }
+  }
+
+  async #partsIn(from: number, end: number, signal: AbortSignal) {
+    const parts = []
+    for await (const records of readRange(this.#feed, from, end, signal))
+      for (const { position, bytes } of records) {
+        const { producer, body } = decodeRecord(bytes)
+        if (body.kind === 'framePart') parts.push({ ...body, bytes: undefined, producer, position })
+      }
+    signal.throwIfAborted()
+    return parts
+  }
+}
