@@ -74,18 +74,57 @@ test('a read of suspect state fails with a retryable error if no node serves it'
   assert.equal((await stage.post(BALANCE)).json.error.code, -32005)
 })
 
+test('a read of state that the scan for method names misses does not reach a replica or the cache', async () => {
+  await using stage = await openStage()
+  const header = JSON.stringify(rpc('eth_getHeaderByNumber', ['latest'], 2))
+  const spaced = JSON.stringify(BALANCE).replace('"method":', '"method" :')
+  const bodies = [`[${spaced},${header}]`, `{"note":${header},${spaced.slice(1)}`]
+  const sources = async () => {
+    const found = []
+    for (const body of bodies) found.push([(await stage.post(body)).json].flat()[0].result.from)
+    return found
+  }
+  for (let i = 0; i < 3; i++) assert.deepEqual(await sources(), ['replica', 'replica'])
+  await stage.report(stage.replica)
+  assert.deepEqual(await sources(), ['node', 'node'])
+})
+
+test('state stays suspect while the only member that has reported it is down', async () => {
+  await using stage = await openHarness({
+    replicas: [0, 1].map(() => ({ respond: () => ({ result: 'replica' }) })),
+    masters: [() => ({ result: { ...BLOCK, from: 'node' } })],
+  })
+  const reporter = Object.assign(stage.replicas[0] ?? assert.fail(), { conditions: DIFFER })
+  await stage.clock.advance(3_000)
+  await reporter.port.close()
+  await stage.clock.advance(3_000)
+  assert.equal((await stage.post(BALANCE)).json.result.from, 'node')
+})
+
+test("a node's error is not final if a replica would have served the call", async () => {
+  await using stage = await openStage()
+  await stage.report(stage.replica)
+  for (const error of [
+    { code: -32601, message: 'the method eth_getBalance does not exist/is not available' },
+    { code: -32000, message: 'missing trie node 00 (path ) state 0x00 is not available' },
+  ]) {
+    stage.master.respond = (method) => (method === BALANCE.method ? { error } : { result: BLOCK })
+    assert.match((await stage.post(BALANCE)).json.error.message, /^the state of the replicas may be wrong/)
+  }
+})
+
 test('the state of another generation is not suspect', () => {
   const linkOf = (generation: number, conditions: readonly string[]) => ({
     member: { cluster: 'c', generation, feed: `feed ${generation}` } as Parameters<typeof feedOf>[0],
     lastStatus: () => ({ status: { conditions } }),
   })
   const links = [linkOf(1, DIFFER), linkOf(2, [])]
-  const deps = { links: { all: () => links }, clock: { nowMs: () => 0 }, usesGossip: true }
+  const deps = { links: { all: () => links, lost: () => [] }, clock: { nowMs: () => 0 }, usesGossip: true }
   const coverage = new Coverage(deps as unknown as ConstructorParameters<typeof Coverage>[0])
   coverage.check()
   const heads = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
   assert.deepEqual(
-    links.map(({ member }) => coverage.isSuspect({ ...heads, feed: feedOf(member) }, 'state')),
+    links.map(({ member }) => coverage.isSuspect({ ...heads, feed: feedOf(member) })),
     [true, false],
   )
 })

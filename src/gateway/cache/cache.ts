@@ -66,7 +66,8 @@ export class ResponseCache {
     const { router } = this.#deps
     const isShared = !scan.batch && this.#responses.bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
     const head = isShared ? router.boundNow(options) : undefined
-    if (head === undefined || router.isSuspect(head, scan.needs)) return router.route(scan.body, options)
+    if (head === undefined || router.isSuspect(head, scan.needs, scan.body))
+      return router.route(scan.body, options)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
     const print = fingerprint(scan, head)
     const existing = this.#flights[print % FINGERPRINTS]

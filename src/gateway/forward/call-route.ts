@@ -134,7 +134,7 @@ export class CallRoute {
   #attempts: Sent<Served>[] = []
   /** Set if the call reads state, and that of the replicas may be wrong. */
   readonly #isSuspect: boolean
-  #isBeyondReplicas: boolean
+  #isBeyondReplicas = false
   /** Set if the response is too large for a batch at a replica. */
   #goesAlone = false
   /** The answer from `referTogether`, or from an earlier head. */
@@ -147,7 +147,7 @@ export class CallRoute {
     this.#context = context
     this.#deps = deps
     this.#part = partReadBy(call.method, call.params)
-    this.#isBeyondReplicas = this.#isSuspect = deps.router.isSuspect(this.head, requirementsOf(call.method))
+    this.#isSuspect = deps.router.isSuspect(this.head, requirementsOf(call.method))
     this.#replicas = deps.router.replicasFor(
       requirementsOf(call.method),
       routed.kind === 'standIn' ? routed.silences : [],
@@ -329,7 +329,7 @@ export class CallRoute {
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     // No replica has more rules for a block than the master had.
-    if (isForLackOfRules(lack?.reason) || this.#isBeyondReplicas) return []
+    if (isForLackOfRules(lack?.reason) || this.#isBeyondReplicas || this.#isSuspect) return []
     // Another replica would fetch state from another node.
     if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
@@ -497,6 +497,7 @@ export class CallRoute {
       .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
       .map(({ outcome }) => outcome.value)
       .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
+    if (this.#awaitsSuspectState(end, refusal)) return gatewayError(retryError('suspect_state'))
     if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional())
       return this.#passingError() ?? refusal
     switch (end.kind) {
@@ -513,6 +514,13 @@ export class CallRoute {
       case 'rebind':
         return this.#unavailable(this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')?.source)
     }
+  }
+
+  /** Returns true if no node can serve a call that a replica with trusted state would, so that their error is not final. */
+  #awaitsSuspectState({ kind }: End<Served>, refusal: Served | undefined): boolean {
+    if (!this.#isSuspect || this.#isBeyondReplicas || kind === 'respond') return false
+    const reported = kind === 'missing' ? bestReport(this.#attempts)?.errorKind : undefined
+    return refusal !== undefined || reported === 'unsupported' || reported === 'prunedState'
   }
 
   /** Returns the error for a call that nodes refuse, if a replica will serve it once it is back or has the state. */

@@ -6,9 +6,9 @@
  * Members that are discovered by gossip can join at any time, so with gossip the errors stay retryable.
  *
  * Replicas do not serve state either once the masters of their feed differ about a block (decision 103). Every member
- * that has read as far reports that, so the gateway keeps no record of its own.
+ * that has read as far reports that, and the last status of a member counts while it is down.
  */
-import { covers, type NeededPart } from '#ethereum/chain/part.ts'
+import { covers } from '#ethereum/chain/part.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
@@ -40,7 +40,8 @@ export class Coverage {
   /** Updates the conditions. Call it whenever a member sends its status. */
   check(): void {
     const { links, clock, conditions, usesGossip } = this.#deps
-    this.#suspectFeeds = [...links.all('replica'), ...links.all('master')]
+    this.#suspectFeeds = (['replica', 'master'] as const)
+      .flatMap((role) => [...links.all(role), ...links.lost(role)])
       .filter((link) => link.lastStatus()?.status.conditions?.includes('feed/masters-differ'))
       .map(({ member }) => feedOf(member))
     const nowMs = clock.nowMs()
@@ -56,10 +57,9 @@ export class Coverage {
     conditions.set('gateway/no-masters', links.members('master').length === 0)
   }
 
-  /** Returns true if a read needs state, and the replicas' state at this head may be wrong. */
-  isSuspect({ feed }: FeedHead, part: NeededPart): boolean {
-    if (this.#suspectFeeds.length === 0 || !covers(part, 'state')) return false
-    return feed === undefined || this.#suspectFeeds.includes(feed)
+  /** Returns true if the replicas' state at this head may be wrong. */
+  isSuspect({ feed }: FeedHead): boolean {
+    return feed === undefined ? this.#suspectFeeds.length > 0 : this.#suspectFeeds.includes(feed)
   }
 
   /** True if some methods have a `partError`. */
@@ -87,7 +87,7 @@ export class Coverage {
 }
 
 interface CoverageDeps {
-  readonly links: Pick<Links, 'all' | 'members' | 'memberAt'>
+  readonly links: Pick<Links, 'all' | 'lost' | 'members' | 'memberAt'>
   readonly clock: Clock
   readonly conditions: GatewayConditions
   readonly usesGossip: boolean

@@ -11,6 +11,8 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { Caller, Outcome } from '#cluster/link/requests.ts'
 import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#cluster/net/distance.ts'
+import { partReadBy } from '#ethereum/rpc/methods/need.ts'
+import { readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { type Attempt, type AttemptDeps, Attempts } from './attempts.ts'
 import { Balancer } from './balancer.ts'
@@ -97,7 +99,7 @@ export class Router {
     const { needs = BLOCK_READS, caller, untilMs } = options
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, options.minBlock, caller.burst)
-    const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs)
+    const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
     const holder = isDirect ? balancer.pick(needs) : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
@@ -114,9 +116,14 @@ export class Router {
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
   }
 
-  /** Returns true if no replica may serve such a body at this head, because its state may be wrong. */
-  isSuspect(head: HeadContext, { part }: Requirements): boolean {
-    return this.#deps.coverage.isSuspect(head, part)
+  /**
+   * Returns true if no replica may serve such a body at this head, because its state may be wrong.
+   *
+   * @param body is parsed while that is so, because its requirements may be from a scan that has missed a method
+   */
+  isSuspect(head: HeadContext, { part }: Requirements, body?: Uint8Array): boolean {
+    if (!this.#deps.coverage.isSuspect(head)) return false
+    return covers(part, 'state') || (body !== undefined && readsState(body))
   }
 
   /** Returns the head of the last read lease, if requests cannot be bound because that lease has ended. */
@@ -184,7 +191,8 @@ export class Router {
       )
       const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
       const send = async () => ({ kind: 'answer', value }) as const
-      if (this.isSuspect(at, needs)) return [{ id: 'nodes', tier: 'node', state: 'ready', sinceMs: 0, send }]
+      if (this.isSuspect(at, needs, body))
+        return [{ id: 'nodes', tier: 'node', state: 'ready', sinceMs: 0, send }]
       const others = this.#deps.standIns().map((source) => ({ ...source, send }))
       return [...connected, ...replicas.absent(part), ...others]
     }
@@ -272,6 +280,12 @@ class Binding {
     if (retries.every(({ cause }) => cause === 'early')) this.tooEarly = left
     return { kind: 'left', left }
   }
+}
+
+function readsState(body: Uint8Array): boolean {
+  const read = readBody(body, 0)
+  if (read.kind === 'rejected') return false
+  return read.items.some((item) => item.kind === 'call' && covers(partReadBy(item.call.method), 'state'))
 }
 
 function isRetry(item: ResponseItem): item is RetryItem {

@@ -354,7 +354,7 @@ test('a join point is offered only at a finalized canonical block', async () => 
   assert.ok(offered.size > 1, 'a newer join point replaces the first')
 })
 
-test('a replica gives its changes to no other once masters differ about a block', async () => {
+test('a replica gives its changes to no other replica and no master once masters differ about a block', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
   await world.untilSynced()
@@ -370,6 +370,8 @@ test('a replica gives its changes to no other once masters differ about a block'
   }
   await world.blocks(1)
   await assert.rejects(r1.request('rows', { from: FIRST_ROW }), /masters differ/)
+  const prestate = await r1.request('prestate', { rlp: new Uint8Array(), senders: [], chainConfig: '' })
+  assert.deepEqual(prestate.rows, [])
 })
 
 test('a replica that starts later does not write its overlay to a full disk', async () => {

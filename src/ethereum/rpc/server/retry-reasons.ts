@@ -29,8 +29,9 @@ export const RETRY_REASONS = {
     remedy: 'Restart that replica, and run two of each kind.',
   },
   suspect_state: {
-    message: 'the state of the replicas may be wrong, and no node serves this method',
-    cause: 'Two masters have derived different changes for a block, and only replicas have the method.',
+    message: 'the state of the replicas may be wrong, and no node serves this call',
+    cause:
+      'Two masters have derived different changes for a block, and the nodes lack the method or the state, or may not run the call.',
     remedy: 'Follow the advice of `drover status`, which ends with a new generation.',
   },
   no_master: {

@@ -13,7 +13,7 @@ import type { StateView } from '#ethereum/chain/state-view.ts'
 import { recordPrestate } from '#ethereum/evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { unpaced } from '#base/lib/pace.ts'
-import { notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
+import { hasMismatch, notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-view.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -30,6 +30,8 @@ export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<S
     withView(store, (storeView) => {
       const mark = storeView.stateSyncMarker()
       const { repairedAt } = storeView
+      // No state root checks such a frame, and the master may be the first of a new generation.
+      if (hasMismatch(storeView)) return { rows: [] }
       requireTrusted(storeView)
       if (storeView.catchingUpTo !== undefined || !(mark ?? storeView.baseMarker()))
         throw notReady('replica has no synced state for its chain')
