@@ -219,5 +219,5 @@ export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 
 export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
   await using lock = await lockRepository(task.repository.first, 'prune', task)
   const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
-  printLine(`pruned snapshots and backups: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
+  printLine(`pruned snapshots: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
 }
