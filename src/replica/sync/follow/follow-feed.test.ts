@@ -217,9 +217,9 @@ test('a replica that has received no new block detects a stalled chain from its 
     }
   }
   await heartbeat(58)
-  assert.equal(value('chain_stalled'), 0)
+  assert.equal(value('condition{code="chain/stalled"}'), 0)
   await heartbeat(5)
-  assert.equal(value('chain_stalled'), 1)
+  assert.equal(value('condition{code="chain/stalled"}'), 1)
   await close()
 })
 
