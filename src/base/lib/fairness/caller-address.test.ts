@@ -26,12 +26,16 @@ test('createCallerResolver picks the last forwarded address that is not a truste
   assert.equal(client('11.1.2.3', '192.0.2.9'), '11.1.2.3')
   assert.equal(client('::1', '10.0.0.1'), '10.0.0.1', 'a caller may be in the network of the proxies')
   assert.equal(client('fd7f::1', '[2001:db8:1:2::7]:80'), '2001:db8:1:2')
+  assert.equal(client('::ffff:10.1.2.3', '::ffff:192.0.2.9'), '192.0.2.9')
+  assert.equal(client('::10.1.2.3', '192.0.2.9'), '0:0:0:0', 'an IPv6 address that is not mapped')
   assert.equal(client('fd80::1', '192.0.2.9'), 'fd80:0:0:0')
 })
 
 test('createCallerResolver rejects an invalid network', () => {
   for (const wrong of ['', 'proxy', '10.0.0', '10.0.0.256', '10.0.0.0/33', '10.0.0.0/', ':::/1', '1::2::3'])
     assert.equal(createCallerResolver([wrong]), undefined, wrong)
+  for (const notDecimal of ['10.1', '010.0.0.1', '0xa.0.0.1', '167772161', '::ffff:0xa.0.0.1'])
+    assert.equal(createCallerResolver([notDecimal]), undefined, notDecimal)
   for (const right of ['10.0.0.0/32', '0.0.0.0/0', '::/0', '2001:db8::1'])
     assert.ok(createCallerResolver([right]))
 })

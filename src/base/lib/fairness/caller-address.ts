@@ -57,8 +57,11 @@ function withoutPort(written: string): string {
 /** An IPv4 address must have four decimal parts. One that is mapped into IPv6 is returned as IPv4. */
 function parseAddress(written: string): Address | undefined {
   const bare = written.replace(/%.*$/, '') // the name of an interface
-  const isValid = bare.includes(':') ? ipaddr.IPv6.isValid(bare) : ipaddr.IPv4.isValidFourPartDecimal(bare)
-  return isValid ? ipaddr.process(bare) : undefined
+  const last = bare.slice(bare.lastIndexOf(':') + 1)
+  if ((last === bare || last.includes('.')) && !ipaddr.IPv4.isValidFourPartDecimal(last)) return undefined
+  // Only the prefix ::ffff: maps an address (RFC 4291 §2.5.5), so leading zeros are made explicit.
+  const explicit = bare.replace(/^::(?=[^:]*$)/, '0::')
+  return ipaddr.isValid(explicit) ? ipaddr.process(explicit) : undefined
 }
 
 /** Returns the address and the length of the prefix, or undefined if the network is invalid. */
