@@ -138,7 +138,7 @@ const httpWithoutFetch: Plugin = {
     plugin.onResolve({ filter: /^node:http$/ }, ({ path }) => ({ path, namespace: 'builtin' }))
     plugin.onLoad({ filter: /./, namespace: 'builtin' }, () => ({
       contents:
-        "export const { Agent, createServer, request, STATUS_CODES } = process.getBuiltinModule('node:http')",
+        "export const { Agent, createServer, request, STATUS_CODES, validateHeaderName, validateHeaderValue } = process.getBuiltinModule('node:http')",
     }))
   },
 }

@@ -43,6 +43,7 @@ const cases: readonly Case[] = [
   ['an extension that goes on behind a bare LF', `${CHUNKED}2;a\nb\r\nhi\r\n0\r\n\r\n`, '400 closed'],
   ['an extension of 20 KB', `${CHUNKED}2;${'a'.repeat(20_000)}\r\nhi\r\n0\r\n\r\n`, '413 closed'],
   ['trailers', `${CHUNKED}2\r\nhi\r\n0\r\nX: y\r\nZ:\r\n\r\n`, '200[2] open'],
+  ['a trailer of 4 KB', `${CHUNKED}2\r\nhi\r\n0\r\nX: ${'a'.repeat(4_000)}\r\n\r\n`, '413 closed'],
   ['a trailer without a colon', `${CHUNKED}2\r\nhi\r\n0\r\nX\r\n\r\n`, '400 closed'],
   ['a trailer behind a bare LF', `${CHUNKED}2\r\nhi\r\n0\r\nX: y\nZ: a\r\n\r\n`, '400 closed'],
   ['the same type twice', `${POST}Content-Type: a/b\r\nContent-Type: a/b\r\n${TWO}`, '200[2] open'],
@@ -68,6 +69,12 @@ const cases: readonly Case[] = [
     `${POST}Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n0\r\n\r\n`,
     '400 closed',
   ],
+  // It is not part of the value (RFC 9110 §5.5), and geth also reads chunks.
+  [
+    'a space after the coding',
+    `${POST}Transfer-Encoding: chunked \r\n\r\n2\r\nhi\r\n0\r\n\r\n`,
+    '200[2] open',
+  ],
   ['a control before the coding', `${POST}Transfer-Encoding:\x0bchunked\r\n\r\n0\r\n\r\n`, '400 closed'],
   ['a space before the colon', `${POST}Transfer-Encoding : chunked\r\n\r\n0\r\n\r\n`, '400 closed'],
   ['chunks in HTTP/1.0', 'POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n', '400 closed'],
@@ -81,6 +88,7 @@ const cases: readonly Case[] = [
   ['a length over 2^64', `${POST}Content-Length: 18446744073709551618\r\n\r\nhi`, '400 closed'],
   ['a continued line', `${POST}X: a\r\n b\r\n${TWO}`, '400 closed'],
   ['lines ended by LF alone', 'POST / HTTP/1.1\nHost: x\nContent-Length: 2\n\nhi\r\n\r\n', '400 closed'],
+  ['a request typed with LF alone', 'GET / HTTP/1.1\nHost: x\n\n', '400 closed'],
   ['a bare LF in the head', `${POST}X: a\n${TWO}`, '400 closed'],
   ['a bare CR in a value', `${POST}X: a\rb\r\n${TWO}`, '400 closed'],
   ['NUL in a value', `${POST}X: a\0b\r\n${TWO}`, '400 closed'],

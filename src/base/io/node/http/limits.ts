@@ -96,6 +96,8 @@ const TUNING = {
   silentOpeningsMax: 4,
   /** Sizes, extensions and trailers of one chunked body, enough for 16,384 chunks; more are rejected with 413. */
   chunkFramingBytesMax: 128 * 1024,
+  /** Extensions and trailers in a row. Up to three times as many bytes may pass; more are rejected with 413. */
+  chunkTextBytesMax: 1_024,
   /** Pipelined requests read ahead of a pending response; then reading pauses. */
   pipelinedBytesMax: 16_384,
   /** How long input is discarded after a rejection, so that the caller can receive the response. */

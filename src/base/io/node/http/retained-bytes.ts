@@ -16,6 +16,26 @@ export function retain(bytes: Buffer): Buffer {
   return copy
 }
 
+/** The buffers that `append` has allocated with room to spare. */
+const roomy = new WeakSet<ArrayBufferLike>()
+
+/**
+ * Returns `kept` followed by `bytes`. The buffer grows geometrically, or each byte of a slow head would copy all before it.
+ *
+ * @param kept a read, or the end of the last result
+ */
+export function append(kept: Buffer, bytes: Buffer): Buffer {
+  const length = kept.length + bytes.length
+  if (bytes.length >= kept.length) return Buffer.concat([kept, bytes])
+  const fits = roomy.has(kept.buffer) && kept.byteOffset + length <= kept.buffer.byteLength
+  const { buffer, byteOffset } = fits ? kept : Buffer.allocUnsafeSlow(length + (length >> 1))
+  const all = Buffer.from(buffer, byteOffset, length)
+  if (!fits) kept.copy(all)
+  bytes.copy(all, kept.length)
+  roomy.add(buffer)
+  return all
+}
+
 /** Frees a large read that nothing else refers to. A flood of them would otherwise cause full collections. */
 export function releaseRead(bytes: Buffer): void {
   if (bytes.length >= RELEASED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) release(bytes)

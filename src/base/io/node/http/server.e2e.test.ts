@@ -13,6 +13,7 @@ import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpUpgrade } f
 import type { SocketOwner } from '#base/io/net/upgraded-socket.ts'
 import { connectRaw, type RawConnection } from '#base/io/testing/raw-http.ts'
 import { runFor } from '#base/io/testing/running-time.ts'
+import { Parser } from './http1/parser.ts'
 import type { HttpLimits } from './limits.ts'
 import { createHttpServer } from './server.ts'
 
@@ -124,7 +125,7 @@ test('a request that the gate rejects leaves the connection open only if its bod
     { enter: () => ({ status: 429, headers: {}, body: '' }), left: () => assert.fail() },
   ))
 
-test('node:http gets one pipelined request at a time, and a new parser after an offer to upgrade', (t) => {
+test('node:http gets one pipelined request at a time, and a new parser after an offer to upgrade or a long head', (t) => {
   const parsers: unknown[] = []
   const onRequest = (message: unknown): void => void parsers.push((message as { socket: unknown }).socket)
   subscribe('http.server.request.start', onRequest)
@@ -135,14 +136,100 @@ test('node:http gets one pipelined request at a time, and a new parser after an 
     async ({ port }) => {
       const client = connectRaw(port)
       client.send(`${POST}\r\n${POST}Connection: upgrade\r\nUpgrade: h2c\r\n\r\n${POST}\r\n`)
+      client.send(`${POST}X: ${'a'.repeat(5_000)}\r\n\r\n${POST}\r\n`)
       assert.deepEqual(
-        (await client.responses(3)).map(({ body }) => body),
-        ['1 by 1', '2 by 1', '3 by 2'],
+        (await client.responses(5)).map(({ body }) => body),
+        ['1 by 1', '2 by 1', '3 by 2', '4 by 2', '5 by 3'],
       )
       client.close()
     },
   )
 })
+
+test('node:http gets a head only once it is complete, even if it is longer than the read-ahead', (t) => {
+  const parse = t.mock.method(Parser.prototype, 'parse')
+  return using(
+    { pipelinedBytesMax: 100 },
+    ({ headers }) => ({ status: 200, headers: {}, body: `${headers['x']}` }),
+    async ({ port }) => {
+      const client = connectRaw(port)
+      const pieces = Array.from({ length: 20 }, (_, i) => `${i}`.repeat(30))
+      for (const piece of [`${POST}X: `, ...pieces, '\r\n\r', '\n'])
+        await runFor(2).then(() => client.send(piece))
+      assert.equal((await client.responses(1))[0]?.body, pieces.join(''))
+      assert.equal(parse.mock.callCount(), 1)
+      client.close()
+    },
+  )
+})
+
+test('a chunked body arrives intact, and an offer to upgrade is then ignored', () =>
+  using(
+    {},
+    ({ headers, body }) => ({ status: 200, headers: { offer: headers['upgrade'] ?? 'none' }, body }),
+    async ({ port }) => {
+      const client = connectRaw(port)
+      const offer = `${POST}Connection: upgrade\r\nUpgrade: h2c\r\nTransfer-Encoding: chunked\r\n\r\n`
+      // The end of the body falls on each side of the end of a slice.
+      const bodies = [900_000, ...Array.from({ length: 12 }, (_, i) => 1_008 + i)].map((length) =>
+        'x'.repeat(length),
+      )
+      for (const body of bodies) client.send(`${offer}${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`)
+      assert.deepEqual(
+        (await client.responses(bodies.length)).map(({ headers, body }) => [headers['offer'], body.length]),
+        bodies.map(({ length }) => ['none', length]),
+      )
+      client.close()
+    },
+  ))
+
+test('an invalid header in a response without a body becomes a complete 500', () =>
+  using(
+    {},
+    ({ headers }) =>
+      headers['upgrade'] === undefined
+        ? { status: 204, headers: { x: '\n' }, body: '' }
+        : { status: 101, headers: { x: '\n' }, protocol: 'x', upgrade: () => assert.fail() },
+    async ({ port }) => {
+      for (const offer of ['', 'Upgrade: x\r\n']) {
+        const client = connectRaw(port)
+        client.send(`${POST}Connection: close, upgrade\r\n${offer}\r\n`)
+        assert.match(await client.text(), /^HTTP.1.1 500 [^]*\r\n\r\ninternal error$/)
+      }
+    },
+  ))
+
+test('a response that began before the shutdown leaves its connection open for the idle grace', async () => {
+  const listener = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 0 }, () => ({
+    status: 200,
+    headers: {},
+    body: 'x',
+    taken: () => void (closed ??= listener.close({ graceMs: 60_000, idleGraceMs: 60_000 })),
+  }))
+  let closed: Promise<void> | undefined
+  const client = connectRaw(listener.port)
+  client.send(`${POST}\r\n`.repeat(2))
+  const responses = await client.ended()
+  client.close()
+  await closed
+  assert.deepEqual(
+    responses.map(({ headers }) => headers['connection']),
+    ['keep-alive', 'close'],
+  )
+})
+
+test('input that is discarded before the last response counts towards the budget', () =>
+  using(
+    { heldBytesMax: 10_000, droppedBytesMax: 100_000 },
+    () => new Promise(() => {}),
+    async ({ port }) => {
+      const client = connectRaw(port)
+      client.send(`${POST}\r\n${'x'.repeat(32_000_000)}`)
+      await sweep()
+      assert.ok(client.socket.writableLength > 0, 'the client is held back')
+      client.close()
+    },
+  ))
 
 test('pipelined bodies stay intact, however the reads fall', () =>
   using(

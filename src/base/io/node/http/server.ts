@@ -54,6 +54,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
         parserServer: createParserServer(all),
         nowMs: performance.now(),
         draining: false,
+        endsIdle: false,
         droppableBytes: all.droppedBytesMax,
         onBroken: onBroken ?? (() => {}),
         onHeld(changeBytes) {
@@ -122,6 +123,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
           sharedState.draining = true
           for (const connection of connections.all) connection.drain()
           const endIdle = (): void => {
+            sharedState.endsIdle = true
             for (const connection of connections.all) if (connection.idle) connection.end()
           }
           const idle = setTimeout(endIdle, Math.min(idleGraceMs, graceMs))

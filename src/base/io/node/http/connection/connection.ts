@@ -114,6 +114,12 @@ export class HttpConnection implements Http1Owner {
     if (this.#writer.unreadBytes === 0) this.#linger()
   }
 
+  /** Stops reading once the listener's budget for discarded input is spent. */
+  discard(bytes: Buffer): void {
+    if ((this.host.droppableBytes -= bytes.length) < 0) this.socket.pause()
+    releaseRead(bytes)
+  }
+
   cut(): void {
     this.socket.destroy()
   }
@@ -157,8 +163,7 @@ export class HttpConnection implements Http1Owner {
     if (this.#http1 !== undefined) return this.#http1.onBytes(bytes)
     if (this.#endedMs === undefined) return this.#upgraded?.receive(viewOf(bytes))
     if (this.#writer.unreadBytes === 0) this.#deadline.forClose(this.#endedMs)
-    if ((this.host.droppableBytes -= bytes.length) < 0) this.socket.pause()
-    releaseRead(bytes)
+    this.discard(bytes)
   }
 
   #onUnread(changeBytes: number): void {

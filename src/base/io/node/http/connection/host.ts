@@ -18,6 +18,8 @@ export interface ConnectionHost {
   nowMs: number
   /** True while the listener shuts down: each response is then the last on its connection. */
   draining: boolean
+  /** True once the shutdown's grace for idle connections is over. */
+  endsIdle: boolean
   /** The remaining budget for input that is discarded after rejections. */
   droppableBytes: number
   onBroken(cause: unknown): void

@@ -1,11 +1,12 @@
 /**
  * HTTP/1.1 on one connection. node:http parses the requests and frames the responses, but gets only one request at a
- * time: bytes up to an empty line, or up to the declared end of a body. Pipelined requests therefore wait as bytes, which
- * are counted and limited, and not as objects. If Node's parser sees a request end elsewhere, the request is rejected.
+ * time: a whole head, and then bytes up to an empty line or the declared end of the body. Incomplete heads and pipelined
+ * requests therefore wait here, where they are counted and limited. If Node's parser sees a request end elsewhere, the
+ * request is rejected.
  *
  * Every rejection ends the connection, because the following bytes cannot be trusted to be a request.
  */
-import { STATUS_CODES } from 'node:http'
+import { STATUS_CODES, validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Socket } from 'node:net'
 import type { ByteParts } from '#base/lib/bytes.ts'
 import { type HttpResponse, type HttpUpgrade, plain } from '#base/io/net/http.ts'
@@ -17,10 +18,10 @@ import {
   overloaded,
   REQUEST_TIMEOUT,
 } from '#base/io/node/http/exchange.ts'
-import { releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
+import { append, releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
 import { lastResponse } from '#base/io/node/net/last-response.ts'
 import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
-import { checkHead } from './head.ts'
+import { canBeginHead, checkHead, withoutUpgrade } from './head.ts'
 import { type Parsed, Parser } from './parser.ts'
 
 const NOTHING = Buffer.alloc(0)
@@ -30,6 +31,8 @@ const EMPTY_LINE = Buffer.from('\r\n\r\n')
 const HTTP2_PREFACE = Buffer.from('PRI * HTTP/2.0')
 /** The bytes with which every response begins. */
 const RESPONSE_START = 'HTTP/1.1 '
+/** A parser may keep parts of its last head, so it is replaced after a longer one. */
+const KEPT_HEAD_BYTES_MAX = 4_096
 
 export interface Http1Owner extends ExchangeOwner {
   readonly socket: Socket
@@ -38,6 +41,7 @@ export interface Http1Owner extends ExchangeOwner {
   readonly unreadBytes: number
   write(parts: ByteParts): void
   end(): void
+  discard(bytes: Buffer): void
   /** @param early bytes that have been read, and belong to the new protocol */
   handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void
   startHttp2(early: Buffer): void
@@ -48,6 +52,10 @@ interface Current extends Parsed {
   readonly exchange: Exchange
   /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
   leftBytes: number | undefined
+  /** The framing of a chunked body: all of it, and what has come since the last data. */
+  framingBytes: number
+  textBytes: number
+  readonly needsNewParser: boolean
   callbacks: Pick<HttpResponse, 'taken' | 'sent'> | undefined
   upgrade: HttpUpgrade['upgrade'] | undefined
 }
@@ -60,8 +68,8 @@ export class Http1Connection implements Channel {
   /** Created by the first bytes, so that a silent connection costs little. */
   #parser: Parser | undefined
   #unparsed: Buffer = NOTHING
-  /** The parsed bytes of an incomplete head, or the framing of a chunked body. */
-  #framingBytes = 0
+  /** The bytes of an incomplete head in which its end cannot begin. */
+  #searchedBytes = 0
   #current: Current | undefined
   /** True once no further bytes will be parsed. */
   #isDiscarding = false
@@ -82,12 +90,12 @@ export class Http1Connection implements Channel {
     return current.exchange.isServersTurn || !current.exchange.isReceiving
   }
   get isIdle(): boolean {
-    return this.#current === undefined && this.#framingBytes === 0 && this.#unparsed.length === 0
+    return this.#current === undefined && this.#unparsed.length === 0
   }
 
   onBytes(bytes: Buffer): void {
-    if (this.#isDiscarding) return releaseRead(bytes)
-    const all = this.#unparsed.length === 0 ? bytes : Buffer.concat([this.#unparsed, bytes])
+    if (this.#isDiscarding) return this.#owner.discard(bytes)
+    const all = this.#unparsed.length === 0 ? bytes : append(this.#unparsed, bytes)
     if (all !== bytes) releaseRead(bytes)
     this.#unparsed = all
     this.#advance()
@@ -149,6 +157,7 @@ export class Http1Connection implements Channel {
   sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void {
     const { request, response } = this.#current as Current
     const fields: (string | number)[] = []
+    if (length === undefined) validateHeaders(headers)
     for (const name in headers) fields.push(name, headers[name] as string)
     if (length !== undefined) fields.push('content-length', length)
     if (this.#isDiscarding || this.#owner.host.draining || !request.complete)
@@ -175,6 +184,7 @@ export class Http1Connection implements Channel {
 
   upgrade({ headers, protocol, upgrade }: HttpUpgrade): void {
     const current = this.#current as Current
+    validateHeaders(headers)
     current.response.writeHead(101, { ...headers, upgrade: protocol, connection: 'upgrade' })
     current.upgrade = upgrade
   }
@@ -195,42 +205,56 @@ export class Http1Connection implements Channel {
     if (isHalfClosed && (exchange === undefined || (exchange.isReceiving && !exchange.isServersTurn)))
       return this.#owner.end()
     this.#unparsed = retain(this.#unparsed)
-    if (this.#unparsed.length > host.limits.pipelinedBytesMax) socket.pause()
+    if (exchange !== undefined && this.#unparsed.length > host.limits.pipelinedBytesMax) socket.pause()
     else if (socket.isPaused()) socket.resume()
     this.#count()
   }
 
   /** Returns true if it has made progress. */
   #parseHead(): boolean {
-    if (this.#unparsed.length === 0 || !this.#startParser()) return false
+    const bytes = this.#unparsed
+    if (bytes.length < EMPTY_LINE.length || !this.#startParser()) return false
     const { limits } = this.#owner.host
-    const end = this.#unparsed.indexOf(EMPTY_LINE)
+    if (this.#searchedBytes === 0) this.#deadline.forHead()
+    if (!canBeginHead(bytes)) return this.#reject(errorOf(400))
+    const end = bytes.indexOf(EMPTY_LINE, this.#searchedBytes)
     const length = this.#lengthUpTo(end)
-    if (length === 0) return false
-    if (this.#framingBytes === 0) this.#deadline.forHead()
-    if ((this.#framingBytes += length) > limits.headBytesMax) return this.#reject(errorOf(431))
-    const parsed = this.#parse(length)
+    if (length > limits.headBytesMax) return this.#reject(errorOf(431))
+    this.#searchedBytes = end < 0 ? length : 0
+    if (end < 0) return false
+    const parsed = this.#parseWholeHead(length) ?? 400
     if (typeof parsed === 'number') return this.#reject(errorOf(parsed))
-    if (parsed === undefined && end < 0) return false
-    if (parsed === undefined || end < 0) return this.#reject(errorOf(400))
     const head = checkHead(parsed.request, limits.headersMax)
     if (typeof head === 'number') return this.#reject(errorOf(head))
     const { request, response } = parsed
+    if (request.complete !== (head.length === 0)) return this.#reject(errorOf(400))
     const exchange = new Exchange(head, this.#owner, this)
     const current = {
       request,
       response,
       exchange,
       leftBytes: head.length,
+      framingBytes: 0,
+      textBytes: 0,
+      // Node's parser expects to be discarded after an offer to upgrade.
+      needsNewParser: 'upgrade' in request.headers || length > KEPT_HEAD_BYTES_MAX,
       callbacks: undefined,
       upgrade: undefined,
     }
     this.#current = current
-    this.#framingBytes = 0
     // If the whole body is here, the connection can stay open even if the gate rejects the request.
     if ((head.length ?? Infinity) <= this.#unparsed.length) this.#parseMore(current)
     if (!this.#isDiscarding) exchange.start()
     return true
+  }
+
+  /** Ignores an offer to upgrade (RFC 9110 §7.8) if the length of the body is not declared. */
+  #parseWholeHead(length: number): ReturnType<Parser['parse']> {
+    const bytes = this.#unparsed
+    const parsed = this.#parse(length)
+    const headers = typeof parsed === 'object' ? parsed.request.headers : {}
+    if (!('upgrade' in headers && 'transfer-encoding' in headers)) return parsed
+    return this.#renewParser().parse(withoutUpgrade(bytes.subarray(0, length)))
   }
 
   /** Returns false if the connection carries HTTP/2, or if its first bytes do not tell yet. */
@@ -243,9 +267,10 @@ export class Http1Connection implements Channel {
     return true
   }
 
-  #renewParser(): void {
+  #renewParser(): Parser {
     this.#parser?.destroy()
     this.#parser = new Parser(this.#owner.host.parserServer, (pieces, done) => this.#send(pieces, done))
+    return this.#parser
   }
 
   /** Passes the body on to the exchange. Returns true if it has made progress. */
@@ -260,9 +285,13 @@ export class Http1Connection implements Channel {
 
   #parseMore(current: Current): boolean {
     const { request, leftBytes } = current
+    const { chunkFramingBytesMax, chunkTextBytesMax } = this.#owner.host.limits
+    // Chunks are parsed in slices, so that the parser never gets much more text than the limit.
+    const end =
+      leftBytes === undefined ? this.#unparsed.subarray(0, chunkTextBytesMax).indexOf(EMPTY_LINE) : -1
     const length =
       leftBytes === undefined
-        ? this.#lengthUpTo(this.#unparsed.indexOf(EMPTY_LINE))
+        ? this.#lengthUpTo(end, chunkTextBytesMax)
         : Math.min(leftBytes, this.#unparsed.length)
     const result = length === 0 ? undefined : this.#parse(length)
     if (result !== undefined) return this.#reject(errorOf(typeof result === 'number' ? result : 400))
@@ -271,17 +300,19 @@ export class Http1Connection implements Channel {
       if (request.complete !== (length === leftBytes)) return this.#reject(errorOf(400))
     } else if (length > 0) {
       // Each empty line in the data costs a call of the parser, and is charged like a chunk.
-      const charge = this.#unparsed.length >= EMPTY_LINE.length ? EMPTY_LINE.length : 0
-      this.#framingBytes += length - request.readableLength + charge
-      if (this.#framingBytes > this.#owner.host.limits.chunkFramingBytesMax)
+      const charge = end < 0 ? 0 : EMPTY_LINE.length
+      current.framingBytes += length - request.readableLength + charge
+      current.textBytes = request.readableLength > 0 ? 0 : current.textBytes + length
+      if (current.framingBytes > chunkFramingBytesMax || current.textBytes > chunkTextBytesMax)
         current.exchange.rejectAsTooLarge()
     }
     return length > 0
   }
 
   /** Returns the bytes up to the end of an empty line at `at`. If there is none, keeps back what could begin one. */
-  #lengthUpTo(at: number): number {
-    return at >= 0 ? at + EMPTY_LINE.length : Math.max(0, this.#unparsed.length - EMPTY_LINE.length + 1)
+  #lengthUpTo(at: number, searchedBytesMax = Infinity): number {
+    if (at >= 0) return at + EMPTY_LINE.length
+    return Math.max(0, Math.min(this.#unparsed.length, searchedBytesMax) - EMPTY_LINE.length + 1)
   }
 
   #parse(length: number): ReturnType<Parser['parse']> {
@@ -317,15 +348,14 @@ export class Http1Connection implements Channel {
     const current = this.#current
     if (current === undefined || !this.#owner.socket.writable) return // `close` releases it
     this.#current = undefined
-    this.#framingBytes = 0
     this.#deadline.forClient()
     current.callbacks?.taken?.()
     current.callbacks?.sent?.()
     current.exchange.close()
     if (this.#isDiscarding) return this.#owner.end()
     if (current.upgrade !== undefined) return this.#owner.handOver(current.upgrade, this.#unparsed)
-    if (this.#parser?.writableEnded || this.#owner.host.draining) return this.#owner.end()
-    if ('upgrade' in current.request.headers) this.#renewParser() // Node's parser expects to be discarded now
+    if (this.#parser?.writableEnded || this.#owner.host.endsIdle) return this.#owner.end()
+    if (current.needsNewParser) this.#renewParser()
     // A pipelined request waits for the next turn of the event loop, so that it cannot starve other connections.
     if (this.#unparsed.length > 0) setImmediate(() => this.#advance())
     else this.#advance()
@@ -345,14 +375,20 @@ export class Http1Connection implements Channel {
   #count(): void {
     const { socket, host } = this.#owner
     const current = this.#current
-    const parsedBytes = current
-      ? current.request.readableLength + current.exchange.heldBytes
-      : this.#framingBytes
+    const parsedBytes = current ? current.request.readableLength + current.exchange.heldBytes : 0
     const unparsedBytes = this.#unparsed.length === 0 ? 0 : this.#unparsed.buffer.byteLength
     const change =
       (this.#isDiscarding ? 0 : parsedBytes + unparsedBytes + socket.readableLength) - this.heldBytes
     this.heldBytes += change
     if (change !== 0) host.onHeld(change)
+  }
+}
+
+/** `writeHead` also validates, but if it throws for a status without a body, the 500 that follows loses its body. */
+function validateHeaders(headers: HttpResponse['headers']): void {
+  for (const [name, value] of Object.entries(headers)) {
+    validateHeaderName(name)
+    validateHeaderValue(name, value)
   }
 }
 

@@ -10,20 +10,27 @@ const FRAMING = ['host', 'content-length', 'transfer-encoding', 'expect']
 /** Single-valued fields: a duplicate must be equal. Duplicates of other fields are joined into a list. */
 const SINGLE = [...FRAMING, 'content-type', 'authorization', 'origin', 'x-min-block']
 
+/** A method and the rest of its line, as far as they have arrived. RFC 9112 §2.2 allows one empty line before. */
+const HEAD_START = /^(\r\n)?[A-Z-]+( [^\r\n]*)?(\r|$)/
+const HEAD_START_BYTES = 64
+
+/** Recognises another protocol, such as TLS, whose caller would otherwise wait for the timeout. */
+export function canBeginHead(bytes: Buffer): boolean {
+  return HEAD_START.test(bytes.toString('latin1', 0, HEAD_START_BYTES))
+}
+
+export function withoutUpgrade(head: Buffer): Buffer {
+  return Buffer.from(head.toString('latin1').replace(/\r\nupgrade:[^\r]*/gi, ''), 'latin1')
+}
+
 /** Returns the head, or the HTTP status with which to reject it. */
 export function checkHead(message: IncomingMessage, headersMax: number): RequestHead | number {
-  const { method = '', url = '', httpVersion } = message
-  const headers = message.headers as Record<string, string | undefined>
-  const count = message.rawHeaders.length / 2
+  const { method = '', url = '', httpVersion, rawHeaders } = message
   const isOld = httpVersion === '1.0'
   if (!isOld && httpVersion !== '1.1') return 505
-  if (count > headersMax) return 431
-  if (count > Object.keys(headers).length)
-    for (const name of SINGLE) {
-      const [first, ...others] = message.headersDistinct[name] ?? []
-      if (others.some((other) => other !== first || FRAMING.includes(name))) return 400
-      if (first !== undefined) headers[name] = first
-    }
+  if (rawHeaders.length > 2 * headersMax) return 431
+  const headers = joinHeaders(rawHeaders)
+  if (headers === undefined) return 400
   const target = originForm(url, method)
   const { host, expect, 'transfer-encoding': coding, 'content-length': length } = headers
   if (target === undefined || (host === undefined && !isOld)) return 400
@@ -32,6 +39,20 @@ export function checkHead(message: IncomingMessage, headersMax: number): Request
   if (expect !== undefined && expect.toLowerCase() !== '100-continue') return 417
   if (isOld) headers['upgrade'] = headers['expect'] = undefined // RFC 9110 §7.8, §10.1.1: to be ignored
   return { method, target, headers, length: coding === undefined ? Number(length ?? 0) : undefined }
+}
+
+/** Returns undefined if a duplicate is ambiguous. Node's own object drops some duplicates, and has an array for others. */
+function joinHeaders(raw: readonly string[]): Record<string, string | undefined> | undefined {
+  const headers: Record<string, string | undefined> = Object.create(null)
+  for (let i = 0; i < raw.length; i += 2) {
+    const name = (raw[i] as string).toLowerCase()
+    const value = raw[i + 1] as string
+    const before = headers[name]
+    if (before === undefined) headers[name] = value
+    else if (!SINGLE.includes(name)) headers[name] = `${before}${name === 'cookie' ? ';' : ','} ${value}`
+    else if (before !== value || FRAMING.includes(name)) return undefined
+  }
+  return headers
 }
 
 /** Returns the path and query of a request target (RFC 9112 §3.2), or undefined if it has none. */

@@ -6,11 +6,6 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { Duplex } from 'node:stream'
 import type { HttpLimits } from '#base/io/node/http/limits.ts'
 
-const STATUS_OF: Readonly<Record<string, number>> = {
-  HPE_HEADER_OVERFLOW: 431,
-  HPE_CHUNK_EXTENSIONS_OVERFLOW: 413,
-}
-
 /** A request whose head is complete. */
 export interface Parsed {
   readonly request: IncomingMessage
@@ -22,7 +17,6 @@ export function createParserServer({ headBytesMax, headersMax }: HttpLimits): Se
   const server = createServer({
     insecureHTTPParser: false, // whatever NODE_OPTIONS says
     maxHeaderSize: headBytesMax,
-    joinDuplicateHeaders: true,
     requireHostHeader: false, // `checkHead` does
     keepAliveTimeout: 0,
   })
@@ -32,8 +26,8 @@ export function createParserServer({ headBytesMax, headersMax }: HttpLimits): Se
       (request.socket as Duplex as Parser).report({ request, response }),
     )
   server.on('connect', (_request, stream) => (stream as Parser).report(501))
-  server.on('clientError', ({ code = '' }: NodeJS.ErrnoException, stream) =>
-    (stream as Parser).report(STATUS_OF[code] ?? 400),
+  server.on('clientError', ({ code }: NodeJS.ErrnoException, stream) =>
+    (stream as Parser).report(code === 'HPE_HEADER_OVERFLOW' ? 431 : 400),
   )
   return server
 }
