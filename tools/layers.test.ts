@@ -76,7 +76,8 @@ test('layoutViolations rejects each departure from the layers', () => {
   const importing = (module: string, other: string) => ({ allowed: { [module]: [other] } })
   const departures: [Partial<Layout>, RegExp][] = [
     [{ folders: [...layout.folders, 'tenth'] }, /at most 9 folders.*tenth is not among the layers/],
-    [{ withReadme: layout.withReadme.filter((folder) => folder !== 'store') }, /store needs a README/],
+    [{ entries: layout.entries.filter((path) => path !== 'store/README.md') }, /store needs a README/],
+    [{ entries: [...layout.entries, 'base/new'] }, /base\/new is in no module/],
     [{ mapped: layout.mapped.slice(1) }, /must have these rows/],
     [importing('ethereum/rpc', 'store'), /not below it/],
     [importing('gateway', 'replica'), /not below it/],
