@@ -205,6 +205,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
         isCaughtUp: sharedStatus.isReady(),
         isHalted: sharedStatus.conditions().includes('replica/bad-frame'),
         isAheadOfFeed: sharedStatus.conditions().includes('feed/truncated'),
+        rejoin: sharedStatus.rejoinProgress(),
         filled: 1,
         progress: sharedStatus.applied() + sharedStatus.sequence(),
       }

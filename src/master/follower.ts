@@ -34,7 +34,7 @@ export async function followNode(
   const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
     const blocks = readBack.canonical().filter(({ number }) => number > own.number && number <= upTo)
     if (blocks.length === 0) return own
-    if (blocks.some(({ hash }) => readBack.levelOf(hash) === 'healed')) prover.onSkip(own.number)
+    if (blocks.some(({ hash }) => readBack.firstFrame(hash)?.level === 'healed')) prover.onSkip(own.number)
     const head = await chain.open(readBack, deps.executor, upTo)
     deps.metrics.blocksImported.add(Math.max(0, head.number - own.number))
     return head

@@ -8,7 +8,7 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { isHealFrame, type Level } from '#ethereum/chain/block/frame.ts'
+import { isHealFrame } from '#ethereum/chain/block/frame.ts'
 import type { FeedRecords, RulesRecord } from '#ethereum/chain/fork/trust.ts'
 import { assert } from '#base/lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -25,6 +25,7 @@ import {
   type OpenLease,
 } from '#cluster/feed/fork-choice/leases.ts'
 import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
+import type { FirstFrame } from '#cluster/feed/fork-choice/machine-state.ts'
 import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#cluster/feed/records/records.ts'
 import { CompleteFrames, type CompleteFramesState } from '#cluster/feed/records/complete-frames.ts'
 import { PASSED_HEADS_MAX } from '#cluster/link/codec/head.ts'
@@ -304,9 +305,9 @@ export class ReadBack {
     return this.#machine.healingTo()
   }
 
-  /** Returns the level of a recent block's accepted frame. */
-  levelOf(hash: BlockHash): Level | undefined {
-    return this.#machine.levelOf(hash)
+  /** Returns the accepted frame of a recent block. */
+  firstFrame(hash: BlockHash): FirstFrame | undefined {
+    return this.#machine.firstFrame(hash)
   }
 
   /** Returns the first block for which two masters have published different changes, if any. */

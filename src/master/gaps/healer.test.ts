@@ -12,6 +12,7 @@ import { fromHex } from '#base/lib/bytes.ts'
 import { headerJson } from '#ethereum/rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { Healer, type HealerDeps } from './healer.ts'
 
 const EMPTY = fromHex(EMPTY_TRIE_ROOT)
@@ -51,8 +52,21 @@ test('a step only probes the node’s trie while the store is ahead of the feed'
   }
 })
 
+interface Setup {
+  readonly storeHead: number
+  readonly isRefused?: boolean
+  /** Another master's `healing` frames win up to this block. */
+  readonly lostTo?: number
+  readonly healingTo?: number
+  /** Set if the trie is that of a local store, which has the blocks up to `gapTo` in a gap. */
+  readonly local?: { readonly gapTo: number; readonly rejoin: RejoinProgress | undefined }
+}
+
 /** Creates a healer at block 1, whose state is empty. The node has blocks with these state roots, but serves no trie nodes. */
-function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = false, lostTo = -1 }) {
+function healerOf(
+  roots: readonly Uint8Array[],
+  { storeHead = 0, isRefused = false, lostTo = -1, healingTo = -1, local }: Setup,
+) {
   const body = {
     transactionsRoot: EMPTY,
     receiptsRoot: EMPTY,
@@ -85,12 +99,16 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = fal
       call,
       request: async (method: string, params: string[]) => ({ result: await call(method, params) }),
     },
-    chain: { peer: { request: async () => [[]] }, profile: { now: () => ({}) } },
+    chain: {
+      peer: { request: async () => [[]] },
+      profile: { now: () => ({}) },
+      store: { rejoinProgress: () => local?.rejoin },
+    },
     executor: {
-      request: async (what: string, { block, level }: Frame) =>
+      request: async (what: string, { block, level }: Frame & { block: BlockRef }) =>
         what === 'encode'
-          ? (levels.push(level), { block: refOf(block.header) })
-          : { root: EMPTY, head: storeHead, nodes: [] },
+          ? (levels.push(level), { block: refOf(block.header), level, deltaHash: 'own' })
+          : { root: EMPTY, head: storeHead, nodes: [], isInGap: local && block.number <= local.gapTo },
     },
     publisher: {
       frame: ({ block }: { block: BlockRef }) => clock.after(20, () => (ownHead = block)),
@@ -100,8 +118,12 @@ function healerOf(roots: readonly Uint8Array[], { storeHead = 0, isRefused = fal
       heads: () => ({ head, floor: head }),
       canonical: () => [head],
       ownHead: () => ownHead,
-      healingTo: () => (ownHead ? lostTo : -1),
-      levelOf: () => (isRefused ? undefined : 'healed'),
+      healingTo: () => healingTo,
+      firstFrame() {
+        if (isRefused) return undefined
+        const isLost = (ownHead as BlockRef).number <= lostTo
+        return isLost ? { level: 'healing', deltaHash: 'other' } : { level: levels.at(-1), deltaHash: 'own' }
+      },
     },
   } as unknown as HealerDeps)
   return async () => (
@@ -113,4 +135,30 @@ test('a master stops republishing lost blocks at one that has got a healing fram
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3 })(), ['healed', 'healed'])
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, lostTo: 2 })(), ['healed'])
   assert.deepEqual(await healerOf([EMPTY, EMPTY], { storeHead: 3, isRefused: true })(), ['healed'])
+})
+
+test('a master republishes the frames of a gap only if its store has the same state as the feed', async () => {
+  const roots = [EMPTY, EMPTY, EMPTY]
+  const inGap = { storeHead: 4, healingTo: 1 }
+  const same = { gapTo: 2, rejoin: { feedHead: 1, common: 1 } }
+  const other = { gapTo: 2, rejoin: { feedHead: 1, common: 0 } }
+  const [repeated, empty] = [
+    ['healing', 'healed', 'healed'],
+    ['healing', 'healing', 'healing'],
+  ]
+  assert.deepEqual(await healerOf(roots, { ...inGap, local: same })(), repeated)
+  assert.deepEqual(await healerOf(roots, { ...inGap, local: same, lostTo: 2 })(), ['healing'])
+  assert.deepEqual(await healerOf(roots, { ...inGap, local: other })(), empty)
+  assert.deepEqual(await healerOf(roots, inGap)(), empty, 'a replica does not report its state')
+})
+
+test('a master in a gap waits until its store has compared itself with the feed, or has rejoined it', async () => {
+  for (const [storeHead, rejoin] of [
+    [2, undefined],
+    [2, { feedHead: 0, common: 0 }],
+    [1, { feedHead: 1, common: 0 }],
+  ] as const) {
+    const step = healerOf([EMPTY], { storeHead, healingTo: 1, local: { gapTo: 0, rejoin } })
+    await assert.rejects(step(), { code: 'master/store-not-ready' })
+  }
 })

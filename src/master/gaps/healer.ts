@@ -22,7 +22,7 @@ import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
-import type { ExecutorClient } from '#master/execute/messages.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { WAITS_FOR_STATE } from '#master/prove/decide.ts'
@@ -31,6 +31,7 @@ import { createNodeCache, diffStatesUpTo, type NodeSource } from '#master/prove/
 import { snapNodes } from '#master/prove/changes/snap-nodes.ts'
 import { TimeSlices } from '#master/prove/changes/time-slices.ts'
 import { droppedBlock } from '#master/prove/prover.ts'
+import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { TRIE_NODES_MAX, type TrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
@@ -55,7 +56,7 @@ export interface HealerDeps {
   readonly client: ExecutionClient
   readonly chain: Pick<ChainSource, 'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie'>
   readonly executor: ExecutorClient
-  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'healingTo' | 'levelOf'>
+  readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'healingTo' | 'firstFrame'>
   readonly publisher: Pick<Publisher, 'frame' | 'flushed'>
   /** Called with the parent's number before blocks are published that have not been executed. */
   readonly onSkip: (after: number) => void
@@ -71,6 +72,7 @@ interface Position {
 }
 
 type StoredState = Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>
+type FoundState = StoredState & Pick<TrieNodes, 'head' | 'isInGap'>
 
 /** Heals one gap. */
 export class Healer {
@@ -94,14 +96,16 @@ export class Healer {
    *   and of ExecutionClient.call
    */
   async step(signal: AbortSignal): Promise<void> {
-    const { readBack, publisher, onSkip, log } = this.#deps
+    const { chain, readBack, publisher, onSkip, log } = this.#deps
     const feedHead = readBack.heads()?.head as BlockRef
-    const { head, ...at } = await this.#findState(feedHead)
+    const rejoin = chain.store?.rejoinProgress() // first, because rejoining may change the trie
+    const at = await this.#findState(feedHead)
+    const hasFeedState = this.#hasFeedState(at, feedHead, rejoin)
     const position = await this.#locate(feedHead)
     const { parent, nodeHead } = position
-    const isAhead = head > feedHead.number
-    if (isAhead && sameBlock(parent, at.block) && (await this.#republish(at, head, signal)) > feedHead.number)
-      return
+    const isAhead = at.head > feedHead.number
+    const mayRepublish = isAhead && hasFeedState && sameBlock(parent, at.block)
+    if (mayRepublish && (await this.#republish(at, signal)) > feedHead.number) return
     const applies = sameBlock(parent, feedHead) && !isAhead
     const pivot = await this.#fetchHeader(await this.#choosePivot(position))
     // No block follows the node's head that could carry a remainder.
@@ -112,12 +116,12 @@ export class Healer {
     let last = parent
     // After a reorg the difference does not apply, and the stores must first move to the node's branch. One that is
     // ahead of the feed returns to it once that is as high.
-    let emptyTo = Math.min(nodeHead, Math.max(head, feedHead.number + 1))
+    let emptyTo = Math.min(nodeHead, Math.max(at.head, feedHead.number + 1))
     if (applies) {
-      last = await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)
+      last = (await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)).block
       if (isComplete) emptyTo = Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
     }
-    while (last.number < emptyTo && !signal.aborted) last = await this.#publishChild(last, [])
+    while (last.number < emptyTo && !signal.aborted) last = (await this.#publishChild(last, [])).block
     await publisher.flushed()
     log.info('healing a gap in the feed', { block: last.number, pivot: pivot.number })
   }
@@ -126,14 +130,10 @@ export class Healer {
    * Finds a member's trie at the feed's head. If the feed has lost a reorg, a store that is ahead of it may be on
    * another branch, and the trie at a common ancestor is used instead.
    */
-  async #findState(feedHead: BlockRef): Promise<StoredState & Pick<TrieNodes, 'head'>> {
+  async #findState(feedHead: BlockRef): Promise<FoundState> {
     const { readBack } = this.#deps
-    const read = async (block: BlockRef) => {
-      const { root, head } = await this.#readTrie({ block, wanted: [] })
-      return { block, root, head }
-    }
     try {
-      return await read(feedHead)
+      return await this.#readState(feedHead)
     } catch (error) {
       // A store whose state is being copied again still has its trie.
       const hasStore = faultCode(error) === 'master/no-trie' && this.#deps.chain.store?.phase() === 'filling'
@@ -142,7 +142,7 @@ export class Healer {
       for (const block of readBack.canonical().toReversed()) {
         if (block.number >= feedHead.number || block.number > parent.number) continue
         if (parent.number - block.number > ANCESTOR_DEPTH_MAX) break
-        const found = await read(block).catch(ignoreFault)
+        const found = await this.#readState(block).catch(ignoreFault)
         if (found === undefined) continue
         if (found.head > feedHead.number) return found
         break // the store is merely behind
@@ -152,20 +152,38 @@ export class Healer {
   }
 
   /**
-   * Publishes blocks that the feed has lost (decision 94) with their own changes, as far as the store has their
-   * states. Returns the number of the block that it has reached.
+   * Returns whether a trie is known to have the feed's state after its block. In a gap that depends on every frame since
+   * the gap began, and the feed may have lost and replaced some. Only the local store reports whether it has.
+   *
+   * @throws Fault master/store-not-ready until it has compared them, or has rejoined the feed if it is not ahead
    */
-  async #republish(from: StoredState, storeHead: number, signal: AbortSignal): Promise<number> {
-    const { readBack, publisher, log } = this.#deps
+  #hasFeedState({ block, isInGap, head }: FoundState, feedHead: BlockRef, rejoin?: RejoinProgress): boolean {
+    if (!isInGap && block.number > this.#deps.readBack.healingTo()) return true
+    const isAhead = head > feedHead.number
+    if (isInGap === undefined) return !isAhead
+    if (isAhead ? rejoin?.feedHead !== feedHead.number : rejoin !== undefined)
+      throw new Fault('master/store-not-ready', 'the store has not rejoined the feed')
+    return rejoin === undefined || rejoin.common === block.number
+  }
+
+  /**
+   * Publishes blocks that the feed has lost (decision 94) with the changes that the store has applied, also within a
+   * gap: a store cannot replace the frames of finalized blocks. Returns the number of the block that it has reached.
+   */
+  async #republish(from: FoundState, signal: AbortSignal): Promise<number> {
+    const { publisher, log } = this.#deps
     const { number } = from.block
-    if (number <= readBack.healingTo()) return number
-    if (!equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
+    if (!from.isInGap && !equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
     let at = from
-    while (at.block.number < storeHead) {
-      const next = await this.#publishStored(at, await this.#fetchHeader(at.block.number + 1), signal)
-      if (next === undefined) break
+    while (at.block.number < from.head) {
+      const child = await this.#fetchHeader(at.block.number + 1)
+      const next = await this.#readState(refOf(child)).catch(ignoreFault)
+      if (next === undefined || !(next.isInGap || equalBytes(next.root, child.stateRoot))) break
+      const { accounts } = await this.#diff(at, { pivot: child, leavesMax: Infinity, stored: next }, signal)
+      this.#deps.onSkip(at.block.number)
+      const frame = await this.#publishChild(at.block, accounts, next.isInGap ? undefined : child)
       at = next
-      if (!(await this.#hasExactState(at.block, signal))) break
+      if (!(await this.#leadsToSameState(frame, signal))) break
     }
     if (at === from) return number
     await publisher.flushed()
@@ -173,30 +191,18 @@ export class Healer {
     return at.block.number
   }
 
-  /** Publishes `child` with the difference between two stored tries. Returns its state, or undefined if no store has it. */
-  async #publishStored(
-    at: StoredState,
-    child: Header,
-    signal: AbortSignal,
-  ): Promise<StoredState | undefined> {
-    const next = { ...at, block: refOf(child), root: child.stateRoot }
-    const stored = await this.#readTrie({ ...next, wanted: [] }).catch(ignoreFault)
-    if (stored === undefined || !equalBytes(stored.root, next.root)) return undefined
-    const { accounts } = await this.#diff(at, { pivot: child, leavesMax: Infinity, isStored: true }, signal)
-    this.#deps.onSkip(at.block.number)
-    await this.#publishChild(at.block, accounts, child)
-    return next
-  }
-
   /**
-   * Waits until this master has read back its report of a block. Another master's `healing` frame may have won, or may
-   * still win if this one's was refused. The next block's own changes would then lead to a wrong state.
+   * Waits until this master has read back its report of a frame's block. Another master's frame may have won, or may
+   * still win if this one was refused. If that leads to another state, the next block's changes would be wrong.
    */
-  async #hasExactState(block: BlockRef, signal: AbortSignal): Promise<boolean> {
+  async #leadsToSameState({ block, level, deltaHash }: EncodedFrame, signal: AbortSignal): Promise<boolean> {
     const { readBack, clock } = this.#deps
     for (let polls = 0; polls < READ_BACK.pollsMax; polls++) {
-      if (readBack.ownHead()?.hash === block.hash)
-        return readBack.levelOf(block.hash) !== undefined && block.number > readBack.healingTo()
+      if (readBack.ownHead()?.hash === block.hash) {
+        const first = readBack.firstFrame(block.hash)
+        if (first === undefined) return false
+        return first.level === 'healing' ? first.deltaHash === deltaHash : level === 'healed'
+      }
       await clock.sleep(READ_BACK.intervalMs, signal)
     }
     return false
@@ -230,16 +236,16 @@ export class Healer {
 
   /** Compares the tries. After a failure, the next step is smaller or has a newer pivot. */
   async #diff(
-    { root, ...at }: StoredState,
+    at: StoredState,
     {
       pivot,
       leavesMax,
-      isStored,
-    }: { readonly pivot: Header; readonly leavesMax: number; readonly isStored?: true },
+      stored,
+    }: { readonly pivot: Header; readonly leavesMax: number; readonly stored?: StoredState },
     signal: AbortSignal,
   ): ReturnType<typeof diffStatesUpTo> {
     const { chain, clock } = this.#deps
-    const roots = { before: root, after: pivot.stateRoot }
+    const roots = { before: at.root, after: stored?.root ?? pivot.stateRoot }
     const request: SnapRequester = (what, fields) =>
       this.#paced(() => chain.peer.request(pivot, what, fields))
     const node = snapNodes(request, roots, signal)
@@ -251,12 +257,10 @@ export class Healer {
           value: hash,
         }))
         while (rows.length > 0)
-          await received.add(
-            (await this.#readTrie({ ...at, block, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes,
-          )
+          await received.add((await this.#readTrie({ block, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes)
       }
       await read(at.block, before)
-      await (isStored ? read(refOf(pivot), after) : node.nodes(after, received))
+      await (stored ? read(stored.block, after) : node.nodes(after, received))
     }
     const deps = { source: { ...node, nodes }, cache: this.#cache, slices: new TimeSlices(clock, signal) }
     try {
@@ -271,6 +275,11 @@ export class Healer {
       }
       throw error
     }
+  }
+
+  async #readState(block: BlockRef): Promise<FoundState> {
+    const { root, head, isInGap } = await this.#readTrie({ block, wanted: [] })
+    return { block, root, head, isInGap }
   }
 
   /** Reads from the local store, or else from a replica. */
@@ -290,7 +299,7 @@ export class Healer {
     parent: BlockRef,
     accounts: readonly AccountDiff[],
     reached?: BlockRef,
-  ): Promise<BlockRef> {
+  ): Promise<EncodedFrame> {
     const { client, chain, executor, publisher, clock, metrics } = this.#deps
     const child = await fetchRef(client, parent.number + 1)
     const found =
@@ -301,7 +310,7 @@ export class Healer {
     const frame = await executor.request('encode', { ...found.frame, delta, before, source: 'walk', level })
     metrics.healedKeys.add(delta.accounts.count + delta.slots.count)
     await publisher.frame(frame, 'head')
-    return frame.block
+    return frame
   }
 
   async #paced<T>(request: () => Promise<T>): Promise<T> {

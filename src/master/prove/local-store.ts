@@ -14,6 +14,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { StoreIdentity } from '#store/identity.ts'
+import { NO_REJOIN_PROGRESS, type RejoinProgress } from '#store/progress/shared-status.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { Ticker } from '#base/io/ticks.ts'
 
@@ -81,6 +82,7 @@ export interface RunningStore {
     readonly isHalted: boolean
     /** True while it waits for records that the feed has lost. */
     readonly isAheadOfFeed?: boolean
+    readonly rejoin?: RejoinProgress
     /** Why it is not being filled or proven now, if there is a reason. */
     readonly problem?: string | undefined
     /** The fraction of the state from before the feed that it has. */
@@ -131,6 +133,7 @@ export class LocalStore {
   #reason = 'the store is starting'
   #sinceMs: number
   #isProgressing = false
+  #rejoin: RejoinProgress | undefined = NO_REJOIN_PROGRESS
   /** A failure that the executor has found, for the polling loop. */
   #failure: Fault | undefined
   /** What the last store that was deleted for lack of space suggests that the next one needs. */
@@ -167,6 +170,11 @@ export class LocalStore {
   /** Returns whether the store may still become ready: it is being filled, or waits to be restarted. */
   mayBecomeReady(): boolean {
     return this.#phase === 'off' ? this.#host.exists() : this.#phase === 'filling' && this.#isProgressing
+  }
+
+  /** Returns how the store compares with the feed, or undefined once it is known to follow the feed. */
+  rejoinProgress(): RejoinProgress | undefined {
+    return this.#rejoin
   }
 
   /** Takes note that the executor could not use the store for a block. A damaged store is replaced. */
@@ -271,7 +279,9 @@ export class LocalStore {
     let last = { progress: -1, atMs: 0 }
     const intervalMs = () => (this.#phase === 'ready' ? IDLE_INTERVAL_MS : POLL_INTERVAL_MS)
     for (; ; await this.#ticker.wait(intervalMs(), signal)) {
-      const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, problem, filled, progress } = running.poll()
+      const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, rejoin, problem, filled, progress } =
+        running.poll()
+      this.#rejoin = isAheadOfFeed || !isCaughtUp ? rejoin : undefined
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
       if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')

@@ -91,6 +91,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
   }
   const serve = createStateServer({ view }, deps.copy, {
     hasNoSource: () => conditions.has('state-sync/no-source'),
+    rejoinProgress: sharedStatus.rejoinProgress,
     extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(stallReporter('chunks')) },
   })
   return async (request) => {

@@ -159,6 +159,7 @@ function startStore(
         isCaughtUp: status.isReady(),
         isHalted: conditions.includes('replica/bad-frame'),
         isAheadOfFeed: conditions.includes('feed/truncated'),
+        rejoin: status.rejoinProgress(),
         problem: conditions.find((code) => OBSTACLES.test(code)),
         filled: filled(),
         progress: status.applied() + status.sequence(),

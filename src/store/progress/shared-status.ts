@@ -49,6 +49,8 @@ const FIELDS = {
   repairConditions: 28,
   headRollbackFrom: 29,
   safeRollbackFrom: 30,
+  rejoinFeedHead: 31,
+  rejoinCommon: 32,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -85,6 +87,8 @@ export interface SharedStatus {
   /** They are set before the commit that lowers a block. */
   rollbacks(): Rollbacks
   setRollbacks(rollbacks: Rollbacks): void
+  rejoinProgress(): RejoinProgress
+  setRejoinProgress(progress: RejoinProgress): void
   /** The end of the feed at startup, which is the target of catch-up. */
   feedEnd(): number
   setFeedEnd(position: number): void
@@ -134,6 +138,16 @@ export interface SharedStatus {
   computeThreads(): number
   setComputeThreads(idle: number, all: number): void
 }
+
+/** What a store has found out about a feed that has lost its tail (replica/sync/follow/rejoin.ts). */
+export interface RejoinProgress {
+  /** The number of the feed's head, as far as the store has read. */
+  readonly feedHead: number
+  /** The number of the highest block after which the store and the feed have the same state. */
+  readonly common: number
+}
+
+export const NO_REJOIN_PROGRESS: RejoinProgress = { feedHead: -1, common: -1 }
 
 interface DownloadProgress {
   readonly permille: number
@@ -228,6 +242,11 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       set('safeRollbackFrom', safeFrom)
       set('headRollback', head)
       set('safeRollback', safe)
+    },
+    rejoinProgress: () => ({ feedHead: get('rejoinFeedHead') - 1, common: get('rejoinCommon') - 1 }),
+    setRejoinProgress({ feedHead, common }) {
+      set('rejoinCommon', common + 1) // first, so that it is never older than the head that is read with it
+      set('rejoinFeedHead', feedHead + 1)
     },
     headAtMs: () => get('headAt'),
     setHeadAtMs: (wallMs) => set('headAt', Math.floor(wallMs)),

@@ -26,6 +26,8 @@ export interface TrieNodes {
   readonly nodes: readonly Uint8Array[]
   /** The store's head. If it is higher, the store may have applied frames that the feed has lost. */
   readonly head: number
+  /** Whether the store has the block in a gap. A replica does not send this. */
+  readonly isInGap?: boolean | undefined
 }
 
 /** Returns the root and the requested nodes of the trie after a block, or the reason why it cannot. */
@@ -39,11 +41,12 @@ export function readTrieNodes(
   const rows = storeView.trieRows(block.number)
   if (rows === undefined) return { reason: `the store has no trie for block ${block.number}` }
   const root = trieRootOf(rows, ACCOUNTS)
-  const isPlausible = storeView.isInGap(block.number)
+  const isInGap = storeView.isInGap(block.number)
+  const isPlausible = isInGap
     ? toHex(root) !== EMPTY_TRIE_ROOT
     : equalBytes(root, (storeView.header(block.number) as Header).stateRoot)
   if (!isPlausible) return { reason: "the store's trie has the wrong root" }
-  return { root, nodes: findNodes(rows, wanted), head: storeView.heads.head.number }
+  return { root, nodes: findNodes(rows, wanted), head: storeView.heads.head.number, isInGap }
 }
 
 /** Returns those of the wanted nodes that a trie has. */

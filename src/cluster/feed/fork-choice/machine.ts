@@ -11,12 +11,17 @@ import { dropUnfinished, addPart } from '#cluster/feed/records/assembly.ts'
 import { type MachineState, applyRebase, initialState, mayRebase } from './base.ts'
 import type { Alarm, FeedEffect, Mismatch } from './effects.ts'
 import { DOWN_AFTER_HEARTBEATS, evaluateHeadEvent, parkedEvents } from './head-selection.ts'
-import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
+import {
+  decodeState,
+  encodeState,
+  type FeedState,
+  type FirstFrame,
+  type ProducerState,
+} from './machine-state.ts'
 import { publishingOrder, ranking } from './ranking.ts'
 import type { FeedRecord } from '#cluster/feed/records/records.ts'
 import { BlockTree, type SideBlock } from './tree.ts'
 import { NO_ROLLBACKS, type Rollbacks } from '#ethereum/chain/block/decided-head.ts'
-import type { Level } from '#ethereum/chain/block/frame.ts'
 
 /**
  * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
@@ -77,8 +82,8 @@ export interface FeedMachine {
   mismatch(): Mismatch | undefined
   /** The highest block that has a frame of level `healing`, or -1. Ordinary frames need a higher parent. */
   healingTo(): number
-  /** The level of a recent block's accepted frame. */
-  levelOf(hash: BlockHash): Level | undefined
+  /** The accepted frame of a recent block. */
+  firstFrame(hash: BlockHash): FirstFrame | undefined
   hasCompleteFrame(block: BlockRef): boolean
   /** Producers with an unfinished frame, and the number of parts received. */
   unfinished(): ReadonlyMap<string, number>
@@ -163,7 +168,7 @@ function machine(restored: MachineState | undefined): FeedMachine {
     allowRewind: () => current?.state.allowRewind === true,
     mismatch: () => current?.state.mismatch,
     healingTo: () => current?.state.healingTo ?? -1,
-    levelOf: (hash) => current?.state.firstFrames.find((first) => first.hash === hash)?.level,
+    firstFrame: (hash) => current?.state.firstFrames.find((first) => first.hash === hash),
     hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block) === true,
     unfinished: () =>
       new Map(

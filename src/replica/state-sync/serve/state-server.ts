@@ -18,6 +18,7 @@ import { blockToRead } from '#replica/state-sync/source.ts'
 import { hasMismatch, notReady, requireTrusted, withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { createPrestateHandler } from './prestates.ts'
+import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { readTrieNodes } from '#store/trie/read-nodes.ts'
 
 /** Packs in one response to a member (240 KB). */
@@ -32,9 +33,11 @@ export function createStateServer(
   copy: Pick<KeyValue, 'read'>,
   {
     hasNoSource,
+    rejoinProgress,
     extraHandlers,
   }: {
     readonly hasNoSource?: () => boolean
+    readonly rejoinProgress?: () => RejoinProgress
     readonly extraHandlers?: StateHandlers | undefined
   },
 ): Exchange {
@@ -81,6 +84,9 @@ export function createStateServer(
           return { root: NOTHING, nodes: [], head: 0 }
         const found = readTrieNodes(storeView, request)
         if ('reason' in found) throw notReady(found.reason)
+        // The master would take this for the feed's state, but a store that had it would have rejoined by now.
+        if (request.block.number === found.head && rejoinProgress?.().feedHead === found.head)
+          throw notReady('replica has not rejoined the feed, which has lost records')
         return found
       }),
     slotCount: ({ account }) =>

@@ -49,7 +49,9 @@ async function replicaOf({ chain, log }: Feed) {
   }
   await prepareStore(store, chain.genesis, log, signal)
   await follow(log)
+  let progress = sharedStatus.rejoinProgress()
   return {
+    progress: () => progress,
     follow,
     rollbacks: sharedStatus.rollbacks,
     heads: () => withView(store, ({ heads }) => heads),
@@ -59,6 +61,7 @@ async function replicaOf({ chain, log }: Feed) {
       assert.ok(await isAheadOfFeed(store, feed))
       const tail = async function* (from: number) {
         yield await recordsOf(feed, from)
+        progress = sharedStatus.rejoinProgress()
       }
       const own = { ...store, keepsTrie: () => hasTrie }
       await rejoinFeed(OPTIONS, { ...deps, store: own, feed: { ...feed, tail }, onRecords() {} }, signal)
@@ -217,6 +220,21 @@ test('a store keeps a finalized gap, unless the feed now has another frame at or
     await replica.follow(rest.log)
     const expected = changed === 0 || changed === 1 ? [] : (await replicaOf(rest)).tables().storage
     assert.deepEqual(replica.tables().storage, expected, `frame ${changed} differs`)
+  }
+})
+
+test('a store that is ahead of the feed reports up to which block of a gap they have the same state', async () => {
+  const { feed, young } = await feedWithGap()
+  const { next: length } = await feed.log.bounds()
+  const frames = slotBlocks(young, 4, 2).map((frame): Frame => ({ ...frame, level: 'healing' }))
+  const { delta, deltaHash } = slotBlocks(young, 1, 3)[0] as Frame
+  await publish(feed, 'm2', frames, frames[3])
+  for (const changed of [0, 1, 2, 3]) {
+    const again = frames.map((frame, i) => (i === changed ? { ...frame, delta, deltaHash } : frame))
+    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    await publish(rest, 'm3', again.slice(0, 3))
+    assert.equal(await replica.rejoin(rest.log), false)
+    assert.deepEqual(replica.progress(), { feedHead: 506, common: 503 + changed })
   }
 })
 

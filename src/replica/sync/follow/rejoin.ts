@@ -27,6 +27,7 @@ import { type FeedCheckpoint, readFeedCheckpoints } from '#replica/sync/commit/f
 import { planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
+import { NO_REJOIN_PROGRESS, type RejoinProgress } from '#store/progress/shared-status.ts'
 import { withView } from '#store/store.ts'
 import type { ApplierDeps, ApplierOptions } from './applier.ts'
 import { CommitWriter } from './commit-writer.ts'
@@ -44,7 +45,7 @@ type Deps = ApplierDeps & { readonly feed: RecordLog; readonly onRecords: () => 
  * @throws Fault feed/too-old, feed/replaced, store/*, the errors of the feed, and the signal's reason
  */
 export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSignal): Promise<void> {
-  const { feed, store } = deps
+  const { feed, store, sharedStatus } = deps
   // A checkpoint lacks the parts of a frame that is being published, which may be needed.
   const checkpoints = withView(store, readFeedCheckpoints)
   const isTrimmed = (await feed.bounds()).first > 0
@@ -58,9 +59,14 @@ export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSign
       { needsRebuild: true },
     )
   const replay = new Replay(options, deps, common)
-  for await (const records of feed.tail((common?.position ?? -1) + 1, signal)) {
-    deps.onRecords()
-    if (records.some((record) => replay.step(record))) return
+  try {
+    for await (const records of feed.tail((common?.position ?? -1) + 1, signal)) {
+      deps.onRecords()
+      if (records.some((record) => replay.step(record))) return
+      sharedStatus.setRejoinProgress(replay.progress())
+    }
+  } finally {
+    sharedStatus.setRejoinProgress(NO_REJOIN_PROGRESS)
   }
   signal.throwIfAborted()
 }
@@ -126,6 +132,12 @@ class Replay {
     if (this.#commit(record)) return true
     if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
     return false
+  }
+
+  progress(): RejoinProgress {
+    const chain = this.#machine.canonical()
+    const common = chain.findLast((block) => this.#has(block))
+    return { feedHead: chain.at(-1)?.number ?? -1, common: common?.number ?? -1 }
   }
 
   #isOwn({ cluster, generation }: FeedEffect & { kind: 'adopted' }): boolean {
