@@ -113,7 +113,7 @@ test('every table and fixed key of a store has a recorded row', () => {
     TABLES.filter((table) => !new RegExp(`^${table} `, 'm').test(rows)),
     [],
   )
-  const keys = globSync('{store,replica,master,snapshot}/**/*.ts', {
+  const keys = globSync('{store,replica,master,cluster/snapshot}/**/*.ts', {
     cwd: SRC,
     exclude: ['**/*.test.ts'],
   }).flatMap(

@@ -6,12 +6,13 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
 import type { Gateway } from '#gateway/gateway.ts'
-import { bigintTo, toHex } from '#base/lib/bytes.ts'
+import { bigintTo, toHex, utf8 } from '#base/lib/bytes.ts'
 import { createAtomicChecker } from '#sim/checker/atomic.ts'
 import { AvailabilityChecker } from '#sim/checker/availability.ts'
 import { createBoundedChecker } from '#sim/checker/bounded.ts'
@@ -32,6 +33,7 @@ import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { createResponseLatencyChecker } from '#sim/checker/response-latency.ts'
 import { createSkippedFailuresChecker } from '#sim/checker/skipped-failures.ts'
+import { createSuspectStateChecker } from '#sim/checker/suspect-state.ts'
 import { createTrustedRulesChecker } from '#sim/checker/trusted-rules.ts'
 import { StatusChecker } from '#sim/checker/truthful-status.ts'
 import { checkWithoutLease } from '#sim/checker/without-lease.ts'
@@ -247,6 +249,14 @@ testChecker('checker/skipped-failures', /^P2: master-0 skips block/, (deps, isWr
   checker.onSample?.()
 })
 
+testChecker('checker/suspect-state', /^P2: a gateway served the forged balance/, (deps, isWrong) =>
+  readForgedAccount(deps, { balance: isWrong ? '0x1' : '0x0', conditions: ['feed/masters-differ'] }),
+)
+
+testChecker('checker/suspect-state', /^P2: .* does not report that the masters differ/, (deps, isWrong) =>
+  readForgedAccount(deps, { balance: '0x0', conditions: isWrong ? [] : ['feed/masters-differ'] }),
+)
+
 testChecker('checker/trusted-rules', /^P2: .* its header has an unknown field/, (deps, isWrong) => {
   const header = override(head.header, { hasUnknownFields: true })
   const block = override(head, { header, forked: { change: 'headerField', age: 0 } })
@@ -428,6 +438,22 @@ function withStatus(deps: CheckerDeps, fields: Partial<ReturnType<Gateway['statu
   return withCluster(deps, { runningGateway: () => override(gateway, { status }) })
 }
 
+/** Lets the checker of suspect state read from a gateway whose only member has these conditions, and ends the run. */
+async function readForgedAccount(
+  deps: CheckerDeps,
+  { balance, conditions }: { readonly balance: string; readonly conditions: readonly string[] },
+): Promise<void> {
+  const gateway = deps.cluster.runningGateway() as Gateway
+  const replicas = gateway.status().replicas.map((member) => ({ ...member, conditions }))
+  const status = () => ({ ...gateway.status(), masters: [], replicas })
+  const handle = async () => ({ status: 200, headers: {}, body: utf8(JSON.stringify({ result: balance })) })
+  const runningGateway = () => override(gateway, { status, handle })
+  const checker = createSuspectStateChecker(withCluster(deps, { runningGateway }))
+  checker.onSample?.()
+  await setImmediate()
+  checker.onEnd?.(decisions)
+}
+
 function servedAt({ number, hash }: BuiltBlock) {
   return { head: { number, hash, position: 0, ageSeconds: 0 } }
 }
@@ -458,7 +484,7 @@ function serveTwoBlocks(checker: Checker, isReversed: boolean): void {
   checker.onEnd?.(decisions)
 }
 
-/** Reports the replica's last commit, with some members of its snapshot replaced. */
+/** Reports the replica's last commit, with some members of its view replaced. */
 function commit(checker: Checker, tamper: (storeView: StoreView) => Partial<StoreView>): void {
   withView(openStore(replica.disk.kv, { compress: noCompression }), (storeView) =>
     checker.onCommit?.(replica.process.name, override(storeView, tamper(storeView))),

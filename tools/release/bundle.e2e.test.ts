@@ -50,7 +50,7 @@ test('a bundle reports the commit that it was built from, even after the clone h
   writeFileSync(join(root, 'package.json'), JSON.stringify(manifest))
   writeFileSync(
     join(root, 'src/cli/main.ts'),
-    "import { ownBuild } from '../runtime/release.ts'\nconsole.log(ownBuild())",
+    "import { ownBuild } from '../service/runtime/release.ts'\nconsole.log(ownBuild())",
   )
   const run = (main: string): string => execFileSync(process.execPath, [main], { encoding: 'utf8' }).trim()
 

@@ -178,7 +178,7 @@ const PRECONDITIONS = [
 
 test('every other assertion about stored rows counts as damage', () => {
   const cwd = join(import.meta.dirname, '../..')
-  const plain = globSync('{store,replica,chain/trie}/**/*.ts', {
+  const plain = globSync('{store,replica,ethereum/chain/trie}/**/*.ts', {
     cwd,
     exclude: ['**/*.test.ts', '**/testing/**'],
   })

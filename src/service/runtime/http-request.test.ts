@@ -51,15 +51,9 @@ test('networkReason describes errors of DNS, certificates and hosts with several
 })
 
 test('no command calls fetch, which would hide the cause', () => {
-  const files = globSync(
-    join(
-      import.meta.dirname,
-      '..',
-      '{cli,cluster-file,compare,dev,doctor,options,runtime,service}',
-      '**',
-      '*.ts',
-    ),
-  ).filter((file) => !file.endsWith('.test.ts'))
+  const files = globSync(join(import.meta.dirname, '../..', '{cli,service}', '**', '*.ts')).filter(
+    (file) => !file.endsWith('.test.ts'),
+  )
   assert.ok(files.length > 50)
   assert.deepEqual(
     files.filter((file) => /(?<![.\w])fetch\(/.test(readFileSync(file, 'utf8'))),
