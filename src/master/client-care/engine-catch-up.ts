@@ -22,7 +22,7 @@ import { isTransient } from '#master/feed/feed-link.ts'
 import type { OlderFrames } from '#master/feed/older-frames.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import { type Session } from '#master/session/session.ts'
+import type { Session } from '#master/session/session.ts'
 import { CatchUpPolicy, type CatchUpStep } from './catch-up-policy.ts'
 
 /** Cap of the backoff between attempts that move nothing. */

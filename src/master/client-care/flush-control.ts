@@ -15,7 +15,7 @@ import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import { type Session } from '#master/session/session.ts'
+import type { Session } from '#master/session/session.ts'
 
 /** The reason recorded in the lease. After a restart it identifies a flush that this master started. */
 const REASON = 'trie flush'

@@ -12,7 +12,7 @@ import { messageOf } from '#base/lib/fault.ts'
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import { type PeeringOptions, type Session } from '#master/session/session.ts'
+import type { PeeringOptions, Session } from '#master/session/session.ts'
 
 /** How often the node's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000

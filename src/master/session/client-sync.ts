@@ -9,7 +9,7 @@ import { publicBlockTimeMs } from '#ethereum/chain/fork/public-chains.ts'
 import { fetchChainId, fetchGenesisHeader, fetchRef } from '#master/client/fetch.ts'
 import { describeSync } from '#master/profile/probe.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import { type Session } from './session.ts'
+import type { Session } from './session.ts'
 
 const CHECK_INTERVAL_MS = 5_000
 const LOG_INTERVAL_MS = 30_000

@@ -4,7 +4,7 @@
  */
 import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import { type Session } from './session.ts'
+import type { Session } from './session.ts'
 
 const CHECK_INTERVAL_MS = 5_000
 
