@@ -8,6 +8,7 @@ export interface Notify {
   wait(signal: AbortSignal): Promise<void>
 }
 
+/** Creates a signal that has not been notified yet. */
 export function createNotify(): Notify {
   let isPending = false
   let wake: (() => void) | undefined

@@ -65,7 +65,7 @@ interface Setup {
 /** Creates a healer at block 1, whose state is empty. The node has blocks with these state roots, but serves no trie nodes. */
 function healerOf(
   roots: readonly Uint8Array[],
-  { storeHead = 0, isRefused = false, lostTo = -1, healingTo = -1, local }: Setup,
+  { storeHead, isRefused = false, lostTo = -1, healingTo = -1, local }: Setup,
 ) {
   const body = {
     transactionsRoot: EMPTY,
