@@ -14,7 +14,7 @@ import type { Checker, CheckerDeps } from './checker.ts'
 
 const READ = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [toHex(FORGED_ADDRESS), 'latest'] }
 
-export function createSuspectStateChecker({ world, cluster }: CheckerDeps): Checker {
+export function createSuspectStateChecker({ world, cluster, consensus }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P2', what)
   let hasServedTruth = false
   let isReading = false
@@ -25,6 +25,8 @@ export function createSuspectStateChecker({ world, cluster }: CheckerDeps): Chec
   const reports = ({ conditions }: { readonly conditions?: readonly string[] | undefined }): boolean =>
     conditions?.includes('feed/masters-differ') === true
   const unfinished = (): string | undefined => {
+    // Reorgs can keep the chain below the first forged block, and then no master need differ.
+    if (consensus.canonical().head.number < (cluster.dishonesty?.from ?? 0)) return undefined
     const unaware = membersOf(cluster.runningGateway(0)).find((member) => !reports(member))
     if (unaware !== undefined) return `${unaware.address} does not report that the masters differ`
     return hasServedTruth ? undefined : 'no gateway has served the true balance of the forged account'
