@@ -154,6 +154,16 @@ test('a node gets a transaction once, and again only after it has restarted', as
   assert.deepEqual(await sendsAfterBlocks(), [1, 2])
 })
 
+test('a node that has missed a transaction gets it even if the head stands still', async () => {
+  const [steady, late] = [new Node(), Object.assign(new Node(), { isUp: false })]
+  await using stage = await rig([steady, late])
+  assert.equal(await stage.call(SEND), HASH)
+  await stage.clock.advance(20_000)
+  late.isUp = true
+  await stage.clock.advance(20_000)
+  assert.deepEqual([steady.sends, late.sends], [1, 1])
+})
+
 test('a transaction that the node has dropped stays dropped and frees its nonce, until a caller sends it again', async () => {
   for (const [query, expected] of [
     [NONCE, '0x0'],

@@ -5,7 +5,8 @@
  * because otherwise mined transactions would fill the tracker and displace pending ones.
  */
 import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
-import type { Clock } from '#base/io/clock.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -17,6 +18,11 @@ import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */
 const EVERY_MS = 1_000
+/**
+ * Interval between rounds while the head stands still, which it may do because the node that builds blocks has
+ * missed a transaction. It is longer than Ethereum's slot.
+ */
+const STILL_HEAD_MS = 15_000
 /** Relays keep a transaction for several blocks, and rate-limit their callers. */
 const PRIVATE_EVERY_MS = 12_000
 /** Tracked transactions looked up in one request to a replica. */
@@ -34,14 +40,13 @@ interface Deps extends Tracking, Pick<ReceiptPollDeps, 'masters'> {
 }
 
 /** Creates the rebroadcaster, and returns the function to call whenever the served head moves. */
-export function createRebroadcast(
-  deps: Deps,
-  spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
-): () => void {
+export function createRebroadcast(deps: Deps, scope: Scope): () => void {
   const { clock, tracker } = deps
   let isChecking = false
   let isSending = false
   let lastMs = clock.nowMs()
+  let timer: Timer | undefined
+  scope.defer(() => timer?.cancel())
   const round = async (signal: AbortSignal): Promise<void> => {
     const open = await settle(deps, signal).finally(() => (isChecking = false))
     // Slow nodes delay the next broadcast, but not the next lookup.
@@ -49,12 +54,16 @@ export function createRebroadcast(
     isSending = true
     await resend(open, deps, signal).finally(() => (isSending = false))
   }
-  return () => {
+  const startRound = (): void => {
+    if (scope.signal.aborted) return
+    timer?.cancel()
+    timer = clock.after(STILL_HEAD_MS, startRound)
     if (isChecking || tracker.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
     isChecking = true
     lastMs = clock.nowMs()
-    spawn(round)
+    scope.spawn('rebroadcast transactions', round)
   }
+  return startRound
 }
 
 /**

@@ -60,7 +60,7 @@ export function startTransactions(
     isUnmined: (params: unknown, searched: SearchedRange, limits: CallLimits) =>
       isUnmined(params, { ...limits, searched }, all),
     planPoolSearch: createPoolSearch(tracker, deps.clock),
-    headMoved: createRebroadcast(all, (task) => scope.spawn('rebroadcast transactions', task)),
+    headMoved: createRebroadcast(all, scope),
     waitingCount: () => tracker.count,
   }
 }
