@@ -78,14 +78,18 @@ test('viem and ethers work through the gateway', {
       await useViem(url, transport)
       ;(await transport({}).value?.getRpcClient())?.close()
     })
-    const polling = { staticNetwork: true, polling: true, pollingInterval: 50, cacheTimeout: -1 }
+    // With its cache, ethers itself can move the head back (findings/ethers-cache-moves-the-head-back.sh).
+    const uncached = { cacheTimeout: -1 }
+    const polling = { ...uncached, staticNetwork: true, polling: true, pollingInterval: 50 }
     await t.test(`ethers over HTTP: ${what}`, () =>
       useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, polling), { mayRepeat: true }),
     )
     await t.test(`ethers over HTTP with a filter, its default: ${what}`, () =>
       useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, { ...polling, polling: false })),
     )
-    await t.test(`ethers over a WebSocket: ${what}`, () => useEthers(new WebSocketProvider(socketUrl)))
+    await t.test(`ethers over a WebSocket: ${what}`, () =>
+      useEthers(new WebSocketProvider(socketUrl, undefined, uncached)),
+    )
   })
 })
 
