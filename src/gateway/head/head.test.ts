@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { type DecidedHead, NO_ROLLBACKS } from '#ethereum/chain/block/decided-head.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -6,12 +9,16 @@ import { createConditions } from '#base/telemetry/conditions.ts'
 import { type Logger, silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { DurableHead } from './durable-head.ts'
 import { createHead, type Head } from './head.ts'
+import { indexOf } from './leases/messages.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
-function rig(clock: Clock, log: Logger = silent, hashAt = WITHOUT_NODES.hashAt) {
+function rig(clock: Clock, log: Logger = silent, hashAt = WITHOUT_NODES.hashAt, durableHead?: DurableHead) {
   const givenUp: string[] = []
   const meter = createMeterRegistry()
   const metrics = createGatewayMetrics(meter)
@@ -22,6 +29,7 @@ function rig(clock: Clock, log: Logger = silent, hashAt = WITHOUT_NODES.hashAt) 
     conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
     ...WITHOUT_NODES,
     hashAt,
+    durableHead,
     requestFeedEnd: () => {},
     giveUp: (address) => givenUp.push(address),
     moved: () => {},
@@ -181,6 +189,20 @@ test('a gateway returns to a feed that has lost its tail, unless that has finali
     head.take({ kind: 'tick' })
     assert.equal(head.served()?.head.number, branch === 0 ? 106 : 105)
   }
+})
+
+test('a gateway that restarts keeps its count of feed switches', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
+  await using scope = openScope('test')
+  const [clock, feed] = [createVirtualClock(), 'a/1']
+  const open = () => DurableHead.open({ disk: createDisk(dir.path), clock, log: silent, scope })
+  const before = await open()
+  await new Promise<void>((resolve) => before.save({ ...headAt(5), position: indexOf(2, 5), feed }, resolve))
+  const { head } = rig(clock, silent, undefined, await open())
+  head.take(statusOf('r1', headAt(6)), feed)
+  head.take({ kind: 'feedEnd', nonce: 1, next: 7 })
+  const served = await head.wait(head.served, clock.nowMs() + 1_000, scope.signal)
+  assert.deepEqual(served, { ...headAt(6), position: indexOf(2, 6) })
 })
 
 function statusOf(id: string, head: DecidedHead, isAheadOfFeed = false) {

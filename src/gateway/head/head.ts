@@ -18,7 +18,7 @@ import { createLocalHead } from './local-head.ts'
 import { FollowNode, type FollowPolicy, type NodesView, type ReplicasView } from './machine/follow-node.ts'
 import type { DurableHead } from './durable-head.ts'
 import { FinalityCheck, type FinalityCheckDeps } from './finality-check.ts'
-import { indexOf, withinFeed } from './leases/messages.ts'
+import { indexOf, switchesOf, withinFeed } from './leases/messages.ts'
 import { objectionByNumbers } from './leases/succession.ts'
 
 /** What requests need of a head. */
@@ -109,6 +109,8 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   }
   const first = (replicas: ReplicasView): DecidedHead | undefined => {
     const restored = deps.durableHead?.restored(feed)
+    // Callers still hold cursors with the indexes of the previous run.
+    if (restored) switches = switchesOf(restored)
     const known = restored && withinFeed(restored)
     current.finality.expect(known)
     const head = follow.first(known, replicas, true)

@@ -182,6 +182,19 @@ test('ChainEvents retries a read until a member responds, and closes the consume
   await scope.close()
 })
 
+for (const what of ['a block', 'the path to a head'])
+  test(`ChainEvents reports no loss if it stops while it reads ${what}`, async () => {
+    const { serve, learn, open, received, clock, cluster, scope } = rig('0 1', '0 1 2 3')
+    serve(1)
+    open('a')
+    if (what === 'a block') learn(2)
+    cluster.isUnreachable = true
+    serve(2)
+    await clock.advance(1)
+    await scope.close()
+    assert.deepEqual(received('a'), [])
+  })
+
 test('ChainEvents keeps the order for other consumers when one closes during delivery', async () => {
   const { serve, learn, open, close, received, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
   serve(1)

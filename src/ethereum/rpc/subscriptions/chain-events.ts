@@ -32,7 +32,7 @@ import {
   type SubscriptionInput,
 } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
 import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
-import { type Cursor, cursorAt, isAheadOf, NO_EVENT } from './resume/cursor.ts'
+import { type Cursor, cursorAt, isAheadOf, isFinalizedPast, NO_EVENT } from './resume/cursor.ts'
 import { RESUME_RESPONSE_MS, subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
@@ -92,7 +92,7 @@ export interface ChainEvents {
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
    * Resolves when the replay ends, takes long, or has to wait for the consumer. `onLost` reports later failures.
    *
-   * @returns `later` if the cursor's head is not served here yet, or a
+   * @returns `later` if the cursor's head is not served here yet, the process is stopping, or a
    *   member that may have a block does not respond; `unknown` if the missed blocks are too many or no longer available. In both cases the
    *   consumer is not registered.
    */
@@ -160,7 +160,8 @@ class EventSystem implements ChainEvents {
   readonly #nodeHeads = new LRUCache<string, ServedPosition>({
     max: subscriptionLimits.replayBlocksMax.value,
   })
-  #finalizedBlock: BlockRef | undefined
+  /** The served head. `#last` trails it while inputs wait. */
+  #newest: HeadContext | undefined
   #inbox: Input[] = []
   #isFinding = false
   #renewedAtNumber = Number.NEGATIVE_INFINITY
@@ -252,8 +253,9 @@ class EventSystem implements ChainEvents {
       if (known !== undefined) this.#dispatch({ kind: 'moved', ...known })
       else {
         this.#isFinding = true
-        this.#scope.spawn('find the path between two heads', async () => {
+        this.#scope.spawn('find the path between two heads', async (signal) => {
           const found = await this.#paths.find(from, next)
+          signal.throwIfAborted()
           this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
           this.#isFinding = false
           this.#processInbox()
@@ -271,7 +273,7 @@ class EventSystem implements ChainEvents {
   }
 
   served(head: HeadContext): void {
-    this.#finalizedBlock = head.finalized
+    this.#newest = head
     this.stateChanges.served(servedPositionOf(head))
     this.#inbox.push(servedPositionOf(head))
     this.#processInbox()
@@ -282,7 +284,7 @@ class EventSystem implements ChainEvents {
   }
 
   finalized(): BlockRef | undefined {
-    return this.#finalizedBlock
+    return this.#newest?.finalized
   }
 
   findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined> {
@@ -324,15 +326,17 @@ class EventSystem implements ChainEvents {
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
     this.#resuming.release(consumer.callerKey)
     const hasWaited = this.#pausedReplays.delete(id)
-    if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
+    if (!isReplayed && hasWaited && this.#consumers.has(id) && !signal.aborted) consumer.onLost('unreadable')
     if (!isReplayed) this.close(id)
     live = this.#consumers.has(id) ? consumer.notify : () => undefined
     replayed.resolve()
     if (isReplayed) return 'resumed'
-    return isEarly || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
+    return isEarly || signal.aborted || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
   }
 
   #isAhead(cursor: Cursor, served: ServedPosition): boolean {
+    const newest = this.#newest
+    if (newest?.head.hash === served.head.hash && isFinalizedPast(cursor, newest.finalized)) return false
     const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
     return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
   }

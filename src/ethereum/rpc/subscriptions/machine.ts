@@ -31,8 +31,9 @@ export function createMachine(
     switch (effect.kind) {
       case 'read': {
         const { block, part } = effect
-        return scope.spawn(`read the ${part} of a block`, async () => {
+        return scope.spawn(`read the ${part} of a block`, async (signal) => {
           const json = await blocks.part(block.hash, part)
+          signal.throwIfAborted() // a read that a shutdown has cut short says nothing about the block
           const of = { block: block.hash, part }
           dispatch(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
         })

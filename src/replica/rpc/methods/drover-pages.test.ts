@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
-import { cursorText } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
+import { cursorAt, cursorText } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromUtf8, toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
@@ -139,6 +139,20 @@ test('drover_getLogs converges on the canonical logs despite reorgs between page
       .flatMap((frame) => frame.receipts[0]?.logs.map((_, i) => `${headerOf(frame).hash} ${i}`))
     assert.deepEqual([...held], wanted, `seed ${seed}`)
   }
+})
+
+test('drover_getLogs accepts a cursor with a higher position once its block is finalized', () => {
+  const { add, within } = replica()
+  const [first, second] = [add(logs(1)), add(logs(1)), add(logs(1))]
+  const pageAt = (finalized: typeof first): Page =>
+    within((context) => {
+      const params = [{}, cursorText(cursorAt({ position: 99, head: second }))]
+      return JSON.parse(
+        fromUtf8(pagedLogs(params, { ...context, head: { ...context.head, finalized } }).bytes),
+      )
+    })
+  assert.throws(() => pageAt(first), /try again/)
+  assert.equal(short(pageAt(second)), '+3.0')
 })
 
 test('drover_getLogs resumes from a mid-reorg subscription cursor until its blocks are pruned', () => {

@@ -13,6 +13,7 @@ import {
   cursorAt,
   cursorParam,
   cursorText,
+  isFinalizedPast,
   unknownCursor,
 } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -137,10 +138,12 @@ function numberAt(context: RpcContext, selector: NumberSelector): number {
 /** Returns the segments after which the caller has exactly the canonical logs up to block `reached`. */
 function pathToCanonical(
   context: RpcContext,
-  { from, to, block, isRemoved, logIndex }: Cursor,
+  after: Cursor,
   filter: object,
 ): { readonly segments: readonly Segment[]; readonly reached: number } {
-  if (to.position > context.head.position) throw retryFailure('cursor_ahead')
+  const { from, to, block, isRemoved, logIndex } = after
+  if (to.position > context.head.position && !isFinalizedPast(after, context.head.finalized))
+    throw retryFailure('cursor_ahead')
   const left = isRemoved ? from.head : block
   const chain = chainOf(left, filter, context)
   if (chain.hashAt(block.number) !== block.hash) throw unknownCursor(context.head.finalized)

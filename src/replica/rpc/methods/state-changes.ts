@@ -26,6 +26,7 @@ import {
   type Cursor,
   cursorAt,
   cursorText,
+  isFinalizedPast,
   stateCursorParam,
 } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import {
@@ -122,10 +123,11 @@ function numberAt(context: RpcContext, selector: NumberSelector): number {
 }
 
 /** Builds the event that takes a caller from a removed block back to its newest canonical ancestor. */
-function* reorgEvent({ block, to }: Cursor, matcher: StateMatcher, context: RpcContext): Steps<StateChange> {
+function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext): Steps<StateChange> {
   const { head } = context
-  // Positions of different feeds cannot be compared, but no gateway is ahead on another branch below the finalized block.
-  if (to.position > head.position && block.number > head.finalized.number) throw retryFailure('cursor_ahead')
+  const { block, to } = cursor
+  if (to.position > head.position && !isFinalizedPast(cursor, head.finalized))
+    throw retryFailure('cursor_ahead')
   const keys = new Map<string, ChangedKey>()
   const invalidated = new Map<string, ChangedAccount>()
   /** What each key was before the oldest removed block that changed it, for a store that lacks the key. */

@@ -35,6 +35,14 @@ export function isAheadOf(served: ServedPosition, { to }: Cursor): boolean {
   return (byPosition || to.head.number - served.head.number) > 0
 }
 
+/**
+ * Returns true if finality has reached the heights of a cursor's heads. Such a cursor is not ahead, whatever its
+ * position, which may count the records of another feed or the feed switches of another gateway.
+ */
+export function isFinalizedPast({ from, to }: Cursor, finalized: BlockRef): boolean {
+  return Math.max(from.head.number, to.head.number) <= finalized.number
+}
+
 /** The result of a notification that carries only a cursor. */
 export const NO_EVENT = new Uint8Array(0)
 

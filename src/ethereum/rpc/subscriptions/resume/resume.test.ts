@@ -472,3 +472,36 @@ test('a cursor in a block that no member has is final only if no member is away'
     assert.equal(await outcome, expected)
   }
 })
+
+const [ZERO, ONE, TWO] = [0, 1, 2].map((number) => ({
+  number,
+  hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+})) as [BlockRef, BlockRef, BlockRef]
+
+test('a cursor with a higher position resumes once its block is finalized', async () => {
+  await using scope = openScope('test')
+  const gateway = gatewayOf([[ZERO, ONE, TWO]], scope)
+  const received: BlockRef[] = []
+  const consumer = {
+    notify: (_: Uint8Array, at: Cursor) => void received.push(at.block),
+    onLost: assert.fail,
+  }
+  const resumeAt = (position: number, finalized: BlockRef) => {
+    gateway.served({ position, head: TWO, safe: TWO, finalized })
+    return gateway.resume('a', HEADS, consumer, cursorAt({ position: 99, head: ONE }))
+  }
+  assert.deepEqual([await resumeAt(1, ZERO), await resumeAt(2, ONE)], ['later', 'resumed'])
+  assert.deepEqual(received, [TWO])
+})
+
+test('a replay that a shutdown cuts short does not report its cursor as unknown', async () => {
+  const scope = openScope('test')
+  const gateway = gatewayOf([[ZERO, ONE, TWO]], scope)
+  gateway.serve(0)
+  gateway.replicas.delayMs = 1_000
+  const consumer = { notify: assert.fail, onLost: assert.fail }
+  const outcome = gateway.resume('a', HEADS, consumer, cursorAt({ position: 0, head: ONE }))
+  await settle()
+  await scope.close()
+  assert.equal(await outcome, 'later')
+})
