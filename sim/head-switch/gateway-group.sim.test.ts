@@ -5,6 +5,7 @@ import { SWITCHED } from '#gateway/group/store.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
 import { indexOf } from '#gateway/head/leases/messages.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
+import { createSimDisk } from '#sim/storage/disk.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
 import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
@@ -207,6 +208,56 @@ test('a new coordinator waits for the longer leases of its predecessor to expire
   await pass(LEASE_MS) // with authority, it would end its own lease for the next head switch
   await run(9)
   assert.ok(isAtTip(third))
+})
+
+/** Cuts off the control store, whose only voter then hands over to the second gateway and withdraws. */
+async function setupWithoutStoredVoter() {
+  const group = await setup()
+  const { world, harness, coordinator, second, pass, run, stored } = group
+  for (const { process } of harness.gateways) process.kill('is killed')
+  coordinator.disk = createSimDisk(world.random.child('new disk')) // so that it needs an election
+  coordinator.process.start()
+  while (!coordinator.group?.hasAuthority()) await pass(1)
+  harness.store.partitioned.add(coordinator.process.name)
+  second.process.start()
+  await run(3)
+  for (const { process } of harness.gateways) harness.store.partitioned.add(process.name)
+  coordinator.process.stop()
+  await run(3)
+  assert.ok(second.group?.hasAuthority())
+  assert.equal((await stored()).record?.voters.length, 1)
+  const restartWithStore = async (): Promise<void> => {
+    await run(5)
+    harness.store.partitioned.clear()
+    for (const { process } of harness.gateways) process.start()
+    await run(10)
+  }
+  return { ...group, restartWithStore }
+}
+
+for (const how of ['a transfer', 'a restart'] as const)
+  test(`a gateway with longer leases that gets a term by ${how} resigns once the control store is back`, async () => {
+    const { harness, second, third, run, isAtTip, restartWithStore } = await setupWithoutStoredVoter()
+    const heir = how === 'a transfer' ? third : second
+    heir.settings = { leaseDurationMs: 2 * LEASE_MS }
+    if (heir === third) third.process.start()
+    await run(3)
+    second.process.stop()
+    third.process.stop()
+    await restartWithStore()
+    assert.ok(harness.gateways.every(isAtTip))
+  })
+
+test('a forced switch revives a group that has lost a transfer after its stored voters withdrew', async () => {
+  const { harness, second, third, run, done, isAtTip, restartWithStore } = await setupWithoutStoredVoter()
+  third.process.start()
+  await run(3)
+  second.process.stop()
+  third.process.kill('is killed')
+  await restartWithStore()
+  await done(harness.requestFeedSwitch({ isForced: true }))
+  await run(10)
+  assert.ok(harness.gateways.every(isAtTip))
 })
 
 test('a wall clock jump invalidates the read lease', async () => {

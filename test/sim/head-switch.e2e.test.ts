@@ -24,3 +24,7 @@ test('a full cluster with three gateways passes the simulation', async () => {
 test('a takeover does not prefer an old report to a newer node head at an earlier position', async () => {
   assert.match(await simulate('--scenario', 'head-switch-machines', '--seed', '1798946942321'), /are clean/)
 })
+
+test('a gateway that cannot begin a transferred term does not lose it when it stops', async () => {
+  assert.match(await simulate('--scenario', 'head-switch-restarts', '--seed', '1799034845848'), /are clean/)
+})

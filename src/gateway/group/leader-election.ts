@@ -131,6 +131,7 @@ export class LeaderElection {
     const nowMs = clock.nowMs()
     if (term < this.#candidate.known.term) return undefined
     if (term > (this.lead?.state.round.term ?? Infinity)) this.#endTerm()
+    if (term > (this.#inherited?.record.term ?? Infinity)) this.#inherited = undefined
     this.#termMax = Math.max(this.#termMax, term)
     this.#candidate.liveCoordinator = coordinator.id
     route.receive(via, heartbeat)
@@ -143,15 +144,14 @@ export class LeaderElection {
   /** Follows the coordinator that a transfer names, or becomes it. @throws Fault disk/* */
   async receiveTransfer(transfer: Transfer): Promise<void> {
     const { clock, route, begin } = this.#deps
-    const { record, leaseDurationMs } = transfer
+    const { record } = transfer
     const nowMs = clock.nowMs()
     if (record.term <= this.#candidate.known.term) return
     if (record.holder?.id !== this.self.id) route.follow(record.holder)
-    if (!acceptTransfer(this.#candidate, record, nowMs) || leaseDurationMs < this.#settings.leaseDurationMs)
-      return
+    if (!acceptTransfer(this.#candidate, record, nowMs)) return
     const inherited = (this.#inherited = { ...transfer, held: undefined, holders: undefined })
     await this.#save()
-    if (this.#inherited !== inherited) return
+    if (this.#inherited !== inherited || this.#needsElection(inherited)) return
     this.#inherited = undefined
     if (record.term !== this.#candidate.known.term || this.isStoreReplaced) return
     this.#adopt(record)
@@ -217,7 +217,12 @@ export class LeaderElection {
       return this.#renewTerm(lead, stored, this.record as HeadRecord)
     if (isOutdated && lead === undefined && this.#isServed()) return
     this.#observe(stored)
-    if (isHeirOf(record, this.#inherited?.record.term)) return
+    const inherited = this.#inherited
+    if (inherited && isHeirOf(record, inherited.record.term)) {
+      if (!this.#needsElection(inherited)) return
+      // All stored voters may have withdrawn, so the role stays on disk until the record shows it. Then it resigns.
+      if (record?.term !== inherited.record.term) return void (await stored.writeRecord(inherited.record))
+    }
     this.#inherited = undefined
     if (record?.holder?.id === this.self.id && lead?.state.round.term === record.term) {
       const reason = this.#reasonToResign(lead, record)
@@ -319,6 +324,11 @@ export class LeaderElection {
     )
     const lead = this.lead?.transferable() ?? this.#inherited
     return hardState?.save?.({ ...commitmentsOf(this.#candidate), peers, lead }) ?? false
+  }
+
+  /** Returns true if this gateway has received a term that it cannot begin, because the record may not cover its leases. */
+  #needsElection({ record, leaseDurationMs }: Transfer): boolean {
+    return record.holder?.id === this.self.id && leaseDurationMs < this.#settings.leaseDurationMs
   }
 
   #resigned(record: HeadRecord): HeadRecord {
