@@ -4,7 +4,8 @@ import { once } from 'node:events'
 import { appendFileSync, closeSync, openSync, readFileSync } from 'node:fs'
 import { waitFor } from './wait.ts'
 
-const START_MS = 30_000
+/** On a busy machine, BNB Smart Chain takes over 30 s to load its KZG setup. */
+const START_MS = 120_000
 
 /** A test that dies leaves no server behind. */
 const servers: ServerProcess[] = []
