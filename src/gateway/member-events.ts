@@ -7,7 +7,7 @@ import type { FeedInput } from './head/feed-view.ts'
 import type { Head } from './head/head.ts'
 import type { Members } from './members.ts'
 import { feedOf } from './routing/links.ts'
-import { statusDueMs } from './routing/members.ts'
+import { hasFullState, statusDueMs } from './routing/members.ts'
 import type { StatusPace } from './routing/status-pace.ts'
 import type { Pending } from './subscriptions/pending.ts'
 
@@ -68,6 +68,7 @@ function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | unde
     group,
     role: member.role,
     holds: member.holds,
+    hasFullState: member.role === 'replica' && hasFullState(link),
     applied: status.applied,
     passed: status.passed,
     head: status.head,

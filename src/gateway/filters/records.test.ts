@@ -77,3 +77,22 @@ test('a filter record is stored in each of two generations', async () => {
     assert.deepEqual(new Set(requested.splice(0)), new Set([1, 2]))
   }
 })
+
+test('a filter record is not stored on an on-demand replica while there are two others', async () => {
+  const clock = createVirtualClock()
+  const record = { reads: 0 } as never
+  const items = [{ kind: 'responded', json: JSON.stringify({ result: record }) }]
+  const requested = new Set<number>()
+  const replicas = [true, false, true, true, false].map((isOnDemand, i) => ({
+    address: `r${i}`,
+    group: `r${i}`,
+    member: { isOnDemand },
+    roundTrip: new RoundTrip(),
+    lastStatus: () => undefined,
+    request: async () => (requested.add(i), { kind: 'response', response: { items } }),
+  }))
+  const links = { all: () => replicas as never, members: () => [] }
+  const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })
+  for (let id = 0; id < 50; id++) await records.keep(`0x${id}`, record, new AbortController())
+  assert.deepEqual(requested, new Set([1, 4]))
+})

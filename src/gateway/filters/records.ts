@@ -149,12 +149,14 @@ export function createFilterRecords({
 
 /**
  * Orders the replicas for a filter id, with one stream for each. The second replica is from another feed if
- * possible, because all replicas of a generation or a site may stop at once.
+ * possible, because all replicas of a generation or a site may stop at once. On-demand replicas come last, because
+ * an autoscaler removes several at a time.
  */
 function holdersOf(id: string, streams: readonly Link[]): Link[] {
+  const isOnDemand = ({ member }: Link): number => Number(member.isOnDemand === true)
   const ranked = streams
     .map((link) => ({ link, rank: rankOf(`${link.address} ${id}`) }))
-    .toSorted((a, b) => a.rank - b.rank)
+    .toSorted((a, b) => isOnDemand(a.link) - isOnDemand(b.link) || a.rank - b.rank)
     .map(({ link }) => link)
   const holders = ranked.filter(({ group }, i) => ranked.findIndex((other) => other.group === group) === i)
   const feeds = holders.map(({ member }) => feedOf(member))

@@ -149,7 +149,7 @@ export class CallRoute {
     this.#part = partReadBy(call.method, call.params)
     this.#isSuspect = deps.router.isSuspect(this.head, requirementsOf(call.method))
     this.#replicas = deps.router.replicasFor(
-      requirementsOf(call.method),
+      { ...requirementsOf(call.method), suitsOnDemand: false },
       routed.kind === 'standIn' ? routed.silences : [],
     )
     if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
@@ -334,7 +334,7 @@ export class CallRoute {
     if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
     const read = { method: call.method, part, need: needAt(call, head, lack?.blocks ?? []) }
-    const connected = this.#replicas.list(head, part).flatMap((source): Server<Served> | [] => {
+    const connected = this.#replicas.list(head, part, lack?.reason).flatMap((source): Server<Served> | [] => {
       const { holder } = source
       if (!this.#lacking.every((own) => mayHaveMore(source.id, own, read))) return []
       if (holder !== undefined)
@@ -350,8 +350,11 @@ export class CallRoute {
     const { named } = read.need
     const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
     if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
+    // An on-demand replica may be gone for good, and adds nothing to one that keeps its data.
     const isMissed = ({ id }: { readonly id: Link }): boolean =>
-      (isRemoved || storesMore(id, lack)) && this.#lacking.every((own) => mayHaveMore(id, own, read))
+      (!id.member.isOnDemand || this.#lacking.every(({ from }) => from.member.isOnDemand)) &&
+      (isRemoved || storesMore(id, lack)) &&
+      this.#lacking.every((own) => mayHaveMore(id, own, read))
     return [...connected, ...this.#replicas.lost(part).filter(isMissed)]
   }
 

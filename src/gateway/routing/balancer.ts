@@ -4,6 +4,7 @@
  * Load Balancing", 2001), because the least loaded of all would get the requests of all gateways at once. The
  * request spills over to a farther holder if that should respond sooner, because of the queue at the near one.
  *
+ * A holder without the full state receives the requests that suit it, and others only while the rest are saturated.
  * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
@@ -13,6 +14,8 @@ import { distanceMs, splitByDistance } from '#cluster/net/distance.ts'
 import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import { CircuitBreaker } from './circuit-breaker.ts'
 import type { Links } from './links.ts'
+import { routingLimits } from './limits.ts'
+import { fetchesState } from './members.ts'
 import type { Requirements } from './requirements.ts'
 
 type Lane = Requirements['lane']
@@ -47,6 +50,8 @@ export class Balancer {
   readonly #byPart = new Map<NeededPart, readonly Holder[]>()
   #addresses: readonly string[] = []
   #turn = 0
+  /** True if a holder lacked the full state when the holders were last listed. */
+  hasOnDemand = false
 
   constructor(deps: BalancerDeps) {
     this.#deps = deps
@@ -57,14 +62,14 @@ export class Balancer {
    *
    * @param fits an additional filter on the holders
    */
-  pick({ part, lane }: Requirements, fits?: (link: Link) => boolean): Holder | undefined {
-    const all = this.holding(this.partFor(part))
+  pick(needs: Requirements, fits?: (link: Link) => boolean): Holder | undefined {
+    const all = this.holding(this.partFor(needs.part))
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
     if (able.length === 0) return undefined
-    const chosen = this.#choose(able, lane)
+    const chosen = this.#choose(able, needs)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen
     const closed = able.filter(({ breaker }) => !breaker.isOpen)
-    return closed.length === 0 ? chosen : this.#choose(closed, lane)
+    return closed.length === 0 ? chosen : this.#choose(closed, needs)
   }
 
   /**
@@ -78,8 +83,11 @@ export class Balancer {
 
   holding(part: NeededPart): readonly Holder[] {
     const addresses = this.#deps.head.holders()
-    if (addresses !== this.#addresses) this.#byPart.clear()
-    this.#addresses = addresses
+    if (addresses !== this.#addresses) {
+      this.#byPart.clear()
+      this.#addresses = addresses
+      this.hasOnDemand = this.#list('headers').some(({ link }) => fetchesState(link))
+    }
     return this.#byPart.get(part) ?? this.#list(part)
   }
 
@@ -96,11 +104,23 @@ export class Balancer {
   }
 
   /** A choice of one takes no turn, or retries and hedges would skew the round-robin. */
-  #choose(holders: readonly Holder[], lane: Lane): Holder {
+  #choose(holders: readonly Holder[], { lane, suitsOnDemand }: Requirements): Holder {
     if (holders.length === 1) return holders[0] as Holder
     this.#turn = (this.#turn + 1) & 0xfffffff
-    return soonest(holders, lane, this.#turn)
+    return (this.hasOnDemand && !suitsOnDemand ? completeFirst : soonest)(holders, lane, this.#turn)
   }
+}
+
+/** Picks a holder with the full state, unless it is saturated and another one is not. */
+function completeFirst(holders: readonly Holder[], lane: Lane, turn: number): Holder {
+  const { complete, fetching } = Object.groupBy(holders, ({ link }) =>
+    fetchesState(link) ? 'fetching' : 'complete',
+  )
+  if (complete === undefined || fetching === undefined) return soonest(holders, lane, turn)
+  const [chosen, other] = [soonest(complete, lane, turn), soonest(fetching, lane, turn)]
+  return loadOf(chosen, lane) - loadOf(other, lane) > routingLimits.completeExcessLoadMax.value
+    ? other
+    : chosen
 }
 
 function createHolder(link: Link): Holder {

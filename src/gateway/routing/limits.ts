@@ -1,4 +1,4 @@
-/** Limits of a gateway's hedging, circuit breakers and upstreams. */
+/** Limits of a gateway's routing, hedging, circuit breakers and upstreams. */
 import type { LimitTable } from '#base/lib/limit.ts'
 import { linkClientLimits } from '#cluster/link/limits.ts'
 import { SLOW_REQUEST_MS } from '#cluster/link/requests.ts'
@@ -15,6 +15,18 @@ export const routingLimits = {
     unit: 'attempts',
     what: 'consecutive failures of an RPC thread or upstream, including lost hedges',
     over: 'its circuit breaker opens and lets one probe through after each backoff',
+  },
+  completeExcessLoadMax: {
+    value: 64,
+    unit: 'requests',
+    what: "load of a complete replica's RPC thread beyond that of an on-demand replica's",
+    over: 'the on-demand replica also receives reads that it serves less well',
+  },
+  completeWaitMaxMs: {
+    value: 3_000,
+    unit: 'ms',
+    what: 'time for which the complete replicas are silent or lack the served head',
+    over: 'nodes serve the calls for which another replica lacks the state',
   },
   upstreamCallsMax: {
     value: 32,

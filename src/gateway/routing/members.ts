@@ -7,6 +7,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { STATUS_INTERVAL_MS } from '#cluster/link/codec/link.ts'
 import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
+import { lacksState } from '#cluster/link/partial-state.ts'
 import { feedOf } from './links.ts'
 
 /** Returns the last status of a master's node, or undefined for a replica. */
@@ -63,6 +64,17 @@ export function highestKnown(members: readonly Link[], served: FeedHead, clock: 
 
 /** A head names its feed only in a gateway group. */
 export type FeedHead = HeadContext & { readonly feed?: string }
+
+/** Returns true for an on-demand replica, and for one that is still copying the state. */
+export function fetchesState({ member, lastStatus }: Link): boolean {
+  const status = lastStatus()?.status
+  return status?.kind === 'status' && member.holds !== 'index' && lacksState(status)
+}
+
+/** Returns true for a replica that has reported the full state. */
+export function hasFullState(link: Link): boolean {
+  return link.lastStatus()?.status.kind === 'status' && link.member.holds !== 'index' && !fetchesState(link)
+}
 
 /** Returns true for a replica that is connected and was ready, but whose status is overdue. */
 export function isStalled(link: Link, clock: Clock): boolean {

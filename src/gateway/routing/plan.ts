@@ -133,7 +133,7 @@ const PATIENCE_MS = {
   ready: Infinity,
   /** A node that lacks the served head, but may have the blocks that the request reads. */
   lagging: OUTAGE_MS,
-  /** Replicas that fell silent under load. */
+  /** Replicas that fell silent under load, or a complete one that is briefly away while another lacks the state. */
   busy: Infinity,
   /** Connected, but its status or its node is overdue. */
   silent: Infinity,

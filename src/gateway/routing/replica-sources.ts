@@ -7,11 +7,13 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { STATUS_INTERVAL_MS } from '#cluster/link/codec/link.ts'
 import type { Outcome } from '#cluster/link/requests.ts'
+import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import type { Attempt, Attempts } from './attempts.ts'
 import type { Balancer, Holder } from './balancer.ts'
 import { feedOf, type Links } from './links.ts'
-import { type FeedHead, isStalled, isWithin, silentSinceMs } from './members.ts'
+import { routingLimits } from './limits.ts'
+import { type FeedHead, hasFullState, isStalled, isWithin, silentSinceMs } from './members.ts'
 import type { Source } from './plan.ts'
 import type { Requirements } from './requirements.ts'
 import type { CallLimits, Reply } from './route-loop.ts'
@@ -61,8 +63,12 @@ export class ReplicaSources {
     this.#deps = deps
   }
 
-  /** Lists the connected streams of a head's feed that store a part. */
-  list(at: FeedHead, part: NeededPart): ReplicaSource[] {
+  /**
+   * Lists the connected streams of a head's feed that store a part.
+   *
+   * @param reason why a replica has passed the call on. Missing state waits for a complete replica that is briefly away.
+   */
+  list(at: FeedHead, part: NeededPart, reason?: ForwardReason): ReplicaSource[] {
     const { links, balancer, head, clock } = this.#deps
     const holders = balancer.holding(part)
     return links.all('replica').flatMap((link): ReplicaSource | [] => {
@@ -73,6 +79,8 @@ export class ReplicaSources {
       if (!covers(member.holds ?? 'all', part) || (at.feed !== undefined && at.feed !== feedOf(member)))
         return []
       const sinceMs = head.outages.lastHeldMs(address)
+      const isRecent = clock.nowMs() < sinceMs + routingLimits.completeWaitMaxMs.value
+      if (reason === 'missing_state' && isRecent && hasFullState(link)) return { ...source, state: 'busy' }
       if (isStalled(link, clock)) return { ...source, state: 'silent', sinceMs }
       return { ...source, state: 'behind', ...(isWithin(NEAR_BLOCKS, link, at, clock) && { sinceMs }) }
     })
@@ -107,7 +115,7 @@ export class ReplicaSources {
    * @param avoided streams to use only if no other is due
    */
   choose<S extends Source>(due: readonly S[], avoided: readonly Link[] = []): S | undefined {
-    const needs = { part: 'headers', lane: this.#needs.lane } as const
+    const needs = { ...this.#needs, part: 'headers' } as const
     const pick = (fits: (link: Link) => boolean): Holder | undefined =>
       this.#deps.balancer.pick(needs, (link) => due.some(({ id }) => id === link) && fits(link))
     const holder =

@@ -1,22 +1,44 @@
 /**
  * The routing requirements of a body, derived from its method names: which part of the chain a replica must
- * store, and whether the work is light or heavy.
+ * store, whether the work is light or heavy, and whether it suits a replica without the full state.
  */
 import { type NeededPart, unionOf } from '#ethereum/chain/part.ts'
 import { partReadBy } from '#ethereum/rpc/methods/need.ts'
-import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { hasTrait, type MethodInfo, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 export interface Requirements {
   readonly part: NeededPart
   /** In a `light` body, each call touches at most one block or account. */
   readonly lane: 'light' | 'heavy'
+  /** Set if a replica without the full state and old blocks serves it well. Otherwise complete replicas come first. */
+  readonly suitsOnDemand?: boolean
 }
+
+/** The start of the input of a token's `balanceOf`, and how far into a body it is looked for. */
+const BALANCE_OF = { text: '"0x70a08231', bytesMax: 512 }
 
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
 export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy' }
 
 export function requirementsOf(method: string): Requirements {
-  return { part: partReadBy(method), lane: methodOf(method)?.costClass === 'light' ? 'light' : 'heavy' }
+  const info = methodOf(method)
+  const lane = info?.costClass === 'light' ? 'light' : 'heavy'
+  return { part: partReadBy(method), lane, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
+}
+
+/**
+ * EVM calls read mostly the same keys, and most reads of a block are of a recent one. But a read of one account would
+ * cost a complete replica almost as much as a fetch, and logs, fees and lookups by hash need older blocks.
+ */
+function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean {
+  if (calls !== undefined) return !traits.includes('needsTrie')
+  const readsOneBlock = costClass === 'light' && data !== 'state' && data !== 'all'
+  return readsOneBlock && !traits.includes('lookup') && !traits.includes('readsHead')
+}
+
+/** Returns true if a body starts with a call of `balanceOf`, which reads a different key for each holder. */
+export function readsTokenBalance(body: Uint8Array): boolean {
+  return String.fromCharCode(...body.subarray(0, BALANCE_OF.bytesMax)).includes(BALANCE_OF.text)
 }
 
 /**
@@ -35,5 +57,11 @@ export function partToCheck({
 }
 
 export function mergeRequirements(a: Requirements, b: Requirements): Requirements {
-  return a === b ? a : { part: unionOf(a.part, b.part), lane: a.lane === 'heavy' ? a.lane : b.lane }
+  if (a === b) return a
+  const lane = a.lane === 'heavy' ? a.lane : b.lane
+  return {
+    part: unionOf(a.part, b.part),
+    lane,
+    suitsOnDemand: a.suitsOnDemand === true && b.suitsOnDemand === true,
+  }
 }

@@ -20,7 +20,7 @@ import { feedOf } from './links.ts'
 import { highestKnown, isWithin } from './members.ts'
 import { isPoison, type Source, type View } from './plan.ts'
 import { type ReplicaDeps, type ReplicaResponse, ReplicaSources, type Silence } from './replica-sources.ts'
-import { BLOCK_READS, type Requirements } from './requirements.ts'
+import { BLOCK_READS, readsTokenBalance, type Requirements } from './requirements.ts'
 import {
   answerOf,
   type CallLimits,
@@ -100,7 +100,10 @@ export class Router {
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, options.minBlock, caller.burst)
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
-    const holder = isDirect ? balancer.pick(needs) : undefined
+    const isBalance = balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
+    const holder = isDirect
+      ? balancer.pick(isBalance ? { ...needs, suitsOnDemand: false } : needs)
+      : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')

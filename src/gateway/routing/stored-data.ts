@@ -5,6 +5,7 @@
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Link } from '#cluster/link/client.ts'
+import { lacksState } from '#cluster/link/partial-state.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
@@ -96,7 +97,7 @@ function coverageOf(
     holds,
     // A replica may build its trie, or lose it, long after the handshake.
     keepsTrie: triePermille === undefined ? keepsTrie : triePermille === 1_000,
-    isWhole: status?.hasPartialState !== true || permilleOf('state') === 1_000,
+    isWhole: !lacksState(status ?? {}),
     historyFrom: status?.historyFrom ?? Infinity,
     chainFrom:
       holds === 'state' ? Infinity : (prunedBelow ?? status?.backfilledFrom ?? status?.chainFrom ?? Infinity),

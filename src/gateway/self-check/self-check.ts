@@ -12,7 +12,7 @@ import { isListed, mayBeUnbounded, type MethodLists } from '#gateway/forward/pre
 import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
 import type { Links } from '#gateway/routing/links.ts'
-import { clientOf } from '#gateway/routing/members.ts'
+import { clientOf, fetchesState } from '#gateway/routing/members.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
@@ -32,7 +32,6 @@ import { messageOf } from '#base/lib/fault.ts'
 import { dependsOnHead } from '#ethereum/rpc/compare/calls.ts'
 import { type EndpointLimits, withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 import { workloadOf } from '#ethereum/rpc/node-load/workload.ts'
-import { lacksState } from '#cluster/link/partial-state.ts'
 
 /** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
 const PACES = {
@@ -283,21 +282,17 @@ class SelfCheck {
     }
   }
 
-  /** Draws replicas that have the served head, and one stream of each. */
+  /** Draws replicas that have the served head, and one stream of each. The first is complete, if any is. */
   #pickReplicas(part: NeededPart, suspects: readonly string[]): Link[] {
     const { head, links, prng } = this.#deps
     const streams = head.holders().flatMap((address) => links.get(address) ?? [])
     const able = streams.filter(({ member }) => covers(member.holds ?? 'all', part))
-    return [...Map.groupBy(able, ({ group }) => group).values()]
+    const drawn = [...Map.groupBy(able, ({ group }) => group).values()]
       .map((ofReplica) => prng.pick(ofReplica))
       .map((link) => ({ link, rank: suspects.includes(link.member.name) ? -1 : prng.unit() }))
       .sort((a, b) => a.rank - b.rank)
-      .slice(0, REPLICAS_MAX)
       .map(({ link }) => link)
+    const complete = drawn.filter((link) => !fetchesState(link)).slice(0, 1)
+    return [...new Set([...complete, ...drawn])].slice(0, REPLICAS_MAX)
   }
-}
-
-function fetchesState(replica: Link): boolean {
-  const status = replica.lastStatus()?.status
-  return status?.kind === 'status' && lacksState(status)
 }

@@ -74,6 +74,7 @@ export async function startStubReplica(
     readonly feed?: string
     readonly holds?: 'state' | 'index'
     readonly keepsTrie?: boolean
+    readonly isOnDemand?: boolean
     readonly historyFrom?: number
     readonly chainFrom?: number
     readonly streams?: number
@@ -101,6 +102,7 @@ export async function startStubReplica(
     received: [],
     moves: [],
     phase: 'ready',
+    hasPartialState: options.isOnDemand === true,
     respond: async (body, { head }) => echoHead(body, head),
     block(ms) {
       blockedUntilMs = clock.nowMs() + ms
@@ -125,6 +127,7 @@ export async function startStubReplica(
         name: options.name ?? `replica at ${options.address}`,
         holds: options.holds,
         keepsTrie: options.keepsTrie,
+        isOnDemand: options.isOnDemand,
         streams: options.streams ?? 1,
       },
     },

@@ -31,6 +31,8 @@ export interface Member {
    */
   readonly holds?: Part | undefined
   readonly keepsTrie?: boolean | undefined
+  /** Set if the replica never copies the full state (`--state on-demand`), and so may be removed at any time. */
+  readonly isOnDemand?: boolean | undefined
   /** The identity of its feed (`RecordLog.identity`), which changes if the feed is deleted and created again. */
   readonly feed?: string | undefined
   /** Set by the master of a dev node, whose state can change without a block. Replicas do not see such changes. */
@@ -47,6 +49,7 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   if (member.isDevNode) options.push(['client', 'development'])
   if (member.holds !== undefined) options.push(['holds', member.holds])
   if (member.keepsTrie) options.push(['trie', 'true'])
+  if (member.isOnDemand) options.push(['state', 'on-demand'])
   if (member.feed !== undefined) options.push(['feed', member.feed])
   const chainId = BigInt(member.chainId)
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
@@ -79,13 +82,14 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-function parseOptions({ holds: value, trie, feed, client }: Readonly<Record<string, string>>) {
+function parseOptions({ holds: value, trie, state, feed, client }: Readonly<Record<string, string>>) {
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
   return {
     ...(client === 'development' && { isDevNode: true }),
     ...(holds && { holds }),
     ...(feed !== undefined && { feed }),
+    ...(state === 'on-demand' && { isOnDemand: true }),
     ...(trie !== undefined && { keepsTrie: true }),
   }
 }

@@ -282,11 +282,14 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
 
 /**
  * Returns true if moving to `next` would leave a part of the chain without a replica. Replicas with `--serve
- * state` and `--serve index` cannot substitute for each other.
+ * state` and `--serve index` cannot substitute for each other, nor can an on-demand replica for a complete one.
  */
 function losesPart(view: ServedHead, next: DecidedHead): boolean {
   const served = servedHead(view)
-  return served !== undefined && !covers(partOf(holdersOf(view, next)), partOf(holdersOf(view, served)))
+  if (served === undefined) return false
+  const [before, after] = [holdersOf(view, served), holdersOf(view, next)]
+  const hasState = (entries: readonly Entry[]): boolean => entries.some(([, one]) => one.hasFullState)
+  return !covers(partOf(after), partOf(before)) || (hasState(before) && !hasState(after))
 }
 
 /** Reports a stall when a later head has been waiting for longer than members need to agree. */

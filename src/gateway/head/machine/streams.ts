@@ -28,6 +28,7 @@ export interface Status {
   readonly role: Role
   /** The part of the chain that it stores. Undefined means all of it. */
   readonly holds?: Part | undefined
+  readonly hasFullState?: boolean | undefined
   /** Every head decided before this feed position is applied. */
   readonly applied: number
   readonly head: DecidedHead
@@ -48,7 +49,7 @@ export interface Status {
   readonly nowMs: number
 }
 
-export interface Stream extends Pick<Status, 'isAheadOfFeed' | 'rollbacks'> {
+export interface Stream extends Pick<Status, 'hasFullState' | 'isAheadOfFeed' | 'rollbacks'> {
   readonly group: string
   readonly role: Role
   readonly holds: Part
@@ -90,6 +91,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
     group,
     role,
     holds: status.holds ?? 'all',
+    hasFullState: status.hasFullState,
     applied,
     head,
     votesUntilMs: isVoter && !isAheadOfFeed ? nowMs + VOTE_KEPT_MS : 0,

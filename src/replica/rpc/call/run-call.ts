@@ -150,7 +150,8 @@ export function* runCallInSteps(
       // No node has such a method, but another replica may have older blocks or state, or a removed branch.
       const { reason } = error.fallback
       const mayRefer =
-        reason === 'old_block' || reason === 'old_state' || hasTrait(call.method, 'revertsReorgs')
+        ['old_block', 'old_state', 'missing_state'].includes(reason ?? '') ||
+        hasTrait(call.method, 'revertsReorgs')
       const isOwn = methodOf(call.method)?.forwarded === false && !mayRefer
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback

@@ -1,0 +1,149 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { errorText } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
+import { requirementsOf } from './requirements.ts'
+
+const ADDRESS = `0x${'1'.repeat(40)}`
+const callOf = (data: string) => rpc('eth_call', [{ to: ADDRESS, data }, 'latest'])
+const QUOTE = callOf('0xc6a5026a')
+const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
+
+/** Opens a gateway with one complete replica, and three on-demand replicas that started at block 100. */
+async function open(respond: StubHandler = () => ({ result: 'complete' })) {
+  const young = {
+    isOnDemand: true,
+    chainFrom: 100,
+    historyFrom: 100,
+    respond: () => ({ result: 'on-demand' }),
+  }
+  const stage = await openHarness({
+    replicas: [{ respond }, young, young, young],
+    masters: [() => ({ result: 'node' })],
+  })
+  const [complete, ...others] = stage.replicas as [StubReplica, ...StubReplica[]]
+  const servers = async (body: unknown): Promise<string[]> => {
+    const results = new Set<string>()
+    for (let i = 0; i < 8; i++) results.add([(await stage.post(body)).json].flat()[0].result)
+    return [...results].toSorted()
+  }
+  return Object.assign(stage, { complete, others, servers })
+}
+
+function passOn(replica: StubReplica, reason: 'missing_state' | 'unknown_block'): void {
+  replica.respond = async (body, { head }) => {
+    const error =
+      reason === 'missing_state' ? retryError('not_synced') : { code: -32000, message: 'unknown cursor' }
+    const otherwise = errorText(JSON.stringify(JSON.parse(fromUtf8(body)).id), error)
+    return {
+      batch: false,
+      items: [{ kind: 'forward', reason, blocks: [head.head], otherwise }],
+      block: head.head,
+    }
+  }
+}
+
+test('of the methods that read state or search blocks, only EVM calls suit an on-demand replica', () => {
+  const suited = Object.entries(METHODS).flatMap(([name, { data, costClass }]) =>
+    (costClass !== 'light' || data === 'state' || data === 'all') && requirementsOf(name).suitsOnDemand
+      ? name
+      : [],
+  )
+  assert.deepEqual(suited, [
+    'eth_call',
+    'eth_estimateGas',
+    'eth_createAccessList',
+    'eth_callMany',
+    'debug_traceCall',
+    'trace_call',
+    'trace_callMany',
+  ])
+})
+
+test('on-demand replicas share calls and blocks, and get the other reads once the complete replica is gone', async () => {
+  await using stage = await open()
+  const shared = [QUOTE, [QUOTE, rpc('net_version', [], 2)], rpc('eth_getBlockByNumber', ['latest', false])]
+  const others = [
+    BALANCE,
+    callOf(`0x70a08231${'0'.repeat(64)}`),
+    [QUOTE, { ...BALANCE, id: 2 }],
+    rpc('eth_getLogs', [{}]),
+    rpc('eth_getTransactionReceipt', [headAt(1).head.hash]),
+    rpc('debug_traceBlockByNumber', ['latest']),
+  ]
+  // The search for `balanceOf` ends within a character.
+  shared.push({ ...QUOTE, id: 'é'.repeat(300) }, { ...QUOTE, id: `x${'é'.repeat(300)}` })
+  for (const body of shared) assert.deepEqual(await stage.servers(body), ['complete', 'on-demand'])
+  for (const body of others) assert.deepEqual(await stage.servers(body), ['complete'], JSON.stringify(body))
+  await stage.complete.port.close()
+  await stage.clock.advance(50)
+  for (const body of others) assert.deepEqual(await stage.servers(body), ['on-demand'])
+})
+
+test('a replica gets its share of all reads as soon as it has copied the state', async () => {
+  await using stage = await open()
+  Object.assign(stage.others[0] ?? {}, { syncProgress: [{ what: 'state', permille: 1_000, secondsLeft: 0 }] })
+  await stage.clock.advance(600)
+  assert.deepEqual(await stage.servers(BALANCE), ['complete', 'on-demand'])
+})
+
+test('on-demand replicas take the reads for which the complete replica is saturated', async () => {
+  const stage = await open(() => stage.clock.sleep(10).then(() => ({ result: 'complete' })))
+  await using _ = stage
+  const responses = Promise.all(Array.from({ length: 100 }, () => stage.begin(BALANCE)))
+  await stage.clock.advance(50)
+  const count = (await responses).filter(({ json }) => json.result === 'complete').length
+  assert.ok(count > 64 && count < 80, `${count} went to the complete replica`)
+})
+
+for (const [name, disturb] of Object.entries<(stage: Awaited<ReturnType<typeof open>>) => Promise<void>>({
+  idle: async () => {},
+  async 'a block behind'({ complete, others, clock, gateway }) {
+    for (const replica of others) replica.apply(headAt(6))
+    await clock.advance(1_700)
+    assert.equal(gateway.status().head?.number, 106)
+    clock.after(1_000, () => complete.apply(headAt(6)))
+  },
+  async silent({ complete, clock }) {
+    void complete.block(3_000)
+    await clock.advance(1_500)
+  },
+}))
+  test(`missing state is read from a complete replica that is ${name}, and not from the node`, async () => {
+    await using stage = await open()
+    for (const replica of stage.others) passOn(replica, 'missing_state')
+    await disturb(stage)
+    assert.deepEqual(await stage.servers(QUOTE), ['complete'])
+  })
+
+test('missing state is read from the node once the complete replica has been silent for a few seconds', async () => {
+  await using stage = await open()
+  for (const replica of stage.others) passOn(replica, 'missing_state')
+  void stage.complete.block(60_000)
+  await stage.clock.advance(1_500)
+  assert.deepEqual(await stage.servers(QUOTE), ['node'])
+})
+
+test('the head waits a moment for the complete replica, although most replicas have the next one', async () => {
+  await using stage = await open()
+  for (const replica of stage.others) replica.apply(headAt(6))
+  await stage.clock.advance(500)
+  assert.equal(stage.gateway.status().head?.number, 105)
+  stage.complete.apply(headAt(6))
+  await stage.clock.advance(10)
+  assert.equal(stage.gateway.status().head?.number, 106)
+})
+
+test('an unknown cursor is rejected at once after an on-demand replica was killed', async () => {
+  await using stage = await open()
+  for (const replica of stage.replicas) passOn(replica, 'unknown_block')
+  await stage.others[0]?.port.close()
+  await stage.clock.advance(50)
+  const { json, ms } = await stage.post(rpc('drover_getLogs', [{}, 'removed']))
+  assert.deepEqual([json.error.message, ms < 100], ['unknown cursor', true])
+})
