@@ -31,6 +31,7 @@ import {
   restoreCommitments,
   stepDown,
   transferTo,
+  unrecordedTransfer,
   withdraw,
 } from '#gateway/head/leases/authority.ts'
 import { durableIdOf, type Peer, type TermPromise, type Withdrawal } from '#gateway/head/leases/messages.ts'
@@ -247,7 +248,8 @@ function addDepartures({ gateways }: Model, i: number, add: Add): void {
         endTerm(gateway, model.now)
         acceptTransfer(gateway.candidate, record, model.now)
         save(gateway)
-        model.messages.push({ kind: 'transfer', from: i, to, record })
+        for (const each of gateways.keys())
+          if (each !== i) model.messages.push({ kind: 'transfer', from: i, to: each, record })
       })
   }
 }
@@ -308,6 +310,12 @@ function addStoreActions({ stored, gateways }: Model, i: number, add: Add): void
   }
   afterRead('reads', () => {})
   if (isHolder) return
+  const transfer = unrecordedTransfer(candidate, stored)
+  if (transfer)
+    afterRead('records a transfer', (model, gateway) => {
+      write(model, { record: transfer })
+      gateway.awaited = undefined // the result changes nothing for the writer
+    })
   const everyone = gateways.map((gateway) => gateway.candidate.self)
   for (const voters of [[candidate.self], everyone])
     afterRead(`claims a term with ${voters.length} voters`, (model, gateway) => {

@@ -57,6 +57,10 @@ export const SEARCHES: readonly (readonly [name: string, search: Search])[] = [
   ['a voter restarts', ofAuthority({ restarts: 1, heartbeats: 2, writes: 1 })],
   ['a voter withdraws and returns', ofAuthority({ restarts: 1, departures: 1, writes: 1, ticks: 2 })],
   ['a coordinator transfers its term and withdraws', ofAuthority({ departures: 2, writes: 1, ticks: 2 })],
+  [
+    'the sender records a transfer to a gateway that is not a voter',
+    ofAuthority({ voters: 1, departures: 1, writes: 2, ticks: 2 }),
+  ],
   ['head switch, reopening, head switch', ofHeadSwitch({ heads: 2, reopenings: 1, requests: 0 })],
   ['only zero-length leases', ofHeadSwitch({ zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 })],
   ['one gateway with zero-length leases', ofHeadSwitch({ zeroLease: [1], reopenings: 1 })],

@@ -226,10 +226,10 @@ async function setupWithoutStoredVoter() {
   await run(3)
   assert.ok(second.group?.hasAuthority())
   assert.equal((await stored()).record?.voters.length, 1)
-  const restartWithStore = async (): Promise<void> => {
+  const restartWithStore = async (gateways = harness.gateways): Promise<void> => {
     await run(5)
     harness.store.partitioned.clear()
-    for (const { process } of harness.gateways) process.start()
+    for (const { process } of gateways) process.start()
     await run(10)
   }
   return { ...group, restartWithStore }
@@ -248,15 +248,27 @@ for (const how of ['a transfer', 'a restart'] as const)
     assert.ok(harness.gateways.every(isAtTip))
   })
 
-test('a forced switch revives a group that has lost a transfer after its stored voters withdrew', async () => {
-  const { harness, second, third, run, done, isAtTip, restartWithStore } = await setupWithoutStoredVoter()
-  third.process.start()
-  await run(3)
+for (const returning of ['all gateways', 'the sender'])
+  test(`a group that has lost a transfer after its stored voters withdrew resumes with ${returning}`, async () => {
+    const { harness, second, third, run, isAtTip, restartWithStore } = await setupWithoutStoredVoter()
+    third.process.start()
+    await run(3)
+    second.process.stop()
+    third.process.kill('is killed')
+    const gateways = returning === 'the sender' ? [second] : harness.gateways
+    await restartWithStore(gateways)
+    assert.ok(gateways.every(isAtTip))
+  })
+
+test('a group resumes if the control store fails while a coordinator that it does not list resigns', async () => {
+  const { harness, second, pass, isAtTip, restartWithStore, stored } = await setupWithoutStoredVoter()
+  harness.store.rejectsWrites = true
+  harness.store.partitioned.clear()
   second.process.stop()
-  third.process.kill('is killed')
+  await pass(5 * LEASE_MS)
+  assert.match((await stored()).record?.holder?.id ?? '', /^gateway1/)
+  harness.store.rejectsWrites = false
   await restartWithStore()
-  await done(harness.requestFeedSwitch({ isForced: true }))
-  await run(10)
   assert.ok(harness.gateways.every(isAtTip))
 })
 

@@ -23,6 +23,8 @@ export class SimStore {
   /** Until this time the store has no leader, and holds all requests. */
   electsUntilMs = 0
   isCompacted = true
+  /** True while reads succeed and writes fail. */
+  rejectsWrites = false
   readonly #items = new Map<string, Item>()
   readonly #world: World
   readonly #random: Prng
@@ -48,17 +50,19 @@ export class SimStore {
           items: [...items.values()].filter(({ key }) => key.startsWith(prefix)),
         })),
       write: (puts, guards = []) =>
-        this.#call(incarnation, () => {
-          if (guards.some(({ key, revision }) => (items.get(key)?.revision ?? 0) !== revision))
-            return { kind: 'conflict' }
-          const revision = ++this.#revision
-          for (const { key, value } of puts) {
-            if (this.#world.isVerbose) this.#world.trace.line(incarnation.name, `writes ${key} ${value}`)
-            if (value === null) items.delete(key)
-            else items.set(key, { key, value, revision })
-          }
-          return { kind: 'done', revision }
-        }),
+        this.rejectsWrites
+          ? Promise.reject(new Fault('control/unavailable', 'the simulated control store rejects writes'))
+          : this.#call(incarnation, () => {
+              if (guards.some(({ key, revision }) => (items.get(key)?.revision ?? 0) !== revision))
+                return { kind: 'conflict' }
+              const revision = ++this.#revision
+              for (const { key, value } of puts) {
+                if (this.#world.isVerbose) this.#world.trace.line(incarnation.name, `writes ${key} ${value}`)
+                if (value === null) items.delete(key)
+                else items.set(key, { key, value, revision })
+              }
+              return { kind: 'done', revision }
+            }),
     }
   }
 

@@ -26,20 +26,26 @@ export function diskDeps(dir: string) {
   return { disk: createDisk(dir), checksum, clock: createVirtualClock(), random: createPrng(1), log: silent }
 }
 
-const HARD_STATE: Required<HardState> = {
+const HARD_STATE: Required<Omit<HardState, 'transferred'>> = {
   term: 1,
   claim: { term: 2, revision: 3 },
   withdrawn: PEER.id,
   peers: [PEER],
   lead: TRANSFER,
 }
-const hardState = files('hardState', {
-  rows: ['gateway `hard-state`, `withdrawal`'],
-  write: async (dir) => (await openHardState('store', diskDeps(dir))).save?.(HARD_STATE),
-  async check(dir) {
-    const { restored, incarnation } = await openHardState('store', diskDeps(dir))
-    assertSame([restored, incarnation.split('.')[1]], [HARD_STATE, '2'])
-  },
+const hardStateSample = (name: string, state: HardState) =>
+  files(name, {
+    rows: ['gateway `hard-state`, `withdrawal`'],
+    write: async (dir) => (await openHardState('store', diskDeps(dir))).save?.(state),
+    async check(dir) {
+      const { restored, incarnation } = await openHardState('store', diskDeps(dir))
+      assertSame([restored, incarnation.split('.')[1]], [state, '2'])
+    },
+  })
+const hardState = hardStateSample('hardState', HARD_STATE)
+const hardStateAfterTransfer = hardStateSample('hardStateAfterTransfer', {
+  ...HARD_STATE,
+  transferred: { term: 1.5, holder: PEER, voters: [PEER] },
 })
 
 const servedHead = files('servedHead', {
@@ -136,6 +142,16 @@ export const FILE_FORMATS: Format[] = [
   {
     name: 'file',
     version: constantOf('base/io/storage/checked-file.ts', 'DEFAULT_FORMAT'),
-    samples: [hardState, servedHead, gossipCache, controlCache, accepted, identity, lock, hold],
+    samples: [
+      hardState,
+      hardStateAfterTransfer,
+      servedHead,
+      gossipCache,
+      controlCache,
+      accepted,
+      identity,
+      lock,
+      hold,
+    ],
   },
 ]

@@ -1,6 +1,6 @@
 /**
  * What a gateway keeps on disk, like Raft's hard state, so that its next incarnation can take its place without the
- * control store (rules A7 to A9 in `head/leases/README.md`).
+ * control store (rules A7 to A10 in `head/leases/README.md`).
  *
  * A stale state is dangerous, so a file that cannot be updated is erased, and a damaged one is ignored. A withdrawal is
  * dangerous to forget, so a second file has a copy of it.
@@ -55,6 +55,7 @@ const fileShape = v.pipe(
       term: termShape,
       claim: v.optional(v.object({ term: termShape, revision: integer() })),
       withdrawn: v.optional(v.string()),
+      transferred: v.optional(v.object({ term: termShape, holder: peerShape, voters: v.array(peerShape) })),
       peers: v.array(peerShape),
       lead: v.optional(transferShape),
     }),

@@ -33,6 +33,7 @@ import {
   restoreCommitments,
   stepDown,
   transferTo,
+  unrecordedTransfer,
   withdraw,
 } from '#gateway/head/leases/authority.ts'
 import { GATEWAYS_MAX, isRecorded, UNKNOWN_MEMBER } from '#gateway/head/leases/coordinator.ts'
@@ -452,6 +453,9 @@ export class LeaderElection {
     const ignoredMs = nowMs - this.#seen.sinceMs
     if (ignoredMs < graceMs) return
     if (authorityEndMs(this.#candidate, old, nowMs) < Infinity) return this.#claim(stored, old)
+    // The stored voters may all have withdrawn, and the role may have been lost in a transfer or a resignation.
+    const transfer = unrecordedTransfer(this.#candidate, old)
+    if (transfer) return void (await stored.writeRecord({ ...old, ...transfer, votersStep: 0 }))
     this.areVotersGone = ignoredMs >= takeoverMs && !route.isReached()
     if (this.areVotersGone && stored.order?.isForced === true)
       await this.#claim(stored, { ...old, voters: [] })

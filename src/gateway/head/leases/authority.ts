@@ -1,5 +1,5 @@
 /**
- * State machines for the coordinator's authority (rules A1 to A9 in README.md), after the primary's leases in
+ * State machines for the coordinator's authority (rules A1 to A10 in README.md), after the primary's leases in
  * PacificA (Lin et al., 2008). The coordinator has authority while every voter has promised not to start a term. Only
  * a voter whose promise has expired may start one. All times are readings of this gateway's monotonic clock.
  *
@@ -126,21 +126,24 @@ export interface Candidate {
   liveCoordinator: string | undefined
   /** The last incarnation of this gateway that has withdrawn. No term starts in its place, or in that of an earlier one. */
   withdrawn: string | undefined
+  /** The newest transfer that this gateway has sent or received, until the head record shows it. */
+  transferred: Election | undefined
 }
 
 /** What binds the later incarnations of a gateway. It is on disk before a claim, a withdrawal or a transfer is sent. */
-export interface Commitments extends Partial<Pick<Candidate, 'claim' | 'withdrawn'>> {
+export interface Commitments extends Partial<Pick<Candidate, 'claim' | 'withdrawn' | 'transferred'>> {
   readonly term: number
 }
 
 /** Returns the part of a candidate's state that must survive a restart. */
-export function commitmentsOf({ known, claim, withdrawn }: Candidate): Commitments {
-  return { term: known.term, claim, withdrawn }
+export function commitmentsOf({ known, claim, withdrawn, transferred }: Candidate): Commitments {
+  return { term: known.term, claim, withdrawn, transferred }
 }
 
 /** Binds a gateway that has just started to the commitments of its previous incarnation (A7). */
-export function restoreCommitments(candidate: Candidate, { term, claim, withdrawn }: Commitments): void {
-  Object.assign(candidate, { known: { ...candidate.known, term }, claim, withdrawn })
+export function restoreCommitments(candidate: Candidate, saved: Commitments): void {
+  const { term, claim, withdrawn, transferred } = saved
+  Object.assign(candidate, { known: { ...candidate.known, term }, claim, withdrawn, transferred })
 }
 
 /**
@@ -158,6 +161,7 @@ export function createCandidate(self: Peer, promiseMsMax: number, nowMs: number)
     contemporaries: [],
     liveCoordinator: undefined,
     withdrawn: undefined,
+    transferred: undefined,
   }
 }
 
@@ -185,12 +189,27 @@ export function withdraw(candidate: Candidate, term: number): Withdrawal | undef
 }
 
 /** Learns of a transfer, and returns true if this gateway is to coordinate the new term (A9). */
-export function acceptTransfer(candidate: Candidate, { term, holder }: Election, nowMs: number): boolean {
+export function acceptTransfer(
+  candidate: Candidate,
+  { term, holder, voters }: Election,
+  nowMs: number,
+): boolean {
   if (term === candidate.known.term || Number.isInteger(term) || !maySupport(candidate, term)) return false
   learnTerm(candidate, term, nowMs)
+  candidate.transferred = { term, holder, voters }
   if (holder?.id !== candidate.self.id) return false
   candidate.withdrawn = undefined // some gateway must remain that may start a term
   return true
+}
+
+/** Returns the transfer that this gateway may write over the observed record, in place of its recipient (A10). */
+export function unrecordedTransfer(
+  { transferred }: Candidate,
+  { term, holder }: Election,
+): Election | undefined {
+  return holder && transferred && transferred.term > term && descendsFrom(transferred.term, term)
+    ? transferred
+    : undefined
 }
 
 /** Notes that this gateway has stopped coordinating, so that it does not underestimate its own authority later. */
@@ -207,6 +226,7 @@ export function observeElection(
   // At another revision the write can no longer take effect. If it has, the record shows a later term.
   if (candidate.claim?.revision !== revision) candidate.claim = undefined
   if (includes(voters, candidate.self.id)) candidate.contemporaries = voters
+  if (term >= (candidate.transferred?.term ?? Infinity)) candidate.transferred = undefined
   learnTerm(candidate, term, nowMs)
 }
 
