@@ -13,6 +13,7 @@ const WEIGHTS = Object.entries({
   control: 2,
   'head-switch-gateways': 2,
   'head-switch-restarts': 2,
+  'head-switch-replacements': 1,
   'head-switch-machines': 1,
   'head-switch-authority': 1,
 })

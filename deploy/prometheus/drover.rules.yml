@@ -159,7 +159,7 @@ groups:
           description: |-
             {{- if eq $labels.code "gateway/feed-missing" }}Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control.{{ end }}
             {{- if eq $labels.code "gateway/no-lease" }}Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded.{{ end }}
-            {{- if eq $labels.code "gateway/voters-gone" }}Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force.{{ end }}
+            {{- if eq $labels.code "gateway/voters-gone" }}Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force, or wait for --voter-timeout if it is set.{{ end }}
           runbook: docs/operations/runbooks.md#drovergatewaygroupdown
       - alert: DroverDiskFull
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1

@@ -40,6 +40,7 @@ const GROUP_SETTINGS = {
   group: 'main',
   consistency: 'strict',
   failoverMode: 'safe',
+  voterTimeoutMs: undefined,
   leaseDurationMs: 400,
   failoverMs: 0,
 }

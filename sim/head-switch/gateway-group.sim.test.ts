@@ -8,7 +8,7 @@ import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
-import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
+import { LEASE_MS, GroupHarness, type HarnessGateway, VOTER_TIMEOUT_MS } from './harness.ts'
 import { switchesOf } from '#gateway/head/leases/messages.ts'
 
 const drive = createDriver()
@@ -271,6 +271,99 @@ test('a group resumes if the control store fails while a coordinator that it doe
   await restartWithStore()
   assert.ok(harness.gateways.every(isAtTip))
 })
+
+const WITH_TIMEOUT = { voterTimeoutMs: VOTER_TIMEOUT_MS }
+const TIMEOUT_LEASES = VOTER_TIMEOUT_MS / LEASE_MS
+/** In lease durations: the time to raise a doubt, and to wait out the old leases. */
+const TAKEOVER_LEASES = 3
+
+test('gateways that have replaced all others do not take over by default', async () => {
+  const { harness, third, run, done } = await setup()
+  for (const gateway of harness.gateways) harness.replace(gateway, {})
+  await run(3 * TIMEOUT_LEASES)
+  assert.deepEqual([harness.coordinator(), await done(harness.request(third))], [undefined, undefined])
+})
+
+type Interruption = (harness: GroupHarness, gateway: HarnessGateway, isOver: boolean) => unknown
+for (const [after, interrupt] of Object.entries<Interruption | undefined>({
+  'they start': undefined,
+  'an outage of the control store': ({ store }, { process }, isOver) =>
+    store.partitioned[isOver ? 'delete' : 'add'](process.name),
+  'a pause': (_, { process }, isOver) => process[isOver ? 'resume' : 'pause'](),
+  'a restart': (_, { process }, isOver) => process[isOver ? 'start' : 'kill']('is killed'),
+}))
+  test(`one of the gateways that have replaced all others takes over a whole --voter-timeout after ${after}`, async () => {
+    const { world, harness, run, pass, isAtTip, stored } = await setup()
+    for (const gateway of harness.gateways) harness.replace(gateway, WITH_TIMEOUT)
+    for (const isOver of interrupt ? [false, true] : []) {
+      await pass(VOTER_TIMEOUT_MS / 2)
+      for (const gateway of harness.gateways) interrupt?.(harness, gateway, isOver)
+    }
+    await pass(VOTER_TIMEOUT_MS - 1)
+    assert.equal((await stored()).record?.term, 1)
+    assert.match(harness.gateways[0]?.group?.status().noLeaseReason ?? '', /takes over after --voter-timeout/)
+    await run(TAKEOVER_LEASES)
+    assert.ok(harness.gateways.every(isAtTip))
+    assert.deepEqual([(await stored()).record?.term, harness.counts.forcedTakeovers], [2, 1])
+    assert.match(world.trace.lines().join(), /took over the gateway group without its voters/)
+  })
+
+test('--voter-timeout serves nothing below the recorded head, even if the feed has lost it', async () => {
+  const { harness, third, feeds, run, pass, isAtTip, stored } = await setup({ failoverMs: 0 })
+  const { head } = feeds[0]
+  await run(6)
+  await pass(2 * LEASE_MS)
+  const floor = (await stored()).record?.floor
+  assert.ok(floor && floor.head.number > head.head.number)
+  feeds[0].head = head
+  for (const gateway of harness.gateways) harness.replace(gateway, WITH_TIMEOUT)
+  await pass(2 * VOTER_TIMEOUT_MS)
+  assert.deepEqual([harness.counts.forcedTakeovers, third.group?.served()?.head], [1, floor.head])
+  await run(3)
+  assert.ok(harness.gateways.every(isAtTip))
+})
+
+/** Leaves the coordinator as the only voter, and prepares `join` to start new gateways with `--voter-timeout`. */
+async function setupWithLoneVoter() {
+  const group = await setup()
+  const { harness, second, third, run } = group
+  for (const { process } of [second, third]) process.stop()
+  await run(3)
+  const join = (): void => [second, third].forEach((gateway) => harness.replace(gateway, WITH_TIMEOUT))
+  return { ...group, join }
+}
+
+for (const way of ['the control store', 'the network'])
+  test(`--voter-timeout does not run while the coordinator responds through ${way}`, async () => {
+    const { harness, coordinator, run, pass, isolate, join } = await setupWithLoneVoter()
+    const { name } = coordinator.process
+    isolate(coordinator)
+    join()
+    await run(3)
+    if (way === 'the network') harness.network.healAll()
+    else harness.store.partitioned.delete(name)
+    await run(2 * TIMEOUT_LEASES)
+    isolate(coordinator)
+    await pass(VOTER_TIMEOUT_MS - 3 * LEASE_MS)
+    assert.equal(harness.counts.forcedTakeovers, 0)
+  })
+
+for (const fault of ['cut off', 'paused'])
+  test(`a coordinator that was ${fault} for longer than --voter-timeout follows its successor when it returns`, async () => {
+    const { harness, coordinator, run, pass, isolate, join, isAtTip, stored } = await setupWithLoneVoter()
+    if (fault === 'paused') coordinator.process.pause()
+    else isolate(coordinator)
+    join()
+    await pass(VOTER_TIMEOUT_MS + TAKEOVER_LEASES * LEASE_MS) // no blocks, because P3 is waived meanwhile
+    coordinator.process.resume()
+    harness.network.healAll()
+    harness.store.partitioned.clear()
+    await pass(LEASE_MS)
+    assert.equal(coordinator.group?.hasAuthority(), false)
+    await run(3)
+    assert.ok(harness.gateways.every(isAtTip))
+    assert.deepEqual([(await stored()).record?.term, harness.counts.forcedTakeovers], [2, 1])
+  })
 
 test('a wall clock jump invalidates the read lease', async () => {
   const { second } = await setup()

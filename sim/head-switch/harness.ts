@@ -14,7 +14,7 @@ import { GatewayGroup } from '#gateway/group/gateway-group.ts'
 import { DurableHead } from '#gateway/head/durable-head.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
-import type { GroupSettings } from '#gateway/group/options.ts'
+import { gatewayGroupOptions, type GroupSettings, LEASE_DURATION_MS } from '#gateway/group/options.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { aborted } from '#base/lib/abort.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
@@ -29,6 +29,8 @@ import { SimStore } from './store.ts'
 import type { Node } from '#gateway/head/machine/follow-node.ts'
 
 export const LEASE_MS = 200
+/** The minimum of `--voter-timeout`, shortened like the other timers. */
+export const VOTER_TIMEOUT_MS = (gatewayGroupOptions.voterTimeoutMs.min / LEASE_DURATION_MS) * LEASE_MS
 const STATUS_MS = 250
 
 export interface HarnessGateway {
@@ -64,7 +66,7 @@ export class GroupHarness {
   readonly chain: SimChain
   readonly feeds: SimFeed[] = []
   readonly gateways: readonly HarnessGateway[]
-  readonly counts = { responses: 0, rejections: 0, headSwitches: 0, feedSwitches: 0 }
+  readonly counts = { responses: 0, rejections: 0, headSwitches: 0, feedSwitches: 0, forcedTakeovers: 0 }
   /** The latest head that any gateway has served under a read lease. */
   lastServed: GroupHead | undefined
   /** The masters' reports. Without any, the head never follows a node. */
@@ -147,6 +149,15 @@ export class GroupHarness {
     return promise
   }
 
+  /** Kills a gateway, and starts one with another name, another address and an empty disk in its place. */
+  replace(gateway: HarnessGateway, settings: Partial<GroupSettings>): void {
+    const n = this.gateways.indexOf(gateway) + 1
+    gateway.process.kill('is replaced')
+    gateway.settings = { ...gateway.settings, id: `new${n}`, listen: `127.0.0.1:${10 + n}`, ...settings }
+    gateway.disk = createSimDisk(this.#world.random.child(`new disk${n}`))
+    gateway.process.start()
+  }
+
   coordinator(): HarnessGateway | undefined {
     return this.gateways.find(({ group }) => group?.hasAuthority())
   }
@@ -167,7 +178,8 @@ export class GroupHarness {
 
   async #run(gateway: HarnessGateway, listen: string, incarnation: Incarnation): Promise<void> {
     const scope = openScope(incarnation.name)
-    const metrics = createGatewayMetrics(noopMeter)
+    const forcedTakeovers = { add: () => void this.counts.forcedTakeovers++ }
+    const metrics = { ...createGatewayMetrics(noopMeter), forcedTakeovers }
     const times = { leaseDurationMs: this.#leaseMs, failoverMs: this.#leaseMs }
     const { random, log, clock } = incarnation
     const disk = gateway.disk?.open(incarnation)
@@ -181,6 +193,7 @@ export class GroupHarness {
         listen,
         consistency: 'strict',
         failoverMode: 'safe',
+        voterTimeoutMs: undefined,
         secret: undefined,
         ...times,
         ...gateway.settings,
@@ -239,7 +252,7 @@ export class GroupHarness {
   #transportOf(incarnation: Incarnation): Transport {
     const transport = createTransport(incarnation, this.network)
     const refuses = (address: string): boolean =>
-      this.gateways[Number(address.split(':')[1]) - 1]?.refuses.has(incarnation.name) === true
+      this.gateways[(Number(address.split(':')[1]) % 10) - 1]?.refuses.has(incarnation.name) === true
     return {
       ...transport,
       async connect(address, options) {

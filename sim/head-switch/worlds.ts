@@ -6,7 +6,7 @@ import type { Prng } from '#base/lib/prng.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
 import { walkAuthority, walkHeadSwitch } from './explore.ts'
-import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
+import { LEASE_MS, GroupHarness, type HarnessGateway, VOTER_TIMEOUT_MS } from './harness.ts'
 
 const FAULTS_MS = 4 * LEASE_MS
 const RECOVERY_MS_MAX = 40 * LEASE_MS
@@ -17,13 +17,18 @@ export const HEAD_SWITCH_WORLDS = {
   authority: async (world: World) => walkAuthority(world),
   gateways: (world: World, drive: Driver) => runGateways(world, drive, 'any'),
   restarts: (world: World, drive: Driver) => runGateways(world, drive, 'restarts'),
+  replacements: (world: World, drive: Driver) => runGateways(world, drive, 'replacements'),
 }
 
-/** With `restarts`, most faults stop or kill a gateway, and each gateway loses the control store for most of the run. */
+/**
+ * With `restarts`, most faults stop or kill a gateway, and each gateway loses the control store for most of the run.
+ * With `replacements`, all gateways are replaced under new names, and some of the new ones have `--voter-timeout`. The
+ * old ones are dead, so P3 must hold.
+ */
 async function runGateways(
   world: World,
   drive: Driver,
-  mix: 'any' | 'restarts',
+  mix: 'any' | 'restarts' | 'replacements',
 ): Promise<Readonly<Record<string, number>>> {
   const { random, scheduler } = world
   const harness = new GroupHarness(world, { gateways: random.pick([2, 3, 3, 4]) })
@@ -44,7 +49,7 @@ async function runGateways(
   every(random.pick([50, 120]), () => harness.produceBlock())
   every(REQUEST_INTERVAL_MS, () => harness.request(random.pick(harness.gateways)))
   const faultsMs = mix === 'any' ? FAULTS_MS : 5 * FAULTS_MS
-  for (const { process } of mix === 'any' ? [] : harness.gateways) {
+  for (const { process } of mix === 'restarts' ? harness.gateways : []) {
     const { partitioned } = harness.store
     scheduler.after(LEASE_MS * (1 + random.unit()), undefined, () => partitioned.add(process.name))
     scheduler.after(faultsMs * (0.4 + random.unit()), undefined, () => partitioned.delete(process.name))
@@ -55,12 +60,24 @@ async function runGateways(
    * Each gateway must eventually serve a block above this number, the chain's head when the last fault ended.
    */
   let healedAt = Infinity
+  const heal = (): void => {
+    if (--left === 0) healedAt = harness.chain.headAt(0).head.number
+  }
+  for (const [i, gateway] of mix === 'replacements' ? harness.gateways.entries() : []) {
+    const voterTimeoutMs =
+      i === 0 ? VOTER_TIMEOUT_MS : random.pick([undefined, VOTER_TIMEOUT_MS, 2 * VOTER_TIMEOUT_MS])
+    left++
+    scheduler.after(FAULTS_MS + random.pick([0, 0, LEASE_MS]) * random.unit(), undefined, () => {
+      harness.replace(gateway, { voterTimeoutMs })
+      heal()
+    })
+  }
   for (let i = 0; i < faults; i++)
     scheduler.after(random.unit() * faultsMs, undefined, () => {
       const end = injectFault(harness, world, mix === 'restarts' && random.chance(0.7) ? /^(kill|stop)/ : /./)
       scheduler.after(random.pick([0.3, 1.5, 3]) * LEASE_MS * random.unit(), undefined, () => {
         end()
-        if (--left === 0) healedAt = harness.chain.headAt(0).head.number
+        heal()
       })
     })
   const behind = new Set(harness.gateways)

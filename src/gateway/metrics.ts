@@ -115,6 +115,10 @@ export function createGatewayMetrics(meter: Meter) {
       'drover_gateway_is_coordinator',
       'Group coordinator: 1 while this gateway issues the read leases, otherwise 0.',
     ),
+    forcedTakeovers: meter.counter(
+      'drover_gateway_forced_takeovers_total',
+      'Forced takeovers: terms that this gateway started without a voter, after --voter-timeout or drover switch --force.',
+    ),
     feedSwitches: meter.counter(
       'drover_gateway_feed_switches_total',
       'Feed switches started by this gateway.',

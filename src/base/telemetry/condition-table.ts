@@ -269,7 +269,7 @@ export const CONDITIONS = {
     message: 'none of the gateways that may coordinate the group responds, and this one is not among them',
     resolved: 'the gateway group has a coordinator again',
     remedy:
-      'start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force',
+      'start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force, or wait for --voter-timeout if it is set',
     ready: 'unready',
     level: 'error',
   },

@@ -526,8 +526,12 @@ export class GatewayGroup implements Head {
     const andStore = isStoreDown ? ', and the control store does not respond' : ''
     if (this.#election?.isStoreReplaced)
       return 'the control store was replaced by another one: check --control, and restart this gateway'
+    const remedy =
+      this.#settings.voterTimeoutMs === undefined
+        ? 'if they are gone for good, run drover switch --force'
+        : 'this gateway takes over after --voter-timeout, once it has a replica or a node that is ready'
     if (areVotersGone)
-      return `only ${describe(record?.voters)} may coordinate the group, and none of them responds: if they are gone for good, run drover switch --force`
+      return `only ${describe(record?.voters)} may coordinate the group, and none of them responds: ${remedy}`
     if (coordinator === undefined && isStoreDown) return 'the control store does not respond'
     if (coordinator === undefined)
       return 'the group has no coordinator, and this gateway has neither a replica nor a node that is ready'

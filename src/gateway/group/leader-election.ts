@@ -6,6 +6,8 @@
  * - a little later if half of them do, so that a live coordinator wins a tie;
  * - otherwise only if it has marked the record as doubted, and no coordinator has cleared the mark.
  *
+ * A gateway that is not a voter starts a term only on an operator's order, or after `--voter-timeout`.
+ *
  * A coordinator resigns if a doubter has more support than it has. Each such change increases the number of gateways
  * that follow the coordinator, so a lasting partition does not make terms alternate.
  *
@@ -47,6 +49,7 @@ import {
   type TermPromise,
   type Withdrawal,
 } from '#gateway/head/leases/messages.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { HeadRecord, Transfer } from './codec.ts'
 import type { HardStateFile } from './hard-state.ts'
 import type { CoordinatorRoute } from './coordinator-route.ts'
@@ -63,6 +66,7 @@ export interface LeaderElectionDeps {
   readonly control: GroupStore
   readonly clock: Clock
   readonly log: Logger
+  readonly metrics: GatewayMetrics
   readonly route: CoordinatorRoute
   readonly hardState?: HardStateFile | undefined
   readonly send: (message: Withdrawal) => void
@@ -104,6 +108,9 @@ export class LeaderElection {
   #readMs = -Infinity
   /** Since when the control store has not answered; Infinity if it answered the last read. */
   #unansweredSinceMs = Infinity
+  #answeredMs = -Infinity
+  /** Since when no heartbeat has arrived, and this gateway has read the record without a gap. */
+  #watchedSinceMs = Infinity
   /** When a heartbeat last showed that the coordinator has authority. */
   #servedMs = -Infinity
   #doubt = { fromMs: -Infinity, support: 0 }
@@ -135,6 +142,7 @@ export class LeaderElection {
     if (term > (this.#inherited?.record.term ?? Infinity)) this.#inherited = undefined
     this.#termMax = Math.max(this.#termMax, term)
     this.#candidate.liveCoordinator = coordinator.id
+    this.#watchedSinceMs = nowMs
     route.receive(via, heartbeat)
     if (missing.length === 0) this.#servedMs = nowMs
     if (coordinator.id === this.self.id || this.isStoreReplaced || this.#hasLeft) return undefined
@@ -367,6 +375,9 @@ export class LeaderElection {
     const nowMs = clock.nowMs()
     this.isStoreReplaced = false
     this.#unansweredSinceMs = Infinity
+    // The voters may have been unable to respond meanwhile, because the store was down for them too.
+    if (nowMs > this.#answeredMs + route.times.recoveryMs) this.#watchedSinceMs = nowMs
+    this.#answeredMs = nowMs
     // A read that waited for an election says nothing about the distance.
     this.#storeRoundTrip.add(Math.min(nowMs - sentMs, leaseDurationMs / 2))
     // A store that comes back empty may have lost the record of a live coordinator, which will write it again.
@@ -457,8 +468,24 @@ export class LeaderElection {
     const transfer = unrecordedTransfer(this.#candidate, old)
     if (transfer) return void (await stored.writeRecord({ ...old, ...transfer, votersStep: 0 }))
     this.areVotersGone = ignoredMs >= takeoverMs && !route.isReached()
-    if (this.areVotersGone && stored.order?.isForced === true)
-      await this.#claim(stored, { ...old, voters: [] })
+    if (this.areVotersGone) await this.#forceIfAllowed(stored, old)
+  }
+
+  /** Starts a term without a voter, if the operator has ordered that or its time has come. This waives A4, but keeps the floor. */
+  async #forceIfAllowed(stored: StoredGroup, old: HeadRecord): Promise<void> {
+    const { clock, log, metrics } = this.#deps
+    const silentMs = Math.floor(clock.nowMs() - Math.max(this.#seen.sinceMs, this.#watchedSinceMs))
+    const isOrdered = stored.order?.isForced === true
+    if (!isOrdered && silentMs < (this.#settings.voterTimeoutMs ?? Infinity)) return
+    await this.#claim(stored, { ...old, voters: [] })
+    if (this.lead === undefined) return
+    metrics.forcedTakeovers.add(1)
+    log.warn('took over the gateway group without its voters; any that still run may serve another head', {
+      cause: isOrdered ? 'drover switch --force' : '--voter-timeout',
+      voters: old.voters.map(({ id }) => id).join(', '),
+      silentMs,
+      recordedBlock: old.floor.head.number,
+    })
   }
 
   /** Starts the next term, as soon as this gateway's promise has expired. */

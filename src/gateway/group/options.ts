@@ -38,6 +38,15 @@ export const gatewayGroupOptions = {
     group: 'Gateway group',
     help: 'Behaviour when a feed and a gateway fail together: safe waits; unclean fails over from the last head that the remaining gateways know, which may move the head backwards',
   },
+  voterTimeoutMs: {
+    flag: 'voter-timeout',
+    type: 'duration',
+    // A coordinator that is alive needs time to reconnect to the control store, and to respond through it.
+    min: 10_000,
+    group: 'Gateway group',
+    help: 'Time for which a new gateway waits if none of the gateways that may coordinate its group responds (default: until drover switch --force)',
+    over: 'it takes over at or above the recorded head; old gateways that are only cut off may still serve another head',
+  },
 } as const satisfies OptionTable
 
 export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> {

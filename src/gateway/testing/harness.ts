@@ -65,6 +65,7 @@ export const GROUP_SETTINGS = {
   group: 'main',
   consistency: 'strict',
   failoverMode: 'safe',
+  voterTimeoutMs: undefined,
   leaseDurationMs: 1_000,
   failoverMs: 0,
 }

@@ -172,15 +172,29 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
       await servesOnlyFinalized(first)
     },
   )
+  const startNew = async (id: string, ...more: string[]) => {
+    const port = String(await freePort())
+    const own: Record<string, string> = {
+      '--id': id,
+      '--port': port,
+      '--control-cache-dir': `${spare.dir}/${id}`,
+    }
+    const args = survivor.args.map((arg, i, all) => own[all[i - 1] ?? ''] ?? arg)
+    const gateway = ends.adopt(new DroverProcess(...args, ...more), (it) => it.stop())
+    await gateway.start()
+    return { gateway, url: `http://127.0.0.1:${port}` }
+  }
   await t.test('serves finalized blocks at a new gateway that has replaced all others', async () => {
     await survivor.kill('SIGKILL')
     await group.members[0]?.start()
-    const port = String(await freePort())
-    const own: Record<string, string> = { '--id': 'new', '--port': port, '--control-cache-dir': spare.dir }
-    const args = survivor.args.map((arg, i, all) => own[all[i - 1] ?? ''] ?? arg)
-    const gateway = ends.adopt(new DroverProcess(...args), (it) => it.stop())
-    await gateway.start()
+    const { gateway, url } = await startNew('new')
     await gateway.waitForLog(/gateway\/voters-gone/)
-    await servesOnlyFinalized(`http://127.0.0.1:${port}`)
+    await servesOnlyFinalized(url)
+  })
+  await t.test('resumes after --voter-timeout', async () => {
+    const { gateway, url } = await startNew('newer', '--voter-timeout', '10s', '--processes', '2')
+    await gateway.waitForLog(/took over the gateway group without its voters/)
+    await waitFor('the head', 60_000, async () => (await post(url, NUMBER)).status === 200 || undefined)
+    await waitForNewBlocks(url, 1)
   })
 })
