@@ -421,6 +421,11 @@ const STATE: Format = {
         { block: blockOf(1), wanted: rows },
         { root: bytesOf(3), nodes: [bytesOf(4)], head: 5 },
       ],
+      values: [
+        'values',
+        { feed: 'f', block: blockOf(5), keys: [bytesOf(1)] },
+        { head: 2, values: [bytesOf(3)], codes: [bytesOf(4)] },
+      ],
       slotCount: ['slotCount', { account: bytesOf(1) }, { slots: 2 }],
       ...each('blocks', membersOf('cluster/link/codec/state-sync.ts', 'const CLAIMS = '), (claim) => [
         'blocks',

@@ -17,8 +17,8 @@ import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
 import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
-/** Concurrent state sync connections; further ones are closed, and their members retry. */
-const STATE_CONNECTIONS_MAX = 32
+/** Connections to the `state` service; further ones are closed. A replica that fetches keys holds up to four. */
+const STATE_CONNECTIONS_MAX = 512
 /** A heartbeat that is this late shows a stall. Between two slow ones, a short stall goes unnoticed. */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value

@@ -95,14 +95,26 @@ export const replicaRpcLimits = {
   traceStateFetchTimeoutMs: {
     value: 10_000,
     unit: 'ms',
-    what: 'time that a trace may spend fetching state that is not local yet, or each block from before the feed',
-    over: 'the trace is requested from a node, or else rejected with -32005; fetched state is kept',
+    what: 'time that a call or trace may spend fetching state that is not local yet, or each block from before the feed',
+    over: 'it is sent to a complete replica or a node, or else rejected with -32005; fetched state is kept',
   },
   stateFetchesMax: {
     value: 256,
     unit: 'calls',
     what: 'calls to the node that fetch state for one call, where 16 slots count as one more; in trace_filter, for each block, and 16 times as many in all',
     over: 'the call is forwarded once instead',
+  },
+  peerFetchRoundsMax: {
+    value: 64,
+    unit: 'requests',
+    what: 'requests to a complete replica, of up to 2,048 keys each, for one call; in trace_filter, for each block',
+    over: 'a gateway sends the call to a complete replica; fetched state is kept',
+  },
+  peerFetchBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'state and code that one call fetches from complete replicas',
+    over: 'a gateway sends the call to a complete replica; fetched state is kept',
   },
   deltaKeysMax: {
     value: 200_000,
@@ -154,5 +166,7 @@ export const replicaRpcLimits = {
 export const CONTENDED_BATCH_CALLS_MAX = 8
 /** Age at which a store view is renewed. Old ones block page reuse, so the store allows one second. */
 export const VIEW_MS_MAX = 500
+/** A caller pays one cost unit for so much time in discarded trials. */
+export const DISCARDED_MS_PER_UNIT = 10
 /** How long a resumable call runs on an RPC thread before it yields to the event loop. */
 export const SLICE_MS = 1

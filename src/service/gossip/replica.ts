@@ -18,6 +18,7 @@ import { type StateSyncOptions, syncsFromNode, syncsFromReplicas } from '#replic
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
   bestStateServers,
+  completeReplicas,
   discoverChain,
   linksOf,
   otherReplicas,
@@ -55,6 +56,8 @@ export interface JoinedReplica {
   readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateMode'>
   /** Undefined without `--join`. */
   readonly found: (() => DiscoveredPeers) | undefined
+  /** Keeps reporting the replicas to ask for missing keys. There are none once this one is complete. */
+  watchStatePeers(listener: (addresses: readonly string[]) => void): void
 }
 
 /**
@@ -147,7 +150,22 @@ export async function joinAsReplica(
   const isWhole = (): boolean =>
     sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000 && !hasWrongBase(sharedStatus)
   offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
-  return { options, found: discovers ? found : undefined }
+  const hasGenesisState = (): boolean => options.genesisPath !== undefined && !sharedStatus.baseProgress()
+  const isComplete = (): boolean =>
+    sharedStatus.isReady() &&
+    configured.serve !== 'index' &&
+    !hasWrongBase(sharedStatus) &&
+    (syncedRatio === 1 || isWhole() || hasGenesisState())
+  member.watch(() => member.announce({ isComplete: isComplete() || undefined }))
+  const statePeers = (): readonly string[] =>
+    syncedRatio === 1 || isWhole()
+      ? []
+      : [...configured.stateFrom, ...(discovers ? completeReplicas(membership) : [])]
+  return {
+    options,
+    found: discovers ? found : undefined,
+    watchStatePeers: (listener) => member.watch(() => listener(statePeers())),
+  }
 }
 
 /**

@@ -1,7 +1,7 @@
 /**
  * Fetches missing state on demand, for a replica whose feed was attached to a running node and so lacks the
  * state from before the start block. The main thread requests the keys that other threads missed from
- * masters. It is the only writer of the base store (`base` in the data directory).
+ * complete replicas, or from masters if there is none. It is the only writer of the base store (`base` in the data directory).
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -15,6 +15,10 @@ import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher, type ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
 import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import { createPeerSupplier } from '#replica/rpc/state-fetch/peer-supplier.ts'
+import { StatePeers } from '#replica/rpc/state-fetch/state-peers.ts'
+import { callMember } from '#replica/state-sync/sources.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
@@ -27,8 +31,10 @@ const CHUNKS_MAX = 64
 export interface MissingStateFetcher {
   /** Creates a port on which one thread reports missing keys. That thread must close it. */
   connect(): MessagePort
-  /** Creates the state supplier for one trace, which waits for the state that it is missing. */
+  /** Creates the state supplier for one call, which waits for the state that it is missing. */
   readonly supply: (account: FetchAccount) => StateSupplier
+  /** Replaces the addresses of the complete replicas. */
+  setPeers(addresses: readonly string[]): void
 }
 
 /**
@@ -39,7 +45,10 @@ export interface MissingStateFetcher {
 export function startMissingStateFetcher(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'>,
   runtime: Runtime,
-  currentMasters: () => readonly string[],
+  {
+    currentMasters,
+    status,
+  }: { readonly currentMasters: () => readonly string[]; readonly status: SharedStatus },
 ): MissingStateFetcher | undefined {
   const { clock, log, meter, scope } = runtime
   if (replica.masters.length === 0) return undefined
@@ -56,7 +65,8 @@ export function startMissingStateFetcher(
   const request = connectToMasters(replica, runtime, currentMasters)
   const kept = meter.counter(
     'drover_replica_state_keys_fetched_total',
-    'State keys fetched on demand: accounts and storage slots that predate the feed.',
+    'State keys fetched on demand: accounts and storage slots that predate the feed, by source.',
+    { source: ['replica', 'node'] },
   )
   const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
   const fetcher = createStateFetcher({
@@ -66,11 +76,22 @@ export function startMissingStateFetcher(
     log,
     kept,
   })
+  const fromNode = createStateSupplierFactory({ request, fetcher, isDiskLow, clock })
+  const peers = new StatePeers({
+    ...runtime,
+    connect: (address, signal) =>
+      callMember({ id: replica.id, secret: runtime.secret, address }, runtime, signal),
+    onChange: status.setHasStatePeer,
+    signal: scope.signal,
+  })
   return {
-    supply: createStateSupplierFactory({ request, fetcher, isDiskLow, clock }),
+    supply: (account) => createPeerSupplier(account, { peers, fetcher, fromNode, isDiskLow, clock }),
+    setPeers: (addresses) => peers.update(addresses),
     connect() {
       const { port1, port2 } = new MessageChannel()
-      port1.on('message', (keys: MissingKeys) => fetcher.enqueue(keys))
+      port1.on('message', (keys: MissingKeys) => {
+        if (!peers.isAvailable) fetcher.enqueue(keys) // otherwise the call itself waits for them
+      })
       port1.unref()
       return port2
     },

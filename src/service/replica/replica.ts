@@ -94,7 +94,7 @@ export async function runReplica({
       log.warn('this platform cannot share a port between threads: using a single RPC thread', {
         port: claim.port,
       })
-    const { options, found } = await joinAsReplica(
+    const { options, found, watchStatePeers } = await joinAsReplica(
       { ...values, isUnlisted },
       { join, port, sharedStatus },
       runtime,
@@ -120,6 +120,9 @@ export async function runReplica({
     })
     const masters = (): readonly string[] => found?.().masters ?? replica.masters
     const connect = (address: string) => connectToMasters(replica, runtime, () => [address])
+    const missingState = startMissingStateFetcher(replica, runtime, { currentMasters: masters, status })
+    // A replica with a trie checks all of its state, so it takes keys only with a node's proofs.
+    if (missingState !== undefined && !replica.trie) watchStatePeers(missingState.setPeers)
     const threads = await startReplicaThreads(
       {
         replica,
@@ -128,7 +131,7 @@ export async function runReplica({
         internalPort: port,
         memory,
         sharedStatus,
-        missingState: startMissingStateFetcher(replica, runtime, masters),
+        missingState,
         confirmer: new Confirmer({ ...runtime, masters, connect }),
       },
       runtime,

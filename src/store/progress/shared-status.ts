@@ -51,6 +51,7 @@ const FIELDS = {
   safeRollbackFrom: 30,
   rejoinFeedHead: 31,
   rejoinCommon: 32,
+  hasStatePeer: 33,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -122,6 +123,9 @@ export interface SharedStatus {
   /** The state sync thread has opened the synced state, so other threads may open it too. */
   isSyncedStateOpen(): boolean
   setSyncedStateOpen(): void
+  /** True if this replica lacks state, and a complete replica can supply its keys. */
+  hasStatePeer(): boolean
+  setHasStatePeer(has: boolean): void
   /** The estimated time until the state trie is built. 0 if unknown. */
   trieSecondsLeft(): number
   setTrieSecondsLeft(seconds: number): void
@@ -286,6 +290,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     isSyncedStateOpen: () => get('syncedStateOpen') === 1,
     setSyncedStateOpen: () => set('syncedStateOpen', 1),
+    hasStatePeer: () => get('hasStatePeer') === 1,
+    setHasStatePeer: (has) => set('hasStatePeer', Number(has)),
     trieSecondsLeft: () => get('trieSeconds'),
     setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), 0xffff_ffff)),
     pinnedFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,

@@ -90,6 +90,8 @@ export class PageCache {
   trials: Trials | undefined
   /** Ends a blocking wait early if it returns true, such as at the deadline of the thread's job. */
   isAborted: (() => boolean) | undefined
+  /** Set while the running work has guessed keys that the store lacks, which counts as a miss. */
+  hasGuessedKeys = false
   readonly #loader: PageLoader
   readonly #loads = new Map<string, Load>()
   readonly #inFlight = new Map<number, Load>()
@@ -106,7 +108,7 @@ export class PageCache {
 
   /** True if the running work will be discarded, and may have used guesses. It must have no effects. */
   get hasMissed(): boolean {
-    return this.trials !== undefined && this.trials.misses > 0
+    return this.hasGuessedKeys || (this.trials !== undefined && this.trials.misses > 0)
   }
 
   /** True if this thread has recently missed a page. */

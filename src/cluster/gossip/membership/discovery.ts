@@ -59,6 +59,12 @@ export function otherReplicas(membership: MembershipView): string[] {
   return linksOf(replicas, membership)
 }
 
+/** Returns the link addresses of the other live replicas that have the full state. */
+export function completeReplicas(membership: MembershipView): string[] {
+  const complete = membership.others('alive').filter(({ record }) => record.isComplete)
+  return linksOf(complete, membership)
+}
+
 /** Returns the link addresses of the best state servers, and of the best live ones that serve the whole state. */
 export function bestStateServers(membership: MembershipView): { servers: string[]; full: string[] } {
   const servers = stateServers(membership)

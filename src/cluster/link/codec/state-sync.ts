@@ -66,6 +66,15 @@ const MESSAGES = {
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
   /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
+  /**
+   * Served by a complete replica: the values of the first keys after `block`, and the code that they name. A key is an
+   * address, an address and a slot, or a code hash. A value is empty if it is absent or stands for code. There are no
+   * values if the replica lacks that block, and `head` then shows whether it is behind.
+   */
+  values: {
+    request: { feed: text, block, keys: list },
+    response: { head: number, values: list, codes: list },
+  },
   /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
   trieNodes: {
     request: { block, wanted: rows },
@@ -115,6 +124,8 @@ type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
 type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
 export type BlockRange = StateRequest<'blocks'>
 export type BlockResponse = StateResponse<'blocks'>
+export type ValuesRequest = StateRequest<'values'>
+export type ValuesResponse = StateResponse<'values'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**
@@ -142,13 +153,14 @@ export function createStateRequester(exchange: Exchange): StateRequester {
 
 /**
  * Creates a byte-level exchange that decodes each request, calls its handler and encodes the response. A
- * request without a handler fails with Fault handshake/protocol.
+ * request without a handler goes to `otherwise`, or else fails with Fault handshake/protocol.
  */
-export function createStateResponder(handlers: StateHandlers): Exchange {
+export function createStateResponder(handlers: StateHandlers, otherwise?: Exchange): Exchange {
   return async (message) => {
     const [first, values] = rlpList(decodeRlp(message), 'a request')
     const name = text.read(first, 'the name of a request') as Name
     const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined
+    if (handler === undefined && otherwise !== undefined) return otherwise(message)
     if (handler === undefined)
       throw new Fault(
         'handshake/protocol',

@@ -24,7 +24,7 @@ import type { Meter } from '#base/io/meter.ts'
 import { MISSES_MAX, Trials } from '#base/io/storage/page-cache.ts'
 import { runTrial } from '#replica/rpc/call/trial.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
-import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
+import type { ForwardItem, RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { Body, BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
 import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -52,7 +52,12 @@ import {
 import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { isResumable, type Methods } from '#replica/rpc/call/handler.ts'
-import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, VIEW_MS_MAX } from '#replica/rpc/limits.ts'
+import {
+  replicaRpcLimits,
+  CONTENDED_BATCH_CALLS_MAX,
+  DISCARDED_MS_PER_UNIT,
+  VIEW_MS_MAX,
+} from '#replica/rpc/limits.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -80,8 +85,6 @@ export const SCAN_TURN_MS = 4
 const PAUSE_MS_MAX = 20
 /** The time for trying later calls during one wait for the disk, and how often each of them is tried. */
 const LOOK_AHEAD = { msMax: 8, triesMax: 4 }
-/** A caller pays one cost unit for so much time in discarded trials. */
-const DISCARDED_MS_PER_UNIT = 10
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
 export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'> {
@@ -447,7 +450,7 @@ export class BatchExecution implements RpcContext {
     { at, call, startMs }: { readonly at: number; readonly call: Call; readonly startMs: number },
     outcome: Exclude<SlicedOutcome, Trials>,
   ): BatchOutcome | undefined {
-    const { offload, metrics, pausedScans } = this.#deps
+    const { metrics, pausedScans } = this.#deps
     if (outcome instanceof HeadUnavailable) return NOT_HELD
     if (outcome instanceof OffloadRequired) return this.#markForOffload(at, call)
     if (outcome instanceof BlockNotYetServed) {
@@ -460,13 +463,20 @@ export class BatchExecution implements RpcContext {
       this.#pausedBytes += bytes
       return this.#markForOffload(at, { ...call, resumed: outcome.progress })
     }
-    // Only the compute queue can wait for missing state.
-    const canFetch = offload !== undefined && this.missed !== undefined && this.storeView.hasPartialState
-    if (call.waitsForState && outcome.item.kind === 'forward' && canFetch)
+    if (outcome.item.kind === 'forward' && this.#waitsForState(call, outcome.item))
       return this.#markForOffload(at, call)
     metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
     if (outcome.free !== undefined) this.#releasers.push(outcome.free)
     return this.#setResponse(at, call, outcome.item)
+  }
+
+  /** Returns whether a call should go to the compute queue instead of being forwarded. Only there can it wait for state. */
+  #waitsForState(call: Call, { reason }: ForwardItem): boolean {
+    const { offload, sharedStatus } = this.#deps
+    if (offload === undefined || this.missed === undefined || !this.storeView.hasPartialState) return false
+    // Storage that a later block has cleared counts as old state.
+    const lacksKey = reason === 'missing_state' || reason === 'old_state'
+    return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
 
   /** Leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it. */

@@ -141,26 +141,7 @@ export function* runCallInSteps(
       return forwardUnknownBlock(call, notFound)
     }
     if (error instanceof ClientTracerRequired) return passThrough(call, error.error, context)
-    if (error instanceof ForwardRequired) {
-      const { blocks } = needAt(call, context)
-      // A handler may forward a call before it has resolved the block.
-      const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
-      if (unset !== undefined && blocks.length === 1)
-        return failure(call, { code: CODE.server, message: `${unset} block not found` })
-      // No node has such a method, but another replica may have older blocks or state, or a removed branch.
-      const { reason } = error.fallback
-      const mayRefer =
-        ['old_block', 'old_state', 'missing_state'].includes(reason ?? '') ||
-        hasTrait(call.method, 'revertsReorgs')
-      const isOwn = methodOf(call.method)?.forwarded === false && !mayRefer
-      const { need } = error
-      const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
-      if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      return {
-        ...forward(call, fallback, context, { blocks, prunedBelow: context.storeView.prunedBelow }),
-        need,
-      }
-    }
+    if (error instanceof ForwardRequired) return forwardCall(call, error, context)
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
     if (error instanceof ScanPaused)
       return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
@@ -172,6 +153,28 @@ export function* runCallInSteps(
     if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
     if (error instanceof HeadUnavailable) throw error
     return internalFailure(call, error, log)
+  }
+}
+
+/** Builds the response to a call that this replica cannot serve. */
+export function forwardCall(call: Call, error: ForwardRequired, context: RpcContext): CallResponse {
+  const { blocks } = needAt(call, context)
+  // A handler may forward a call before it has resolved the block.
+  const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
+  if (unset !== undefined && blocks.length === 1)
+    return failure(call, { code: CODE.server, message: `${unset} block not found` })
+  // No node has such a method, but another replica may have older blocks or state, or a removed branch.
+  const { reason } = error.fallback
+  const mayRefer =
+    ['old_block', 'old_state', 'missing_state'].includes(reason ?? '') ||
+    hasTrait(call.method, 'revertsReorgs')
+  const isOwn = methodOf(call.method)?.forwarded === false && !mayRefer
+  const { need } = error
+  const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
+  if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
+  return {
+    ...forward(call, fallback, context, { blocks, prunedBelow: context.storeView.prunedBelow }),
+    need,
   }
 }
 

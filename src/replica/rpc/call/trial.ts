@@ -1,7 +1,8 @@
 /** Runs calls as trials, whose reads do not wait for the disk (base/io/storage/page-cache.ts). */
 import type { Trials } from '#base/io/storage/page-cache.ts'
-import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import type { CallAttempt } from './run-call.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { type CallAttempt, forwardCall } from './run-call.ts'
 
 /**
  * Runs a call once. Without `trials`, its reads block.
@@ -16,10 +17,27 @@ export function runTrial(
   try {
     const attempt = storeView.pageCache.run(trials, run)
     if (!trials?.misses) return attempt
-    if ('free' in attempt) attempt.free()
-    if ('spool' in attempt) spools?.drop(attempt.spool)
+    discard(attempt, spools)
   } catch (error) {
     if (!trials?.misses) throw error
   }
   return trials
+}
+
+/** Runs a call. If it has guessed missing keys (state-fetch/guessed-keys.ts), its outcome is a request for them. */
+export function runGuessing(call: Call, context: RpcContext, run: () => CallAttempt): CallAttempt {
+  const { pageCache } = context.storeView
+  try {
+    const attempt = run()
+    if (!pageCache.hasGuessedKeys) return attempt
+    discard(attempt, context.spools)
+  } catch (error) {
+    if (!pageCache.hasGuessedKeys) throw error
+  }
+  return forwardCall(call, notSynced(context.guesses?.take()), context)
+}
+
+function discard(attempt: CallAttempt, spools: RpcContext['spools']): void {
+  if ('free' in attempt) attempt.free()
+  if ('spool' in attempt) spools?.drop(attempt.spool)
 }

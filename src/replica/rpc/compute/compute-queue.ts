@@ -5,7 +5,7 @@
  * Scheduling is round-robin over callers, then over each caller's methods, and FIFO within a method, so that
  * a flood of calls cannot starve others. A call waits until its deadline. A call whose worker exits is
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
- * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
+ * killed. A call that misses state keeps its queue slot while the state is fetched, then runs again.
  *
  * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
  * the request's deadline, but is stopped as soon as another caller or method needs its worker.
@@ -282,7 +282,7 @@ class Scheduler implements ComputeQueue {
     let { item } = outcome
     if (item.kind === 'forward' && hasLostNode?.())
       item = { ...item, reason: 'node_lost', otherwise: errorText(job.call.idText, NODE_LOST) }
-    job.settle({ ...outcome, fetches, item: { ...item, usedClient: true } })
+    job.settle({ ...outcome, fetches, item: fetches > 0 ? { ...item, usedClient: true } : item })
   }
 
   /** Returns false if the job was not waiting. */

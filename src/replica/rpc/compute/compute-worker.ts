@@ -10,7 +10,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Mailbox } from '#base/io/mailbox.ts'
 import type { Meter } from '#base/io/meter.ts'
 import { Trials } from '#base/io/storage/page-cache.ts'
-import { runTrial } from '#replica/rpc/call/trial.ts'
+import { runGuessing, runTrial } from '#replica/rpc/call/trial.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { type CallAttempt, type CallOptions, runCall } from '#replica/rpc/call/run-call.ts'
@@ -22,6 +22,7 @@ import {
   OffloadRequired,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { GuessedKeys } from '#replica/rpc/state-fetch/guessed-keys.ts'
 import { stateNeedOf } from '#replica/rpc/state-fetch/state-need.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
@@ -93,6 +94,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     for (trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
       const outcome = runTrial(trials, context, () => runCall(call, context, methods, log))
       if (!(outcome instanceof Trials)) return outcome
+      pageCache.endIfMissed() // it has also guessed keys, and runs again once they are fetched
       outcome.next()
       if (!pageCache.waitFor(outcome) || !pageCache.isWorthRepeating(outcome)) trials = undefined
       metrics.countTrial(trials === undefined ? 'blocking' : 'trial')
@@ -111,7 +113,9 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const awaited: MissingKeys[] = []
     const from = call.paging?.from
     const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
-    const view = openRenewingView(head.head, { store: source, clock, revisionOf })
+    const hasPeer = supplied !== undefined && sharedStatus.hasStatePeer() && store.hasPartialState()
+    const guesses = hasPeer ? new GuessedKeys(head, runningMs) : undefined
+    const view = openRenewingView(head.head, { store: guesses?.over(source) ?? source, clock, revisionOf })
     const { pageCache } = view.storeView
     const isAborted = (pageCache.isAborted = () => runningMs() > untilMs || cancelled.is(job))
     try {
@@ -131,6 +135,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
             ? supplied
             : undefined,
         missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
+        guesses,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
         evidence: deps.evidence,
@@ -152,7 +157,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           return false
         },
       }
-      const attempt = runInTrials(call, context)
+      const attempt = runGuessing(call, context, () => runInTrials(call, context))
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
       const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)

@@ -27,6 +27,7 @@ import { type TraceOutput, type TraceResult, writeTrace } from '#replica/rpc/vie
 import {
   type RpcContext,
   ForwardRequired,
+  notSynced,
   PAUSED_BYTES_MAX,
   ScanPaused,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -337,7 +338,15 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
 function withSourceOf(context: RpcContext, number: number, trace: (source: TraceSource) => void): void {
   const where: BlockSelector =
     number > context.head.head.number ? { kind: 'tag', tag: 'pending' } : { kind: 'number', number }
-  withSourceAt(context, where, trace, number)
+  const requireUnguessed = (): void => {
+    const need = context.guesses?.take(number)
+    if (need !== undefined) throw notSynced(need)
+  }
+  try {
+    withSourceAt(context, where, trace, number)
+  } finally {
+    requireUnguessed() // so that the filter resumes at this block, whatever the guesses have led to
+  }
 }
 
 function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {

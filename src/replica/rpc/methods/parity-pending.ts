@@ -113,17 +113,17 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
 }
 
 /**
- * Returns the state of the served head. If the store is incomplete, the node's prestates stand in for it: the
+ * Returns the state of the served head. If the store is incomplete and has no peer, the node's prestates stand in for it: the
  * first transaction of any pending block that reads a key sees the value that it has in the parent.
  */
 function parentState(
-  { storeView, settings, head: { head } }: RpcContext,
+  { storeView, settings, guesses, head: { head } }: RpcContext,
   client: ClientCalls,
   { transactions }: ReplayedBlock,
   calls: readonly RawCall[],
 ): StateView {
   requireTrustedState(storeView)
-  if (!storeView.hasPartialState) return storeView.stateAt(head.number)
+  if (!storeView.hasPartialState || guesses !== undefined) return storeView.stateAt(head.number)
   const withCode: unknown[] = []
   const withoutCode = client
     .results(...prestateCalls(calls, head.hash, settings))

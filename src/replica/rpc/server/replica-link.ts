@@ -7,11 +7,13 @@ import type { Transport } from '#base/io/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { toJsonInteger } from '#base/lib/json-integer.ts'
+import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
 import { createFilterStore } from '#cluster/link/filter-store.ts'
 import type { LinkServerDeps, LinkServerOptions } from '#cluster/link/server-deps.ts'
 import { startLinkServer } from '#cluster/link/server.ts'
 import type { ListenAt } from '#cluster/net/listen.ts'
 import type { RpcHandler, RpcHandlerOptions } from '#replica/rpc/batch/rpc-handler.ts'
+import { createKeyServer } from '#replica/rpc/state-fetch/key-server.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import type { Tracer } from '#base/telemetry/tracing/tracer.ts'
@@ -97,7 +99,7 @@ export async function openLink(
       ...deps,
       handle: (body, context) => rpcHandler.handle(body, context),
       forward: createFilterStore(clock),
-      state: deps.serveState,
+      state: createStateResponder({ values: createKeyServer(store, sharedStatus) }, deps.serveState),
       status,
       onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
       feedEnd: () => applier.feedEnd(),

@@ -4,6 +4,7 @@
  * old block still has the same value. The exceptions are the slots of a cleared account, replaced code, and side
  * chains.
  */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
@@ -25,7 +26,7 @@ interface View {
 /** Describes a fetch at block `number`. Returns undefined if nothing can be fetched there. */
 export function fetchTarget({ storeView }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
   if (!storeView.hasPartialState) return undefined
-  const base = storeView.baseMarker()?.block ?? storeView.first()
+  const base = baseBlockOf(storeView)
   // Fetched state is stored as that of the base's block, and outlives this store and its markers.
   if (number < base.number || storeView.isInGap(number)) return undefined
   const header = storeView.header(number)
@@ -33,6 +34,11 @@ export function fetchTarget({ storeView }: View, number: number): Omit<MissingKe
   // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(header.stateRoot, EMPTY_ROOT)) return undefined
   return { first: base.hash, block: header.hash, stateRoot: header.stateRoot }
+}
+
+/** Returns the block whose state the base state is: that of the store's snapshot, or else its start block. */
+export function baseBlockOf(storeView: StoreView): BlockRef {
+  return storeView.baseMarker()?.block ?? storeView.first()
 }
 
 /** Returns the block at which to fetch a key that is missing at block `number`. */

@@ -2,7 +2,7 @@
  * State keys that a call read but this replica lacks. RPC threads and compute workers send them to the state
  * fetcher.
  */
-import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
@@ -16,6 +16,20 @@ export interface MissingKeys {
   /** The caller whose call has missed them. */
   readonly callerKey?: CallerKey
   readonly keys: readonly MissingKey[]
+}
+
+/** The lengths of the keys in a request to a complete replica: an address, an address and a slot, or a code hash. */
+export const PEER_KEY_BYTES = { account: 20, slot: 52, code: 32 }
+/** The keys in one such request. Reading them takes the other replica about one time slice of a batch. */
+export const PEER_KEYS_MAX = 2_048
+
+/** Keys to fetch from a complete replica. */
+export interface PeerKeys extends Pick<MissingKeys, 'first'> {
+  /** The identity of the store's feed. */
+  readonly feed: string
+  /** Blocks after each of which the keys have the wanted values, newest first. */
+  readonly blocks: readonly BlockRef[]
+  readonly keys: readonly Hex[]
 }
 
 export type MissingKey =

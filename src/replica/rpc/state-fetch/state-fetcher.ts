@@ -1,5 +1,5 @@
 /**
- * Fetches missing state on demand, verifies its Merkle proofs, and writes it to the base state.
+ * Fetches missing state from a node if no complete replica has it (state-peers.ts), verifies its Merkle proofs, and writes it to the base state.
  *
  * The call that missed the state does not wait: it is forwarded to a master's node, and the next
  * call that reads the same state is served locally. A value is stored only from a block at which its key was
@@ -9,7 +9,7 @@ import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { Logger } from '#base/io/logger.ts'
-import type { Counter } from '#base/io/meter.ts'
+import type { LabelledCounter } from '#base/io/meter.ts'
 import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
@@ -37,6 +37,8 @@ export type ExecutionClientRpc = (
   options?: FetchOptions,
 ) => Promise<unknown>
 
+type KeySource = 'node' | 'replica'
+
 export interface StateFetcher {
   /**
    * Queues keys for background fetching. Keys above the limit are dropped, and a later call reports them
@@ -45,8 +47,8 @@ export interface StateFetcher {
   enqueue(missing: MissingKeys): void
   /** Fetches keys immediately through the `request` of a waiting trace. Resolves to false if some were not stored. */
   fetch(missing: MissingKeys, request: ExecutionClientRpc): Promise<boolean>
-  /** Stores state that is already verified. Returns false if the base state cannot be written. */
-  store(first: MissingKeys['first'], found: readonly FetchedValue[]): boolean
+  /** Stores state that is already verified, or from a complete replica. Returns false if the base state cannot be written. */
+  store(first: MissingKeys['first'], found: readonly FetchedValue[], source?: KeySource): boolean
 }
 
 interface AccountFetch extends Omit<MissingKeys, 'keys'> {
@@ -68,7 +70,7 @@ export function createStateFetcher({
   readonly base: Pick<BaseStore, 'insert'>
   readonly request: ExecutionClientRpc
   readonly log: Logger
-  readonly kept: Counter
+  readonly kept: LabelledCounter<{ source: readonly KeySource[] }>
 }): StateFetcher {
   /** Queued fetches by address. The newest request decides the block, because nodes prune old state. */
   const waiting = new Map<Hex, AccountFetch>()
@@ -80,13 +82,13 @@ export function createStateFetcher({
     log.warn('cannot verify or store fetched state', { address, reason: messageOf(error) })
     return false
   }
-  const store: StateFetcher['store'] = (first, found) => {
+  const store: StateFetcher['store'] = (first, found, source = 'node') => {
     try {
       base.insert(first, found)
     } catch (error) {
       return failed(error)
     }
-    kept.add(found.filter(({ kind }) => kind !== 'code').length)
+    kept.add(found.filter(({ kind }) => kind !== 'code').length, { source })
     return true
   }
   const fetch = async (wanted: AccountFetch, send: ExecutionClientRpc): Promise<boolean> => {

@@ -4,7 +4,7 @@
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
-import type { MissingKeys } from './missing-keys.ts'
+import type { MissingKeys, PeerKeys } from './missing-keys.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
@@ -49,6 +49,8 @@ export type StateNeed = { readonly of: Subject } & Resumable &
     /** The parameters of one debug_traceCall for each call. */
     | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
     | { readonly kind: 'keys'; readonly cold: MissingKeys }
+    /** Keys from a complete replica. `ranMs` is the time of the discarded run that has found them. */
+    | { readonly kind: 'peer'; readonly wanted: PeerKeys; readonly ranMs: number }
     | {
         readonly kind: 'responses'
         readonly calls: readonly ClientCall[]

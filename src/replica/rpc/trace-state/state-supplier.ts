@@ -159,6 +159,8 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
         // The trace would take a missing response for pruned data, and fail with an error that nobody retries.
         return isUnavailable ? undefined : { kind: 'responses', responses }
       }
+      case 'peer':
+        return undefined // see state-fetch/peer-supplier.ts
       case 'keys':
         return (await fetcher.fetch(need.cold, request)) ? NOTHING : undefined
     }

@@ -2,7 +2,8 @@
  * State views for tracing on a partial-state store. A trace reads only the store. At the first missing key it
  * aborts with a `StateNeed`, the supplier adds to the base state, and the trace runs again.
  *
- * A block trace requests the block's witness, executes the block on it once, and stores the keys that were
+ * While a complete replica supplies the keys, none appears missing here (state-fetch/guessed-keys.ts). Otherwise
+ * a block trace requests the block's witness, executes the block on it once, and stores the keys that were
  * missing. A call trace gets the keys that it reads from the node's prestate tracer, and fetches
  * them with proofs. Any key that is still missing is then fetched individually. Unverified data from the
  * node therefore only selects keys, and never provides a value.
@@ -20,7 +21,6 @@ import type { FetchedValue } from '#store/base-state/base.ts'
 import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
 import type { MissingKey } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
-import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import {
   type RpcContext,
   lostState,
@@ -54,7 +54,7 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
       { ...replay, view, pace: context.pace },
       headerAt(context, of - 1).stateRoot,
     )
-    throw requireState({ of, kind: 'keep', block, first: target.first, found })
+    throw notSynced({ of, kind: 'keep', block, first: target.first, found })
   }
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
@@ -62,7 +62,7 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
     throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
   }
   return new PartialStateView(view, (key) => {
-    throw requireState(
+    throw notSynced(
       supplied.of === of
         ? { of, kind: 'keys', cold: { ...target, keys: [key] } }
         : { of, kind: 'witness', block },
@@ -95,13 +95,8 @@ export function stateOfCalls(
     }
     const at = { blockHash: storeView.hashAt(number) }
     const calls = prestateCalls(rawCalls, at, context.settings).map(([, params]) => params)
-    throw requireState({ of, kind: 'prestates', calls })
+    throw notSynced({ of, kind: 'prestates', calls })
   })
-}
-
-/** Builds the signal to fetch state. If the fetch fails, the trace is forwarded to a node. */
-function requireState(need: StateNeed): ForwardRequired {
-  return new ForwardRequired(notSynced().fallback, need)
 }
 
 /**

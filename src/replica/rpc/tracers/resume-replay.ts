@@ -58,6 +58,8 @@ export function resumeReplay(
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction(resumed, to)
+      // The replay goes on without the cache, to find the keys of later transactions in the same round.
+      if (context.storeView.pageCache.hasGuessedKeys) return undefined
       context.storeView.pageCache.endIfMissed()
       if ('reason' in step) throw missingState(context)
       return step.hasInvalid ? undefined : encodeStep(step)

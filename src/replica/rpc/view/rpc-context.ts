@@ -20,6 +20,7 @@ import { CODE, failed, PRUNED_HISTORY, type RpcError } from '#ethereum/rpc/serve
 import type { BlockSelector, Tag } from '#ethereum/rpc/decode/params.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
+import type { GuessedKeys } from '#replica/rpc/state-fetch/guessed-keys.ts'
 import type { MissingKey, MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
@@ -73,8 +74,8 @@ export function prunedHistory({ storeView }: Pick<RpcContext, 'storeView'>): For
  * Forwards a call that needs state which a partial-state store lacks, because it has not changed since the start
  * block. The fallback error is retryable, since the replica fetches that state.
  */
-export function notSynced(): ForwardRequired {
-  return new ForwardRequired({ reason: 'missing_state', error: retryError('not_synced') })
+export function notSynced(need?: StateNeed): ForwardRequired {
+  return new ForwardRequired({ reason: 'missing_state', error: retryError('not_synced') }, need)
 }
 
 /**
@@ -219,6 +220,8 @@ export interface RpcContext {
   readonly evidence?: Evidence | undefined
   /** Present if the call may wait for missing state. */
   readonly supplied?: SuppliedState | undefined
+  /** Present if the states of `storeView` guess missing keys, which a complete replica then supplies. */
+  readonly guesses?: Pick<GuessedKeys, 'take'> | undefined
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
@@ -322,6 +325,7 @@ function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext 
     pace,
     missed,
     supplied,
+    guesses: context.guesses,
     paging,
     spools,
     hasRoom,

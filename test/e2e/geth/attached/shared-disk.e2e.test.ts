@@ -21,7 +21,7 @@ import { startAttachedRig } from './rig.ts'
 const MIB = 2 ** 20
 const [DISK_MIB, FLOOR_MIB, GETH_FLOOR_MIB] = [768, 256, 64]
 const WAIT_MS = 60_000
-const FETCHED = 'drover_replica_state_keys_fetched_total'
+const FETCHED = 'drover_replica_state_keys_fetched_total{source="node"}'
 const skip = needs('geth').skip || smallDisksMissing() || false
 
 test('a cluster stops writing before the disk that it shares with geth is full, and recovers', {

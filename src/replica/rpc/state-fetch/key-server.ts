@@ -1,0 +1,130 @@
+/**
+ * Serves state keys to the replicas that lack them (state-peers.ts). It runs on an RPC thread, because every replica
+ * has one, so its reads are trials that never wait for the disk (base/io/storage/page-cache.ts).
+ *
+ * Invariant: all values of a response are those after the one block that the request names.
+ */
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { Trials, TRIALS_MAX } from '#base/io/storage/page-cache.ts'
+import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
+import { isEnd } from '#store/base-state/entries.ts'
+import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
+import { type Store, withView } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { hasMismatch, notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
+import { PEER_KEY_BYTES, PEER_KEYS_MAX } from './missing-keys.ts'
+
+/** A response ends with the key whose code takes it past this size. */
+export const CODE_BYTES_MAX = 2 * 1024 * 1024
+/** Offset of the code hash in the 72-byte account record. */
+const CODE_HASH_AT = 40
+const NOTHING = new Uint8Array(0)
+
+/**
+ * Creates the handler of `values` requests. It throws Fault state-sync/not-ready unless this replica is complete and its
+ * state can be trusted, and Fault state-sync/malformed.
+ */
+export function createKeyServer(
+  store: Pick<Store, 'view'>,
+  sharedStatus: SharedStatus,
+): NonNullable<StateHandlers['values']> {
+  let checkedSequence: number | undefined
+  return async ({ feed, block, keys }) => {
+    if (keys.length > PEER_KEYS_MAX || keys.some(({ length }) => !KEY_LENGTHS.includes(length)))
+      throw new Fault('state-sync/malformed', 'request has too many keys, or one of the wrong length')
+    if (!sharedStatus.isReady()) throw notReady('replica is catching up')
+    const [reads, trials] = [new KeyReads(keys), new Trials()]
+    for (;;) {
+      const { head, pageCache, isCold } = withView(store, (storeView) => {
+        const { heads, pageCache, sequence, historyFrom, catchingUpTo } = storeView
+        requireComplete(storeView, sharedStatus)
+        if (storeView.identity().feed !== feed) throw notReady('replica follows another feed')
+        // This check decodes the fork choice, so it runs once for each commit.
+        if (sequence !== checkedSequence && hasMismatch(storeView))
+          throw notReady('masters differ about a block, so its state may be wrong')
+        checkedSequence = sequence
+        const hasBlock =
+          catchingUpTo === undefined &&
+          block.number >= historyFrom &&
+          storeView.hashAt(block.number) === block.hash &&
+          !storeView.isInGap(block.number)
+        const isCold = hasBlock && reads.advance(storeView, block.number, trials)
+        return { head: heads.head.number, pageCache, isCold }
+      })
+      if (!isCold || trials.discarded === TRIALS_MAX) return { head, ...reads.result() }
+      trials.next()
+      await pageCache.loaded(trials)
+    }
+  }
+}
+
+const KEY_LENGTHS: readonly number[] = Object.values(PEER_KEY_BYTES)
+
+function requireComplete(storeView: StoreView, sharedStatus: SharedStatus): void {
+  requireTrusted(storeView)
+  if (hasWrongBase(sharedStatus)) throw notReady('its state does not match the state root')
+  const mark = storeView.stateSyncMarker()
+  // A store has no marker while its head moves in several transactions. It has no block to read then either.
+  const hasBase = storeView.baseMarker()
+    ? sharedStatus.baseProgress()?.permille === 1_000
+    : storeView.catchingUpTo !== undefined || (mark !== undefined && isEnd(mark.next))
+  if (storeView.holds === 'index' || (storeView.hasPartialState && !hasBase))
+    throw notReady('replica does not have the full state')
+}
+
+/** The reads of one request. A value that has been read is kept while others wait for the disk. */
+class KeyReads {
+  readonly #keys: readonly Uint8Array[]
+  readonly #values: (Uint8Array | undefined)[] = []
+  readonly #codes = new Map<Hex, Uint8Array>()
+  #codeBytes = 0
+
+  constructor(keys: readonly Uint8Array[]) {
+    this.#keys = keys
+  }
+
+  /** Reads the remaining keys after block `number`. Returns true if some are on pages that are still being loaded. */
+  advance(storeView: StoreView, number: number, trials: Trials): boolean {
+    const [state, missesBefore] = [storeView.stateAt(number), trials.totalMisses]
+    storeView.pageCache.run(trials, () => {
+      for (const [i, key] of this.#keys.entries()) {
+        if (this.#codeBytes > CODE_BYTES_MAX && i > 0) break
+        trials.misses = 0
+        try {
+          const value = this.#values[i] ?? this.#read(state, key)
+          if (trials.misses === 0) this.#values[i] = value
+        } catch (error) {
+          if (trials.misses === 0) throw error
+        }
+      }
+    })
+    return trials.totalMisses > missesBefore
+  }
+
+  /** Returns the values up to the first that could not be read. */
+  result(): { readonly values: Uint8Array[]; readonly codes: Uint8Array[] } {
+    const count = [...this.#values, undefined].indexOf(undefined)
+    return { values: this.#values.slice(0, count) as Uint8Array[], codes: [...this.#codes.values()] }
+  }
+
+  #read(state: StateView, key: Uint8Array): Uint8Array | undefined {
+    if (key.length === PEER_KEY_BYTES.code) return this.#addCode(state, key) ? NOTHING : undefined
+    const [address, slot] = [key.subarray(0, PEER_KEY_BYTES.account), key.subarray(PEER_KEY_BYTES.account)]
+    const value = new Uint8Array(slot.length > 0 ? 32 : ACCOUNT_BYTES)
+    const lookup = slot.length > 0 ? state.slot(address, slot, value) : state.account(address, value)
+    if (lookup !== Lookup.found) return lookup === Lookup.absent ? NOTHING : undefined
+    return slot.length > 0 || this.#addCode(state, value.subarray(CODE_HASH_AT)) ? value : undefined
+  }
+
+  #addCode(state: StateView, hash: Uint8Array): boolean {
+    const name = toHex(hash)
+    if (name === EMPTY_CODE_HASH || this.#codes.has(name)) return true
+    const code = state.code(hash)
+    if (code === undefined) return false
+    this.#codes.set(name, Uint8Array.from(code))
+    this.#codeBytes += code.length
+    return true
+  }
+}

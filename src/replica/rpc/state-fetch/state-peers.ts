@@ -1,0 +1,192 @@
+/**
+ * Fetches missing keys from complete replicas (key-server.ts). Their values have no proofs: a member has the cluster
+ * secret, and is trusted as it is for a copy of its state.
+ *
+ * A peer that fails, refuses or stays behind is suspended until it passes a probe. While any other peer is left, the
+ * replica asks no node for state.
+ */
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { anySignal, orAborted } from '#base/lib/abort.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Random } from '#base/io/random.ts'
+import type { StateRequester, ValuesRequest, ValuesResponse } from '#cluster/link/codec/state-sync.ts'
+import type { FetchedValue } from '#store/base-state/base.ts'
+import { PEER_KEY_BYTES, type PeerKeys } from './missing-keys.ts'
+
+/** Requests in flight. Each needs its own connection. */
+const REQUESTS_MAX = 4
+export const PEER_TIMEOUT_MS = 3_000
+/** How long a fetch waits for a peer that has none of its blocks yet, and how often it asks again. */
+export const BEHIND = { waitMs: 1_000, pollMs: 25 }
+export const PROBE_INTERVAL_MS = 500
+
+export interface StatePeersDeps {
+  /** Opens a connection to the `state` service, which lasts until its signal is aborted. */
+  readonly connect: (address: string, signal: AbortSignal) => Promise<StateRequester>
+  /** Reports whether there is a peer to ask, whenever that may have changed. */
+  readonly onChange: (isAvailable: boolean) => void
+  readonly clock: Clock
+  readonly random: Pick<Random, 'unit'>
+  readonly log: Logger
+  /** Aborted when the replica shuts down. */
+  readonly signal: AbortSignal
+}
+
+interface Peer {
+  readonly address: string
+  readonly removed: AbortController
+  readonly idle: Connection[]
+  isSuspended: boolean
+  /** The duration of its fastest request, or 0 before the first. */
+  fastestMs: number
+}
+
+interface Connection {
+  readonly closed: AbortController
+  readonly signal: AbortSignal
+  readonly opened: Promise<StateRequester>
+}
+
+/** The complete replicas that one replica knows. */
+export class StatePeers {
+  readonly #deps: StatePeersDeps
+  readonly #peers = new Map<string, Peer>()
+  readonly #permits = new Semaphore(REQUESTS_MAX) // the compute queue bounds how many wait
+
+  constructor(deps: StatePeersDeps) {
+    this.#deps = deps
+  }
+
+  get isAvailable(): boolean {
+    return [...this.#peers.values()].some(({ isSuspended }) => !isSuspended)
+  }
+
+  /** Replaces the list of peers. A new one counts as complete until it refuses a request. */
+  update(addresses: readonly string[]): void {
+    for (const [address, { removed }] of this.#peers)
+      if (!addresses.includes(address) && this.#peers.delete(address)) removed.abort()
+    for (const address of addresses.filter((one) => !this.#peers.has(one)))
+      this.#peers.set(address, {
+        address,
+        removed: new AbortController(),
+        idle: [],
+        isSuspended: false,
+        fastestMs: 0,
+      })
+    this.#deps.onChange(this.isAvailable)
+  }
+
+  /** Fetches the first keys of a list, or all of them. Resolves to undefined if no peer has the first one. */
+  async fetch(wanted: PeerKeys, caller: CallerKey): Promise<FetchedValue[] | undefined> {
+    const { clock, random } = this.#deps
+    await this.#permits.acquire({ caller })
+    try {
+      // The random factor spreads the load over the peers that are about equally near.
+      const ranked = [...this.#peers.values()].map((peer) => ({ peer, rank: peer.fastestMs * random.unit() }))
+      let peers = ranked.sort((a, b) => a.rank - b.rank).map(({ peer }) => peer)
+      for (const untilMs = clock.nowMs() + BEHIND.waitMs; ; await clock.sleep(BEHIND.pollMs)) {
+        const behind: Peer[] = []
+        for (const peer of peers) {
+          const outcome = peer.isSuspended ? undefined : await this.#ask(peer, wanted)
+          if (Array.isArray(outcome)) return outcome
+          if (outcome === 'behind' && clock.nowMs() < untilMs) behind.push(peer)
+          else if (outcome === 'behind') this.#suspend(peer, wanted, 'it is behind this replica')
+        }
+        if (behind.length === 0) return undefined
+        peers = behind
+      }
+    } finally {
+      this.#permits.release()
+    }
+  }
+
+  async #ask(peer: Peer, wanted: PeerKeys): Promise<FetchedValue[] | 'behind' | undefined> {
+    const keys = wanted.keys.map((key) => fromHex(key))
+    let isBehind = false
+    try {
+      for (const block of wanted.blocks) {
+        const response = await this.#send(peer, { feed: wanted.feed, block, keys })
+        if (response.values.length > 0) return fetchedValues(keys, response)
+        isBehind = response.head < block.number
+      }
+      return isBehind ? 'behind' : undefined
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      this.#suspend(peer, wanted, messageOf(error))
+      return undefined
+    }
+  }
+
+  #suspend(peer: Peer, { feed, blocks }: PeerKeys, reason: string): void {
+    const { clock, log, onChange, signal } = this.#deps
+    const block = blocks.at(-1)
+    if (peer.isSuspended || block === undefined) return
+    const setSuspended = (isSuspended: boolean): void => {
+      peer.isSuspended = isSuspended
+      onChange(this.isAvailable)
+    }
+    const probe = async (): Promise<void> => {
+      if (signal.aborted || peer.removed.signal.aborted) return
+      const response = await this.#send(peer, { feed, block, keys: [] }).catch((error: unknown) => {
+        if (!(error instanceof Fault)) throw error
+      })
+      if (response !== undefined && response.head >= block.number) setSuspended(false)
+      else clock.after(PROBE_INTERVAL_MS, () => void probe())
+    }
+    log.info('cannot fetch state keys from a replica', { address: peer.address, reason })
+    setSuspended(true)
+    clock.after(PROBE_INTERVAL_MS, () => void probe())
+  }
+
+  /** @throws Fault net/*, handshake/*, chain/* */
+  async #send(peer: Peer, request: ValuesRequest): Promise<ValuesResponse> {
+    const { clock } = this.#deps
+    const [reused, startMs] = [peer.idle.pop(), clock.nowMs()]
+    const connection = reused ?? this.#connect(peer)
+    const timer = clock.after(PEER_TIMEOUT_MS, () => connection.closed.abort())
+    try {
+      const pending = connection.opened.then((send) => send('values', request))
+      const response = await orAborted(pending, connection.signal)
+      if (response === undefined) throw new Fault('net/timeout', `${peer.address} did not respond in time`)
+      peer.idle.push(connection)
+      peer.fastestMs = Math.min(peer.fastestMs || Number.POSITIVE_INFINITY, clock.nowMs() - startMs)
+      return response
+    } catch (error) {
+      if (faultCode(error) === 'net/request-rejected') peer.idle.push(connection)
+      else connection.closed.abort()
+      // The peer may have restarted while the connection was idle.
+      if (reused !== undefined && faultCode(error) === 'net/lost') return this.#send(peer, request)
+      throw error
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  #connect({ address, removed }: Peer): Connection {
+    const closed = new AbortController()
+    const signal = anySignal(closed.signal, removed.signal, this.#deps.signal)
+    return { closed, signal, opened: this.#deps.connect(address, signal) }
+  }
+}
+
+/** @throws Fault state-sync/malformed */
+function fetchedValues(keys: readonly Uint8Array[], { values, codes }: ValuesResponse): FetchedValue[] {
+  const found = values.flatMap((value, i): FetchedValue | [] => {
+    const key = keys[i]
+    const valueBytes = key?.length === PEER_KEY_BYTES.account ? ACCOUNT_BYTES : 32
+    if (key === undefined || (value.length > 0 && value.length !== valueBytes))
+      throw new Fault('state-sync/malformed', 'response has too many values, or one of the wrong length')
+    if (key.length === PEER_KEY_BYTES.code) return []
+    const [address, slot] = [key.subarray(0, PEER_KEY_BYTES.account), key.subarray(PEER_KEY_BYTES.account)]
+    return slot.length > 0
+      ? { kind: 'slot', address, slot, value: value.length > 0 ? value : new Uint8Array(32) }
+      : { kind: 'account', address, account: value.length > 0 ? value : undefined }
+  })
+  return [...found, ...codes.map((code): FetchedValue => ({ kind: 'code', hash: keccak256(code), code }))]
+}
