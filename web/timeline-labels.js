@@ -36,13 +36,14 @@ function levelOf({ state, role }) {
 }
 
 /** @param {Member} member */
-function stateText({ state, role, behind, active, version }) {
+function stateText({ state, role, behind, active, version, isOnDemand }) {
   if (state === 'catching up' && behind !== null) return `${pluralize(behind, 'block')} behind`
   if (state !== 'at head') return state
   if (role === 'client') return clientName(version)
   if (role === 'master') return 'master'
   if (role === 'gateway') return 'serving'
-  return active ? 'replica' : 'replica, not routable'
+  const kind = isOnDemand ? 'on demand' : 'replica'
+  return active ? kind : `${kind}, not routable`
 }
 
 /**

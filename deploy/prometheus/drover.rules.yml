@@ -208,6 +208,7 @@ groups:
           label_replace(drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1, "code", "gateway/one-replica", "", "")
           or label_replace(up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block, "code", "gateway/no-head", "", "")
           or label_replace(increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0, "code", "maintenance/too-few-nodes", "", "")
+          or drover_gateway_condition{code="gateway/no-full-state"} == 1
         for: 60s
         labels:
           severity: warning
@@ -216,10 +217,12 @@ groups:
             {{- if eq $labels.code "gateway/one-replica" }}{{ $labels.instance }}: the gateway has only one replica left (gateway/one-replica){{ end }}
             {{- if eq $labels.code "gateway/no-head" }}{{ $labels.instance }}: the gateway has had no head to serve since it started (gateway/no-head){{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}{{ $labels.instance }}: within the last hour, too few nodes were serving while one was under maintenance (maintenance/too-few-nodes){{ end }}
+            {{- if eq $labels.code "gateway/no-full-state" }}{{ $labels.instance }}: no replica has the full state any longer: the node serves the state that they lack (gateway/no-full-state){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/one-replica" }}drover status shows the state of the others.{{ end }}
             {{- if eq $labels.code "gateway/no-head" }}Get one replica ready, or wait until the node has synced; /ready gives the reason.{{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}Start the other nodes or end the maintenance; drover maintain --status shows each node.{{ end }}
+            {{- if eq $labels.code "gateway/no-full-state" }}Start a replica that has it, or wait until one has restored or copied it. If all replicas are meant to be on-demand, restart the gateways.{{ end }}
           runbook: docs/operations/runbooks.md#droverredundancylow
       - alert: DroverMemberBehind
         expr: |-
@@ -259,7 +262,7 @@ groups:
           description: |-
             {{- if eq $labels.code "maintenance/overdue" }}drover maintain --status shows which node is affected.{{ end }}
             {{- if eq $labels.code "master/client-syncing" }}Wait; if the master's log shows no progress, check the node's peers and its consensus client.{{ end }}
-            {{- if eq $labels.code "master/client-unreachable" }}Check the node, the network and the --client address.{{ end }}
+            {{- if eq $labels.code "master/client-unreachable" }}See the log for the reason; check the node, the network, DNS and the --client address.{{ end }}
             {{- if eq $labels.code "master/client-behind" }}Check its consensus client and its peers; --engine and --peer-clients help it catch up.{{ end }}
             {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.{{ end }}
           runbook: docs/operations/runbooks.md#drovernodeunhealthy
@@ -378,7 +381,7 @@ groups:
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: the node serves the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master needs its node's state for each block (master/local-store){{ end }}
           description: |-
-            {{- if eq $labels.code "state-sync/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
+            {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica or the node's P2P port; it retries automatically.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason, such as low disk space; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.{{ end }}
             {{- if eq $labels.code "master/local-store" }}See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
@@ -438,7 +441,7 @@ groups:
             {{- if eq $labels.code "gateway/duplicate-id" }}The gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory.{{ end }}
             {{- if eq $labels.code "gateway/no-masters" }}Check that a master runs and reaches its node; list the internal addresses of the masters in --masters, or start one with --join.{{ end }}
             {{- if eq $labels.code "gateway/part-missing" }}Add a replica with --serve all, or one each with --serve state and --serve index.{{ end }}
-            {{- if eq $labels.code "member/unreachable" }}Set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls.{{ end }}
+            {{- if eq $labels.code "member/unreachable" }}Set --advertise to the address at which other machines reach the --listen port, and check port mappings, firewalls and DNS.{{ end }}
           runbook: docs/operations/runbooks.md#drovermisconfigured
       - alert: DroverUpgradeNeeded
         expr: |-

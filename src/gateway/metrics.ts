@@ -30,6 +30,7 @@ export const GATEWAY_CONDITIONS = [
   'feed/truncated',
   'gateway/no-masters',
   'gateway/part-missing',
+  'gateway/no-full-state',
   'gateway/differs-from-node',
   'gateway/replica-differs',
   'client/state-changed',

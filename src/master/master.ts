@@ -60,6 +60,8 @@ export interface Master {
   phase(): Phase
   /** Returns the codes of the active conditions, also before this master has joined its feed. */
   conditions(): readonly string[]
+  /** Returns why this master has no connection to its node, if that is known. */
+  disconnectReason(): string | undefined
   readonly maintenance: Maintenance
   /** The status that the link reports to gateways. */
   readonly statusSource: MasterStatusSource
@@ -91,6 +93,7 @@ export function createMaster(options: FollowerOptions, deps: FollowerDeps): Mast
   const maintenance = new Maintenance(session)
   return {
     conditions: () => session.conditions.all(),
+    disconnectReason: () => deps.client.disconnectReason?.(),
     phase: () => session.phase,
     maintenance,
     statusSource,

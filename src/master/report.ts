@@ -1,4 +1,5 @@
 /** What a master reports of itself for the cluster's status. */
+import { isDnsOutage } from '#base/lib/network-error.ts'
 import type { Master } from './master.ts'
 
 /** Describes a master. It is undefined while the process starts. */
@@ -9,6 +10,7 @@ export function describeMaster(master: Master | undefined) {
   return {
     conditions,
     notReadyReason: master.maintenance.notReadyReason(),
+    clientError: isDnsOutage(master.disconnectReason() ?? null) ? 'DNS lookup failed (EAI_AGAIN)' : undefined,
     head: status?.clientNumber,
     feedHead: status?.chain?.head.number,
     blocks: status?.recentBlocks?.list,

@@ -177,6 +177,7 @@ export const CONDITION_ALERTS = {
     alert: 'DroverMisconfigured',
     details: 'See [Partial replicas](replicas.md#partial-replicas).',
   },
+  'gateway/no-full-state': { alert: 'DroverRedundancyLow', details: "Watch the node's load." },
   'maintenance/overdue': {
     alert: 'DroverNodeUnhealthy',
     details: 'Finish the work. If its command is no longer running, run `drover maintain --release LEASE`.',

@@ -28,6 +28,17 @@ export function networkReason(error: unknown): string {
   return reason === undefined ? error.message : `${reason} (${code})`
 }
 
+/** Returns the remedy for an error message if DNS has failed, rather than the service behind the name. */
+export function dnsRemedy(message: string): string | undefined {
+  if (isDnsOutage(message)) return "check the DNS server, the path to it, and this machine's /etc/resolv.conf"
+  return message.includes('ENOTFOUND') ? 'correct the address, or add the name to DNS' : undefined
+}
+
+/** Returns true if an error message says that DNS is silent or failing. An unknown name is no outage. */
+export function isDnsOutage(message: string | null): boolean {
+  return message?.includes('EAI_AGAIN') === true
+}
+
 /** Returns the code of the system error behind a Fault, such as `ECONNRESET`, or an empty string. */
 export function errnoOf(error: unknown): string {
   if (error instanceof Fault) return errnoOf(error.cause)

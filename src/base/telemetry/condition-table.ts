@@ -89,7 +89,8 @@ export const CONDITIONS = {
   'state-sync/stalled': {
     message: 'state sync is stalled: the node serves the missing state',
     resolved: 'state sync has resumed',
-    remedy: "see the replica's log for the reason; it retries automatically",
+    remedy:
+      "the replica's log names the source that fails: the snapshot storage, another replica or the node's P2P port; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
@@ -304,6 +305,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'gateway/no-full-state': {
+    message: 'no replica has the full state any longer: the node serves the state that they lack',
+    resolved: 'a replica has the full state again',
+    remedy:
+      'start a replica that has it, or wait until one has restored or copied it. If all replicas are meant to be on-demand, restart the gateways',
+    ready: 'ready',
+    level: 'warn',
+  },
   'maintenance/overdue': {
     message: 'maintenance of a node is taking longer than announced',
     resolved: 'maintenance is no longer overdue',
@@ -342,7 +351,7 @@ export const CONDITIONS = {
   'master/client-unreachable': {
     message: 'the node is unreachable',
     resolved: 'the node is reachable again',
-    remedy: 'check the node, the network and the --client address',
+    remedy: 'see the log for the reason; check the node, the network, DNS and the --client address',
     ready: 'unready',
     level: 'warn',
   },
@@ -475,7 +484,7 @@ export const CONDITIONS = {
     message: 'another member cannot reach this process at its advertised address',
     resolved: 'other members reach this process at its advertised address',
     remedy:
-      'set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls',
+      'set --advertise to the address at which other machines reach the --listen port, and check port mappings, firewalls and DNS',
     ready: 'ready',
     level: 'warn',
   },

@@ -96,6 +96,44 @@ test('doctor finds each mistake that only the machine can show', async () => {
     assert.match(await diagnose(FILE.replaceAll(from, to)), expected)
 })
 
+test('doctor checks only the services that the roles of a pod or a machine use', async (t) => {
+  const services = `cluster: c
+chain: 1337
+secretFile: secret
+feed: { kafka: ["${subnet}.9:9092"] }
+control: { etcd: ["${subnet}.9:2379"] }
+master: { client: "ws://${subnet}.9:8546" }
+snapshots: { url: secret }
+`
+  const machines = `machines:
+  gateway: { address: ${subnet}.1, roles: [gateway] }
+  replica: { address: ${subnet}.2, roles: [replica] }
+  master: { address: ${subnet}.3, roles: [master] }
+`
+  const used = { gateway: ['control'], replica: ['feed', 'snapshots'], master: ['node', 'feed', 'snapshots'] }
+  t.after(() => delete process.env['POD_COMPONENT'])
+  for (const text of [`${services}join: ["${subnet}.1:8610"]`, services + machines])
+    for (const [role, expected] of Object.entries(used)) {
+      const file = parseClusterFile(text, { path, environment: {} })
+      const machine = file.machines.find(({ name }) => name === role)
+      process.env['POD_COMPONENT'] = machine ? 'ignored' : role
+      const findings = await checkCluster({ file, machine }, async () => [
+        { topic: 'node', status: 'failed', text: '' },
+      ])
+      const failed = findings.flatMap(({ topic, status }) =>
+        status === 'failed' && topic !== 'disk' ? topic : [],
+      )
+      assert.deepEqual(failed, expected, linesOf(findings))
+    }
+})
+
+test('doctor blames DNS, and not a broker or a member of etcd, for a name that it cannot resolve', () => {
+  const down = { address: 'a:1', error: 'DNS lookup failed (EAI_AGAIN)' }
+  const kafka = { brokers: [down], brokerCount: 0, topic: undefined, problem: undefined, warnings: [] }
+  for (const [first] of [judgeEtcd([down]), judgeKafka(kafka, { name: 't', listed: ['a:1'] })])
+    assert.match(first?.remedy ?? '', /^check the DNS server/)
+})
+
 test('doctor tells a port that another program holds from a proxy without a backend', async () => {
   await using stack = new AsyncDisposableStack()
   const listen = (server: Server, host: number, port: number) =>

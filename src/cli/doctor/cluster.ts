@@ -3,6 +3,7 @@
  * packets cost a few seconds in all. Each resolves only the options that it needs, so one mistake does not hide the rest.
  */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { ROLES } from '#service/cluster-file/layout.ts'
 import { type ClusterContext, requireMachine } from '#service/cluster-file/machine.ts'
 import { clusterOptions, repositoryOptions } from '#service/cluster-file/processes.ts'
 import { isOneHost, optionsIn } from '#service/cluster-file/topology.ts'
@@ -20,7 +21,7 @@ import { checkOwnProcess } from './ports.ts'
 import { attempt } from './report.ts'
 import { checkBrokers, checkControlStore, checkSnapshots, type ValuesOf } from './services.ts'
 
-/** Returns the findings about the file, this machine, its node, the external services and the other processes. */
+/** Returns the findings about the file, this machine, the node and services that its roles use, and the other processes. */
 export async function checkCluster(
   cluster: ClusterContext,
   checkNode: () => Promise<readonly Finding[]>,
@@ -33,17 +34,22 @@ export async function checkCluster(
   )
   const valuesOf: ValuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment, file: shared }).values
+  // A file without machines does not say what runs here, but the Helm chart does.
+  const component = environment['POD_COMPONENT']
+  const roles: readonly string[] =
+    machine?.processes.map(({ role }) => role) ?? (component ? [component] : ROLES)
+  const usesFeed = roles.some((role) => !['gateway', 'dashboard', 'control'].includes(role))
   // Loading the Kafka library blocks this thread for most of a second, which would distort the round trips.
-  if (file.feed.kind === 'kafka') await import('#cluster/feed/kafka/check.ts')
+  if (usesFeed && file.feed.kind === 'kafka') await import('#cluster/feed/kafka/check.ts')
   const groups = await Promise.all([
     attempt('machine', () =>
       file.machines.length === 0 ? [] : checkMachineResources(requireMachine(cluster), file),
     ),
     attempt('tls', () => checkCertificates(valuesOf(tlsOptions), file, Date.now())),
-    checkNode(),
-    attempt('feed', () => checkBrokers(file, valuesOf)),
-    attempt('control', () => checkControlStore(file, valuesOf)),
-    attempt('snapshots', () => checkSnapshots(machine, valuesOf)),
+    roles.includes('master') ? checkNode() : [],
+    attempt('feed', () => (usesFeed ? checkBrokers(file, valuesOf) : [])),
+    attempt('control', () => (roles.includes('gateway') ? checkControlStore(file, valuesOf) : [])),
+    attempt('snapshots', () => (usesFeed ? checkSnapshots(machine, valuesOf) : [])),
     attempt('peers', () => checkProcesses(cluster, valuesOf)),
   ])
   return [...describeFile(file), ...groups.flat()]

@@ -141,6 +141,11 @@ async function reportCluster(
     { title, findings: [...findings, ...native], json: values.json },
     { cluster: file.cluster, machine: machine?.name },
   )
+  const { describeKeys } = await import('#service/cluster-file/flag-keys.ts')
+  const keys = describeKeys(
+    findings.flatMap(({ status, text, remedy = '' }) => (status === 'ok' ? [] : [text, remedy])),
+  )
+  if (keys !== undefined && !values.json) process.stdout.write(`\n${keys}`)
 }
 
 async function examine(

@@ -15,7 +15,7 @@ import { resolvesToLoopback } from '#base/io/node/net/own-address.ts'
 import { parseSocketAddress } from '#base/io/node/net/transport.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { DNS_ERRNO, errnoOf } from '#base/lib/network-error.ts'
+import { DNS_ERRNO, dnsRemedy, errnoOf } from '#base/lib/network-error.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { dial } from '#cluster/net/dial.ts'
 import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
@@ -184,7 +184,7 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   if (isStarting(fault)) return found('unknown', `starting or stopping at ${address}`)
   // Under an orchestrator, a name may exist only while its process does.
   if (DNS_ERRNO.test(errnoOf(fault)))
-    return found(machine ? 'failed' : 'unknown', message, 'correct the address, or add the name to DNS')
+    return found(machine ? 'failed' : 'unknown', message, dnsRemedy(message))
   if (code === 'net/timeout' || isUnreachable)
     return {
       ...found(

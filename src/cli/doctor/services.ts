@@ -13,6 +13,7 @@ import { parseKafkaAddress, topicOf } from '#cluster/feed/kafka/address.ts'
 import type { KafkaCheck } from '#cluster/feed/kafka/check.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
+import { dnsRemedy } from '#base/lib/network-error.ts'
 import { openScope } from '#base/lib/scope.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { repositoryOptions } from '#cluster/snapshot/options.ts'
@@ -58,7 +59,7 @@ export function judgeKafka(
     if (!('error' in broker))
       return { topic: 'broker', status: 'ok', text: `${address}, round trip ${formatMs(broker.roundTripMs)}` }
     const remedy = listed.includes(address)
-      ? 'start the broker, open its port, or correct feed.kafka'
+      ? (dnsRemedy(broker.error) ?? 'start the broker, open its port, or correct feed.kafka')
       : "a broker advertises this address: make it reachable, or correct that broker's advertised.listeners"
     return { topic: 'broker', status: 'limited', text: `${address}: ${broker.error}`, remedy }
   })
@@ -109,7 +110,7 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
         status: 'ok',
         text: `${member.address} completes a quorum read${member.isCompacted === undefined ? '; too few revisions yet to check auto-compaction' : ''}`,
       }
-    const remedy = 'start the member, open its port, or correct control.etcd'
+    const remedy = dnsRemedy(member.error) ?? 'start the member, open its port, or correct control.etcd'
     return { topic: 'etcd', status: 'limited', text: `${member.address}: ${member.error}`, remedy }
   })
   const found = (status: Finding['status'], text: string, remedy: string): Finding[] => [

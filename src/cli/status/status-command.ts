@@ -1,17 +1,19 @@
 /** `drover status`: prints the cluster's health, once or as a live view (`--watch`). */
 import { fetchMasterPositions, mastersOptions } from '#service/feed/master-positions.ts'
 import { inspectMembers, memberOptions } from '#service/gossip/members.ts'
+import { describeKeys } from '#service/cluster-file/flag-keys.ts'
+import { conditionText } from '#base/telemetry/condition-table.ts'
 import { reportText } from './report-text.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { resolveSecret } from '#service/runtime/secret.ts'
 import { snapshotStatusLines } from '#cli/snapshot/status.ts'
 import { statusFromReports } from '#cluster/status/model/view-model.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { repositoryOptions } from '#cluster/snapshot/options.ts'
 import { expectedMembers } from '#service/dashboard/cluster.ts'
-import { obtainReports } from '#service/dashboard/collect.ts'
+import { fetchReports, obtainReports } from '#service/dashboard/collect.ts'
 import { renderMasters, renderStatus } from './status.ts'
 import { fetchNextForks, fetchTimestamp } from '#service/dashboard/gateway-status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
@@ -83,14 +85,23 @@ export const statusCommand = defineCommand({
     const values = { ...given, join, seeds: join, expected }
     if (values.watch && process.stdout.isTTY && process.env['TERM'] !== 'dumb') return watchCluster(values)
     installCommittedWasm() // the handshake needs its hash functions
-    return printStatus(values)
+    return printStatus(values, { isFromFile, hasFile: cluster !== undefined })
   },
 })
 
-async function printStatus(values: OptionValues<typeof options> & ClusterSettings): Promise<void> {
+async function printStatus(
+  values: OptionValues<typeof options> & ClusterSettings,
+  { isFromFile, hasFile }: Record<'isFromFile' | 'hasFile', boolean>,
+): Promise<void> {
   const { gatewayUrl, members: showsAll } = values
   const [reports, nextForks, positions, snapshots, gossip] = await Promise.all([
-    obtainReports(values, values),
+    obtainReports(values, values).catch(async (error: unknown) => {
+      if (faultCode(error) !== 'status/no-dns' || !isFromFile) throw error
+      // The file's gateway may be on this machine, and already knows the members' addresses.
+      const relayed = await fetchReports(gatewayUrl).catch(() => Promise.reject(error))
+      process.stderr.write(`DNS does not resolve the members' names here, so ${gatewayUrl} has asked them\n`)
+      return relayed
+    }),
     fetchNextForks(gatewayUrl),
     values.masters && fetchMasterPositions(values.masters, resolveSecret(values)),
     values.snapshots.length > 0 ? snapshotStatusLines(values) : undefined,
@@ -109,6 +120,10 @@ async function printStatus(values: OptionValues<typeof options> & ClusterSetting
     snapshots,
     gossip,
   }
+  const remedies = [
+    status.verdict.advice ?? '',
+    ...status.members.flatMap(({ conditions }) => conditions.map(conditionText)),
+  ]
   const sections = values.json
     ? [`${JSON.stringify({ ...json, ...(nextForks?.length && { nextForks }) }, null, 2)}\n`]
     : [
@@ -116,6 +131,7 @@ async function printStatus(values: OptionValues<typeof options> & ClusterSetting
         positions && renderMasters(positions),
         snapshots && `${snapshots.join('\n')}\n`,
         gossip && `${reportText(gossip)}\n`,
+        hasFile ? describeKeys(remedies) : undefined,
       ]
   process.stdout.write(sections.filter((section) => section !== undefined).join('\n'))
 }

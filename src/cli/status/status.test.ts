@@ -161,8 +161,9 @@ test('renderStatus shows the sync progress of an attached cluster and what the n
     renderGateway(gatewayStatus({ replicas, masters: [] }))
   const text = render(syncing('r1', 1_000, 0), syncing('r2', 999, 300))
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
+  assert.match(text, /served by the node: blocks and logs/)
   assert.match(
-    text,
+    render(syncing('r2', 999, 300)),
     /served by the node: state that is not stored on r2; blocks and logs below 7; state and traces/,
   )
   assert.match(render(syncing('r1', 1_000, 0)), /served by the node: blocks and logs/)
@@ -228,4 +229,18 @@ test('renderStatus names the release, and the members of each if there are sever
     render('0.2.0+a', '0.2.0+b', '0.2.0+a', undefined),
     /^release +0\.2\.0\+a on r1 and r3\nrelease +0\.2\.0\+b on r2\nrelease +unknown on r4$/m,
   )
+})
+
+test('renderStatus names an on-demand replica, which needs the node only without a complete one', () => {
+  const onDemand = replica({ id: 'r2', isOnDemand: true, hasPartialState: true, chainFrom: 5 })
+  const render = (first: Partial<ReplicaSummary>, conditions: string[] = []) =>
+    renderGateway({
+      ...gatewayStatus({ replicas: [], masters: [] }),
+      replicas: [replica(first), onDemand],
+      conditions,
+    })
+  assert.match(render({}), /^Healthy.*^r2 \(on demand\) +ready/ms)
+  assert.doesNotMatch(render({}), /Still served by the node/)
+  const lost = render({ hasPartialState: true }, ['gateway/no-full-state'])
+  assert.match(lost, /^\S+: no replica has the full state any longer.*state that is not stored on r1, r2/s)
 })

@@ -129,7 +129,7 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
     ...formatColumns([
       ['replica', 'state', 'head', 'lag', 'last record', 'feed retention', 'address'],
       ...shown.map((replica) => [
-        replica.id,
+        replica.isOnDemand ? `${replica.id} (on demand)` : replica.id,
         replica.phase === 'unreachable' ? absenceOf(replica, status) : stateOf(replica),
         String(replica.head ?? '–'),
         String(replica.lag ?? '–'),

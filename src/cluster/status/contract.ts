@@ -192,6 +192,8 @@ export interface Member extends MemberSummary {
   /** Its internal address. */
   readonly address: string | null
   readonly head: number | null
+  /** Present for an on-demand replica. */
+  readonly isOnDemand?: true
   /** Version of the node. */
   readonly version: string | null
   /** Recent periods in which the member was not at the head, newest last. `to` is null for an ongoing one. */

@@ -75,6 +75,7 @@ export interface ReplicaReport {
   readonly feedSilentSeconds?: number | null
   readonly hasPartialState?: boolean
   readonly holds?: string
+  readonly isOnDemand?: boolean
   readonly chainFrom?: number
   readonly syncProgress?: readonly SyncProgress[] | undefined
 }
@@ -99,9 +100,15 @@ export function isGatewayReport(value: unknown): value is GatewayReport {
   )
 }
 
-/** Returns true if some replica still depends on the node for part of the state. */
+/** Returns true if some replica lacks part of the state, and only the node has it. */
 export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
-  return replicas.some(lacksState)
+  return replicas.some(lacksState) && !replicas.some(isComplete)
+}
+
+/** Returns true for a replica that a gateway reaches, and that has the full state. */
+export function isComplete(replica: ReplicaReport): boolean {
+  const isKnown = replica.phase !== 'unreachable' && replica.hasPartialState !== undefined
+  return isKnown && replica.holds !== 'index' && !lacksState(replica)
 }
 
 /** Returns true if no node has a block after the served one, although the next is overdue. */

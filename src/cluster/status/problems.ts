@@ -78,6 +78,11 @@ export const PROBLEMS = {
       ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It stores no chain data.`
       : 'Restart them, and check their logs.',
   }),
+  dnsFails: ({ finding, outcome }) => ({
+    title: finding,
+    effect: outcome,
+    advice: 'Check the DNS server, and the path to it. The services behind those names may be working.',
+  }),
   noBlockYet: () => ({
     title: 'Waiting for the first block',
     effect: 'Requests are served as soon as one replica has it.',

@@ -101,6 +101,31 @@ test('a cluster without a head is only a warning if it has never served', () => 
   assert.deepEqual([level, title], ['warning', 'Waiting for the first block'])
 })
 
+test('a failure of DNS is not reported as one of the service behind a name', () => {
+  const error = 'cannot connect: DNS lookup failed (EAI_AGAIN)'
+  const cases = { k: 'broker', e: 'etcd member', n: 'its node', r: 'r1', m: 'm1' }
+  for (const [letter, target] of Object.entries(cases)) {
+    const cluster: CutCluster = { isExternal: true, isCut: (_, to) => to[0] === letter }
+    const { names, reportOf } = observe(cluster)
+    const failed = names.map((name) => {
+      const peers = reportOf(name).peers.map((peer) => (peer.isConnected ? peer : { ...peer, error }))
+      return [name, { peers, clientError: error }]
+    })
+    assert.doesNotMatch(statusWith({}, cluster).verdict.title, /DNS/)
+    const { title, advice } = statusWith(Object.fromEntries(failed), cluster).verdict
+    assert.match(
+      `${title}. ${advice}`,
+      new RegExp(`^DNS fails: .* cannot resolve ${target}.*Check the DNS server`),
+    )
+  }
+})
+
+test('a feed that is connected and rejects a member is not reported as a cut path', () => {
+  const { verdict, summary } = statusWith({}, { isExternal: true, conditions: { r1: ['feed/unreachable'] } })
+  assert.deepEqual(summary, [])
+  assert.match(`${verdict.title}. ${verdict.advice}`, /^r1: .*rejects.*See the log/)
+})
+
 test('no member that is unready or unheard is part of a healthy verdict', () => {
   const reasons = ['draining', ...Object.keys(CONDITIONS).flatMap((code) => notReadyReason([code]) ?? [])]
   const { names, reportOf } = observe({})

@@ -179,7 +179,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'one of two nodes being down',
     cluster({ m2: has('master/client-unreachable') }),
-    'warning: m2: the node is unreachable. No request failed in the last minute. → Check the node, the network and the --client address.',
+    'warning: m2: the node is unreachable. No request failed in the last minute. → See the log for the reason; check the node, the network, DNS and the --client address.',
   ],
   [
     'a master that cannot reach its node',

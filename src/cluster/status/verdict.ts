@@ -53,6 +53,8 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly idleHosts?: readonly string[]
   readonly isolatedHost?: string | undefined
   readonly failingJobs?: readonly string[]
+  /** Peers whose names cannot be resolved, because DNS fails. */
+  readonly unresolved?: readonly string[]
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
   /** Those of `cuts` that are between a master and its node. */
@@ -121,6 +123,7 @@ const RULES = {
   gatewaysUnheard: ({ gatewayMembers }) =>
     gatewayMembers.every(isUnheard) && !nonEmpty(gatewayMembers)?.every(isDown) ? gatewayMembers : undefined,
   gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
+  dnsFails: ({ network }) => (network.unresolved?.length ? [] : undefined),
   noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
   noReplica({ serving, replicas, gatewayMembers, gateways, network }) {
     // Without the feed, replicas fall behind a head that follows the node.
@@ -477,6 +480,7 @@ function hostFindingOf(
   network: NetworkFacts,
 ): [finding: string, cause: string] | undefined {
   const { lostHosts, idleHosts = [], isolatedHost, control } = network
+  if (problem === 'dnsFails') return [network.unresolved?.[0] ?? '', '']
   if (problem === 'isolated') return [`Host ${isolatedHost} reaches no other host`, '']
   if (problem === 'hostIdle') return [`Drover is starting or stopped on ${listNames(idleHosts)}`, '']
   if (problem !== 'hostLost') return undefined

@@ -14,7 +14,7 @@ import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import { feedOf, type Links } from './links.ts'
-import type { FeedHead } from './members.ts'
+import { type FeedHead, fetchesState, hasFullState } from './members.ts'
 import { partToCheck } from './requirements.ts'
 
 const CHECK_INTERVAL_MS = 1_000
@@ -29,6 +29,7 @@ const NO_MASTERS: RpcError = {
 export class Coverage {
   readonly #deps: CoverageDeps
   #missingPart: 'state' | 'index' | undefined
+  #hadFullState = false
   #nextCheckMs: number
   #suspectFeeds: readonly string[] = []
 
@@ -54,6 +55,11 @@ export class Coverage {
     )
     this.#missingPart = usesGossip ? undefined : part
     conditions.set('gateway/part-missing', part !== undefined, { part })
+    const ready = links.all('replica').filter((link) => link.lastStatus()?.status.phase === 'ready')
+    const isHeld = ready.some(hasFullState)
+    // A cluster's first state sync may take days, and is no fault.
+    this.#hadFullState ||= isHeld
+    conditions.set('gateway/no-full-state', this.#hadFullState && !isHeld && ready.some(fetchesState))
     conditions.set('gateway/no-masters', links.members('master').length === 0)
   }
 

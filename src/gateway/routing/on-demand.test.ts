@@ -139,6 +139,24 @@ test('the head waits a moment for the complete replica, although most replicas h
   assert.equal(stage.gateway.status().head?.number, 106)
 })
 
+test('a gateway reports that the full state is gone, but not that a new cluster lacks it', async () => {
+  const isReported = ({ gateway }: Pick<typeof stage, 'gateway'>) =>
+    gateway.status().conditions.includes('gateway/no-full-state')
+  await using stage = await open()
+  await using young = await openHarness({ replicas: [{ isOnDemand: true, respond: () => undefined }] })
+  for (const { clock } of [stage, young]) await clock.advance(2_000)
+  assert.deepEqual([isReported(stage), isReported(young)], [false, false])
+  assert.deepEqual(
+    stage.gateway.status().replicas.map(({ isOnDemand }) => isOnDemand),
+    [undefined, true, true, true],
+  )
+  for (const isGone of [true, false]) {
+    stage.complete.hasPartialState = isGone
+    await stage.clock.advance(2_000)
+    assert.equal(isReported(stage), isGone)
+  }
+})
+
 test('an unknown cursor is rejected at once after an on-demand replica was killed', async () => {
   await using stage = await open()
   for (const replica of stage.replicas) passOn(replica, 'unknown_block')

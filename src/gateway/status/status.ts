@@ -130,6 +130,8 @@ export interface ReplicaSummary
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
+  /** Present if it never copies the full state (`--state on-demand`). */
+  readonly isOnDemand?: true
 }
 
 export interface MasterSummary {
@@ -256,6 +258,7 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     ...(link?.member.holds && { holds: link.member.holds }),
+    ...(link?.member.isOnDemand && { isOnDemand: true }),
     hasPartialState: status?.hasPartialState === true,
     ...(status?.hasPartialState && {
       chainFrom: status.backfilledFrom ?? status.chainFrom,

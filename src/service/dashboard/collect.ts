@@ -1,8 +1,10 @@
 /** Obtains the reports of all members for `drover status`, from the members themselves or from a gateway. */
+import { resolveHost } from '#service/cluster-file/machine.ts'
+import { listNames } from '#cluster/status/problems.ts'
 import { httpRequest } from '#service/runtime/http-request.ts'
 import { resolveSecret, type SecretSettings } from '#service/runtime/secret.ts'
 import { type TlsSettings, transportFor } from '#service/runtime/tls.ts'
-import { COLLECT_TIMEOUT_MS, collectReports } from '#cluster/status/reports/collect.ts'
+import { COLLECT_TIMEOUT_MS, collectReports, hostOf } from '#cluster/status/reports/collect.ts'
 import { type ClusterReports, parseClusterReports } from '#cluster/status/reports/member-report.ts'
 import { createReportRequester } from '#cluster/status/reports/service.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -16,7 +18,7 @@ const GATEWAY_TIMEOUT_MS = COLLECT_TIMEOUT_MS + 1_500
 /**
  * Asks the members at `seeds`, and all that they know. Without seeds, the gateway does so.
  *
- * @throws Fault status/no-gateway, status/no-member
+ * @throws Fault status/no-gateway, status/no-member, status/no-dns
  */
 export async function obtainReports(
   { seeds, gatewayUrl }: { readonly seeds: readonly string[]; readonly gatewayUrl: string },
@@ -32,11 +34,29 @@ export async function obtainReports(
   }
   const collected = await collectReports({ seeds }, { clock, request: createReportRequester(deps) })
   if (collected.reports.length > 0) return collected
-  const [first] = collected.unheard
-  const advice = collected.unheard.every(({ isRefused }) => isRefused)
+  throw await explainSilence(seeds, collected)
+}
+
+/** Returns the error for a collection without any report. */
+export async function explainSilence(
+  seeds: readonly string[],
+  { unheard }: ClusterReports,
+  resolve = resolveHost,
+): Promise<Fault> {
+  const hosts = [...new Set(seeds.map(hostOf))]
+  const found = await Promise.all(hosts.map((host) => resolve(host.replaceAll(/[[\]]/g, ''))))
+  if (found.every(({ length }) => length === 0))
+    return new Fault(
+      'status/no-dns',
+      `DNS does not resolve ${listNames(hosts)}, so the cluster's state is unknown. Check the DNS server and those names, or name a gateway's IP address with --gateway`,
+    )
+  const [first] = unheard
+  const isSilent = unheard.every(({ failures }) => /no response|no route/.test(failures[0]?.error ?? ''))
+  const suspects = isSilent ? 'network and firewall' : 'network, secret and certificates'
+  const advice = unheard.every(({ isRefused }) => isRefused)
     ? 'Check that the cluster is running'
-    : "The cluster's state is unknown. Check this machine's network, secret and certificates first, and then that the cluster is running"
-  throw new Fault(
+    : `The cluster's state is unknown. Check this machine's ${suspects} first, and then that the cluster is running`
+  return new Fault(
     'status/no-member',
     `no member responded${seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''}; ${first?.address}: ${first?.failures[0]?.error}. ${advice}`,
   )

@@ -10,6 +10,7 @@ import type { Resolve } from '#base/io/node/net/resolver.ts'
 import { parseSocketAddress } from '#base/io/node/net/transport.ts'
 import { isLocal } from '#base/io/net/transport.ts'
 import { type Member, type MemberSettings, startMember } from '#cluster/gossip/member.ts'
+import { isGone } from '#cluster/gossip/membership/health.ts'
 import type { GossipOptions } from '#cluster/gossip/options.ts'
 import type { MemberRecord } from '#cluster/gossip/codec/facts.ts'
 import { type MemberCache, openMemberCache } from './member-cache.ts'
@@ -59,9 +60,10 @@ export function prepareJoin(
     const { membership } = member
     port.reportParts.push(() => ({
       conditions: member.conditions(),
-      members: membership.members().flatMap(({ owner, record: { name, role: given }, health }) => {
+      members: membership.members().flatMap((known, _, all) => {
+        const { name, role: given } = known.record
         const role = REPORTING_ROLES.find((each) => each === (given === 'feed host' ? 'feed' : given))
-        return role === undefined ? [] : { name, role, address: owner, hasLeft: health === 'left' }
+        return role === undefined ? [] : { name, role, address: known.owner, hasLeft: isGone(known, all) }
       }),
     }))
     for (const peer of peers ?? []) membership.noteLost(peer)

@@ -83,6 +83,7 @@ export async function joinAsReplica(
       link: port.address,
       isStarting: true,
       ...(configured.isUnlisted && { isUnlisted: true }),
+      ...(configured.stateMode === 'on-demand' && { isOnDemand: true }),
     },
     createHealthReporter(runtime),
   )

@@ -64,6 +64,8 @@ export const memberRecordSchema = v.object({
   isStarting: v.optional(v.literal(true)),
   /** Set by a replica that gateways must not use (`--serve none`). */
   isUnlisted: v.optional(v.literal(true)),
+  /** Set by a replica with `--state on-demand`. */
+  isOnDemand: v.optional(v.literal(true)),
   hasLeft: v.optional(v.literal(true)),
 })
 

@@ -5,7 +5,7 @@
 import type { JsonInteger } from '#base/lib/json-integer.ts'
 import type { Members } from '#cluster/link/directory.ts'
 import { isLocal } from '#base/io/net/transport.ts'
-import type { KnownMember } from './health.ts'
+import { isGone, type KnownMember } from './health.ts'
 import type { MembershipView } from './membership-view.ts'
 import { parseNames } from './settings.ts'
 
@@ -17,7 +17,7 @@ const STATE_SERVERS_MAX = 4
 /**
  * Returns the link addresses of the replicas and masters that a gateway should connect to.
  *
- * Failing members stay listed until they are forgotten. A gateway's own link detects a failure sooner and
+ * Failing members other than on-demand replicas stay listed until they are forgotten. A gateway's own link detects a failure sooner and
  * more reliably, and a wrong vote must not take a working replica out of service (docs/decisions/0021).
  */
 export function directoryOf(membership: MembershipView): Members {
@@ -25,7 +25,7 @@ export function directoryOf(membership: MembershipView): Members {
     membership.members().filter(({ record }) => record.role === role && !record.isUnlisted)
   const present = (role: string): string[] =>
     linksOf(
-      withRole(role).filter(({ health }) => health !== 'left'),
+      withRole(role).filter((member) => !isGone(member, membership.members())),
       membership,
     )
   const master = present('master')

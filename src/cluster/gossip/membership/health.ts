@@ -52,6 +52,15 @@ export function assessHealth(
 }
 
 /**
+ * Returns true if a member is not expected back: it has left, or it is a failing on-demand replica beside replicas
+ * that keep the state. An autoscaler may kill those at any time.
+ */
+export function isGone({ health, record }: KnownMember, all: readonly KnownMember[]): boolean {
+  if (health !== 'failing' || !record.isOnDemand) return health === 'left'
+  return all.some((other) => other.record.role === 'replica' && !other.record.isOnDemand)
+}
+
+/**
  * Finds another replica or master with this member's name. A killed predecessor still counts as alive for a
  * while, so a duplicate must have published a fact since this member started.
  */

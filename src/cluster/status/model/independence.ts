@@ -1,6 +1,6 @@
 /** Summarizes how much an attached cluster still depends on its node for reads. */
 import type { Independence } from '#cluster/status/contract.ts'
-import { type GatewayReport } from '#cluster/status/gateway-report.ts'
+import { type GatewayReport, isComplete } from '#cluster/status/gateway-report.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
 
 /**
@@ -13,7 +13,11 @@ export function independenceOf({
   masters,
   rules,
 }: Pick<GatewayReport, 'replicas' | 'masters' | 'rules'>): Independence | null {
-  const attached = replicas.filter(({ hasPartialState }) => hasPartialState)
+  // The other replicas then get missing state from that one.
+  const hasFullState = replicas.some(isComplete)
+  const attached = replicas.filter(
+    ({ hasPartialState, isOnDemand }) => hasPartialState && !(isOnDemand && hasFullState),
+  )
   if (attached.length === 0) return null
   const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
     own.map(({ what, permille, secondsLeft }) => ({
@@ -23,7 +27,7 @@ export function independenceOf({
       leftMs: secondsLeft === 0 ? null : 1_000 * secondsLeft,
     })),
   )
-  const lacking = attached.filter(lacksState).map(({ id }) => id)
+  const lacking = hasFullState ? [] : attached.filter(lacksState).map(({ id }) => id)
   const hasTrie = syncProgress.some(({ what, share }) => what === 'trie' && share === 1)
   const withLogs = attached.filter(({ holds }) => holds !== 'state')
   const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))

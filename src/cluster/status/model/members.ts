@@ -43,7 +43,9 @@ export interface MemberInputs {
 }
 
 export type MemberRow = MemberObservation &
-  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason'>>
+  Partial<
+    Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason' | 'isOnDemand'>
+  >
 
 /** Describes the node, the masters, the replicas and the gateways. */
 export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
@@ -129,6 +131,7 @@ function replica(line: ReplicaReport, { at, reachability, blockTimeMs }: MemberI
     id,
     address,
     role: 'replica',
+    ...(line.isOnDemand && { isOnDemand: true }),
     state,
     head,
     behind,

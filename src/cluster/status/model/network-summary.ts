@@ -1,4 +1,5 @@
 /** Says in a bounded number of sentences what is unreachable from where. A lost host takes one, whatever it ran. */
+import { isDnsOutage } from '#base/lib/network-error.ts'
 import type { Role, UnreachablePath } from '#cluster/status/contract.ts'
 import { listNames } from '#cluster/status/problems.ts'
 import type { NetworkFacts } from '#cluster/status/verdict.ts'
@@ -48,7 +49,17 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
       )
     })
   const services = downSentences('feed', 'control')
-  const all = [...hosts, ...cuts, ...clients, ...services, ...downSentences('master', 'replica', 'gateway')]
+  const unresolved = group(unreachable.filter(({ error }) => isDnsOutage(error))).map(
+    ({ from, to }) => `DNS fails: ${listNames(from)} cannot resolve ${listNames(to)}`,
+  )
+  const all = [
+    ...unresolved,
+    ...hosts,
+    ...cuts,
+    ...clients,
+    ...services,
+    ...downSentences('master', 'replica', 'gateway'),
+  ]
   const more = all.length - SENTENCES_MAX
   return {
     lostHosts,
@@ -57,6 +68,7 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     feed,
     control,
     hosts,
+    unresolved,
     failingJobs: peers.flatMap(({ id, report }) =>
       report?.failingJobs?.length ? `${id}: ${report.failingJobs.join(', ')}` : [],
     ),

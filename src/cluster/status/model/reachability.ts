@@ -183,7 +183,7 @@ function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path
     if (path.isConnected) path.to.state = 'up'
     else if (path.since !== null) path.to.downSince = Math.max(path.to.downSince ?? path.since, path.since)
   }
-  const { peers = [], conditions = [] } = from.report ?? {}
+  const { peers = [], conditions = [], clientError = null } = from.report ?? {}
   for (const { service, role, address, name, isConnected, forMs, error = null } of peers) {
     const isLink = service === 'link' && from.gateway !== undefined // the gateway's status is more recent
     if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
@@ -195,12 +195,13 @@ function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path
     if (EXTERNAL_SERVICES.includes(service)) to.external = service
     add({ to, service, isConnected, since: at - forMs, error })
   }
-  const isFeedCut = paths.some(
-    ({ to, isConnected }) => typeof to === 'object' && to.role === 'feed' && !isConnected,
-  )
+  // A feed that is connected and rejects requests is no matter of the network, so the condition must speak for itself.
+  const hasFeedPath = paths.some(({ to }) => typeof to === 'object' && to.role === 'feed')
   const unknown = { isConnected: false, since: null, error: null }
-  if (conditions.includes('feed/unreachable') && !isFeedCut) add({ to: 'feed', service: 'feed', ...unknown })
-  if (conditions.includes('master/client-unreachable')) add({ to: 'client', service: 'client', ...unknown })
+  if (conditions.includes('feed/unreachable') && !hasFeedPath)
+    add({ to: 'feed', service: 'feed', ...unknown })
+  if (conditions.includes('master/client-unreachable'))
+    add({ to: 'client', service: 'client', ...unknown, error: clientError })
   if (from.gateway === undefined) return paths
 
   const status = from.gateway
@@ -216,7 +217,14 @@ function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path
     link(master, address, client !== 'unlinked', clientSeconds)
     if (client !== 'silent' && client !== 'unreachable') continue
     const since = at - 1_000 * (clientSeconds ?? 0)
-    paths.push({ from: master, to: 'client', service: 'client', ...unknown, since })
+    paths.push({
+      from: master,
+      to: 'client',
+      service: 'client',
+      ...unknown,
+      since,
+      error: master.report?.clientError ?? null,
+    })
   }
   return paths
 }

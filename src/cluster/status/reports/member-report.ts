@@ -45,6 +45,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly failingJobs?: readonly string[] | undefined
   /** Present while the `/ready` of a master or replica fails. */
   readonly notReadyReason?: string | undefined
+  /** Present while a master cannot connect to its node because of DNS. It omits the URL, which may hold a key. */
+  readonly clientError?: string | undefined
   /** True if a master knows that its feed has never had a block to serve. */
   readonly isFeedNew?: boolean | undefined
   /** Present while its data directory has less than `--min-free-disk` free. It is full below half of that. */
@@ -79,6 +81,7 @@ export type ReportPart = () => Partial<
     MemberReport,
     | 'conditions'
     | 'notReadyReason'
+    | 'clientError'
     | 'isFeedNew'
     | 'damage'
     | 'head'
@@ -160,6 +163,7 @@ const memberReport: Schema<MemberReport> = v.object({
   conditions: list(text),
   failingJobs: v.optional(list(text)),
   notReadyReason: v.optional(text),
+  clientError: v.optional(text),
   isFeedNew: v.optional(v.boolean()),
   damage: v.optional(text),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),

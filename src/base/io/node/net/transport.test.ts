@@ -7,7 +7,7 @@ import { transportContract } from '#base/io/net/transport.contract.ts'
 import { CLOSE_TIMEOUT_MS } from './connection.ts'
 import { sendPreamble } from './preamble.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { createResolver, SLOW_LOOKUP_MS } from './resolver.ts'
+import { createResolver, SILENT_LOOKUP_MS, SLOW_LOOKUP_MS } from './resolver.ts'
 import { loadAddon } from '#service/runtime/wasm.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createThreadChannel, receiveSockets, WAITING_SOCKETS_MAX } from './thread-channel.ts'
@@ -185,6 +185,24 @@ test('a slow DNS lookup is shared, and the previous addresses are used meanwhile
   const last = addressOf()
   lookups[1]?.('new')
   assert.equal(await last, 'new')
+})
+
+test('while DNS is silent, retries for a new name fail with its error until a lookup succeeds', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const lookups: PromiseWithResolvers<{ address: string; family: number }[]>[] = []
+  const resolve = createResolver(() => (lookups[lookups.length] = Promise.withResolvers()).promise)
+  const silence = { code: 'EAI_AGAIN' }
+  const first = resolve('peer')
+  t.mock.timers.tick(SILENT_LOOKUP_MS)
+  await assert.rejects(resolve('peer'), silence)
+  lookups[0]?.reject(Object.assign(new Error(), silence))
+  await assert.rejects(first, silence)
+  await assert.rejects(resolve('peer'), silence)
+  lookups[1]?.resolve([{ address: 'found', family: 4 }])
+  await new Promise(setImmediate)
+  const last = resolve('peer')
+  t.mock.timers.tick(SLOW_LOOKUP_MS)
+  assert.equal((await last)[0]?.address, 'found')
 })
 
 test('receivedBytes counts the bytes of a message that is still incomplete', async (t) => {
