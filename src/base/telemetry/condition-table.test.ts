@@ -17,7 +17,8 @@ test('notReadyReason is undefined under a non-blocking condition', () => {
   assert.equal(notReadyReason(['feed/unreachable']), undefined)
 })
 
-test('every condition has a bit of its own in a 64-bit word', () => {
+test('every condition that threads may share has a bit of its own in a 64-bit word', () => {
   for (const code of Object.keys(CONDITIONS) as ConditionCode[])
-    assert.deepEqual(conditionsIn(BigInt.asIntN(64, conditionBits([code]))), [code])
+    if (code.startsWith('gateway/')) assert.throws(() => conditionBits([code]))
+    else assert.deepEqual(conditionsIn(BigInt.asIntN(64, conditionBits([code]))), [code])
 })

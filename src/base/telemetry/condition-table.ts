@@ -492,7 +492,8 @@ export const CONDITIONS = {
 
 export type ConditionCode = keyof typeof CONDITIONS
 
-const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
+/** The codes that have a bit. Only a replica's threads share conditions, so a gateway's need none. */
+const CODES = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !code.startsWith('gateway/'))
 
 /**
  * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
@@ -514,6 +515,10 @@ export function conditionText(code: string): string {
 /** Encodes conditions as a bit set in table order, for memory that threads share. */
 export function conditionBits(codes: readonly ConditionCode[]): bigint {
   assert(CODES.length < 64, 'a bit set fits into a signed 64-bit cell')
+  assert(
+    codes.every((code) => CODES.includes(code)),
+    "a gateway's conditions are not shared",
+  )
   return codes.reduce((bits, code) => bits | (1n << BigInt(CODES.indexOf(code))), 0n)
 }
 
