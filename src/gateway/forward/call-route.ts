@@ -114,7 +114,7 @@ export interface CallContext {
 }
 
 /** A replica's report that it lacks what the call reads. */
-type Lack = ForwardItem & { readonly from: Link }
+type Lack = ForwardItem & Pick<ResponseItem, 'usedClient'> & { readonly from: Link }
 
 export class CallRoute {
   #call: Call
@@ -187,6 +187,11 @@ export class CallRoute {
   /** True if a node has gone away during a heavy call of the same body. */
   get hasLostNode(): boolean {
     return this.#context.budget.hasLostNode
+  }
+
+  /** True if a replica that has passed the call on has asked a node for its state. */
+  get hasCausedFetch(): boolean {
+    return this.#lacking.some(({ usedClient }) => usedClient)
   }
 
   /** The request that a node or an upstream gets for the call. */

@@ -19,7 +19,8 @@ export interface Origin {
 export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }
 const CACHE: Origin = { source: 'cache' }
 const REPLICA: Origin = { source: 'replica' }
-const FETCHED: Origin = { source: 'node', reason: 'fetched' }
+/** A replica has answered, but it or another one has asked a node for state. */
+export const FETCHED: Origin = { source: 'node', reason: 'fetched' }
 
 /** Returns the origin of a replica's response. */
 export function originOfItem(item: ResponseItem, isCached?: true): Origin {

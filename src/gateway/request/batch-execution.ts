@@ -28,6 +28,7 @@ import type { Hold, OpenHold } from '#gateway/forward/hold.ts'
 import { type ForwardResponse, gatewayError, isForwarded } from '#gateway/forward/master-request.ts'
 import {
   CONFIRMED,
+  FETCHED,
   type Origin,
   originAtMaster,
   originOfForward,
@@ -277,7 +278,8 @@ export class BatchExecution {
     if (route.forwardedFor !== undefined)
       this.#forwards.set(call, originOfForward(route.forwardedFor, isForwarded(served) ? served : undefined))
     if (isForwarded(served)) return this.#forwardedResponse(call, served)
-    return { ...(await this.#fromItem(call, served, routed.head)), origin: originOfItem(served) }
+    const origin = route.hasCausedFetch ? FETCHED : originOfItem(served)
+    return { ...(await this.#fromItem(call, served, routed.head)), origin }
   }
 
   /** Asks a node for a receipt that no block up to `head` has. */

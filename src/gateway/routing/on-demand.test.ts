@@ -35,14 +35,14 @@ async function open(respond: StubHandler = () => ({ result: 'complete' })) {
   return Object.assign(stage, { complete, others, servers })
 }
 
-function passOn(replica: StubReplica, reason: 'missing_state' | 'unknown_block'): void {
+function passOn(replica: StubReplica, reason: 'missing_state' | 'unknown_block', flags = {}): void {
   replica.respond = async (body, { head }) => {
     const error =
       reason === 'missing_state' ? retryError('not_synced') : { code: -32000, message: 'unknown cursor' }
     const otherwise = errorText(JSON.stringify(JSON.parse(fromUtf8(body)).id), error)
     return {
       batch: false,
-      items: [{ kind: 'forward', reason, blocks: [head.head], otherwise }],
+      items: [{ kind: 'forward', reason, blocks: [head.head], otherwise, ...flags }],
       block: head.head,
     }
   }
@@ -127,6 +127,16 @@ test('missing state is read from the node once the complete replica has been sil
   void stage.complete.block(60_000)
   await stage.clock.advance(1_500)
   assert.deepEqual(await stage.servers(QUOTE), ['node'])
+})
+
+test('a read counts as one for the node if a replica has asked the node for it, whoever answers', async () => {
+  await using stage = await open()
+  for (const flags of [{}, { usedClient: true }]) {
+    for (const replica of stage.others) passOn(replica, 'missing_state', flags)
+    assert.deepEqual(await stage.servers(QUOTE), ['complete'])
+  }
+  const { replica, node } = stage.gateway.status().readsInLastMinute?.bySource ?? {}
+  assert.deepEqual({ replica, node }, { replica: 10, node: 6 })
 })
 
 test('the head waits a moment for the complete replica, although most replicas have the next one', async () => {
