@@ -370,6 +370,8 @@ groups:
           drover_replica_condition{code="state-sync/stalled"} == 1
           or drover_replica_condition{code="trie/stalled"} == 1
           or drover_replica_condition{code="backfill/stalled"} == 1
+          or drover_replica_condition{code="snapshot/unreadable"} == 1
+          or drover_replica_condition{code="replica/no-join-point"} == 1
           or drover_master_condition{code="master/local-store"} == 1
         for: 300s
         labels:
@@ -379,11 +381,15 @@ groups:
             {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: the node serves the missing state (state-sync/stalled){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: the node serves the older blocks (backfill/stalled){{ end }}
+            {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
+            {{- if eq $labels.code "replica/no-join-point" }}{{ $labels.instance }}: the replica cannot start from the feed alone, and no complete replica offers a join point: retrying (replica/no-join-point){{ end }}
             {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master needs its node's state for each block (master/local-store){{ end }}
           description: |-
             {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica or the node's P2P port; it retries automatically.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason, such as low disk space; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.{{ end }}
+            {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
+            {{- if eq $labels.code "replica/no-join-point" }}See the log for the reason; start a complete replica, or name one with --state-from.{{ end }}
             {{- if eq $labels.code "master/local-store" }}See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
           runbook: docs/operations/runbooks.md#droversyncstalled
       - alert: DroverJobFailing

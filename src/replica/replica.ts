@@ -12,6 +12,7 @@
  * `src/service/replica/replica.ts` starts these threads, and those for heavy calls, `state-sync/` and `backfill/`.
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { withView } from '#store/store.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
@@ -25,6 +26,7 @@ import {
   followFeed,
   type FollowOptions,
 } from './sync/follow/follow-feed.ts'
+import { START_OVER_CODES } from './sync/follow/on-demand.ts'
 import { watchRetentionMargin } from './sync/follow/retention-margin.ts'
 import {
   followSettings,
@@ -33,7 +35,7 @@ import {
   resumeApplier,
   startApplier,
 } from './sync/follow/start-applier.ts'
-import { REPLICA_CONDITIONS } from './sync/metrics.ts'
+import { REPLICA_CONDITIONS, type ReplicaCondition } from './sync/metrics.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 1_000
@@ -65,6 +67,10 @@ export async function runApplier(
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
   let pauseMs = RECONNECT_MS_MIN
+  let isStuck = false
+  const waitFor = (obstacle: ReplicaCondition | undefined, reason?: string): void => {
+    for (const code of OBSTACLES) conditions.set(code, code === obstacle, { reason })
+  }
   conditions.set('replica/catching-up', true)
   const health = createFeedHealth(options, {
     ...deps,
@@ -89,21 +95,31 @@ export async function runApplier(
       current = await deps.openLog()
       applier &&= await resumeApplier(applier, current, deps)
       if (applier === undefined) {
-        const parts = { feed: current, moved, settings, onRecords }
+        const parts = { feed: current, moved, settings, onRecords, isStuck }
         const started = await startApplier(options, { ...deps, ...parts }, signal)
         applier = started.applier
         forks = started.forks
+        isStuck = false
       }
       sharedStatus.setFeedEnd((await current.bounds()).next)
-      conditions.set('feed/unreachable', false)
+      waitFor(undefined)
       pauseMs = RECONNECT_MS_MIN
       await followFeed(applier, current, { ...deps, forks, onRecords, isLocalStore }, signal)
       if (applier.wasReset()) applier = undefined // start over, as after a process restart
     } catch (error) {
       if (signal.aborted) break
-      if (!TRANSIENT_CODES.includes(faultCode(error) ?? '')) throw markIfUnusable(error, options, deps)
-      const isDamaged = faultCode(error) === 'feed/damaged'
-      conditions.set(isDamaged ? 'feed/damaged' : 'feed/unreachable', true, { reason: messageOf(error) })
+      const [code = '', reason] = [faultCode(error), messageOf(error)]
+      const isDamaged = code === 'feed/damaged'
+      if (options.isOnDemand && START_OVER_CODES.includes(code)) {
+        deps.log.info('the store cannot continue on the feed: starting over', { code })
+        applier?.close()
+        applier = undefined
+        isStuck = true
+      } else if (isDamaged) conditions.set('feed/damaged', true, { reason })
+      else if (isSnapshotUnreadable(error)) waitFor('snapshot/unreadable', reason)
+      else if (code === 'state-sync/no-source') waitFor('replica/no-join-point', reason)
+      else if (FEED_CODES.includes(code)) waitFor('feed/unreachable', reason)
+      else throw markIfUnusable(error, options, deps)
       await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
     } finally {
@@ -113,9 +129,12 @@ export async function runApplier(
   }
 }
 
-/** All other faults need an operator. */
-const TRANSIENT_CODES: readonly string[] = [
-  ...['feed/lost', 'net/unreachable', 'net/timeout', 'state-sync/no-source', 'snapshot/storage'],
+/** What an applier may have to wait for, one at a time. */
+const OBSTACLES = ['feed/unreachable', 'snapshot/unreadable', 'replica/no-join-point'] as const
+
+/** The faults of the feed that are retried. */
+const FEED_CODES: readonly string[] = [
+  ...['feed/lost', 'net/unreachable', 'net/timeout'],
   // Faults of brokers and topics, which an operator can fix.
-  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings', 'feed/damaged'],
+  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings'],
 ]

@@ -50,6 +50,8 @@ export interface FeedCursor {
   readonly position: number
   readonly machine: Uint8Array
   readonly finality: Pick<Heads, 'safe' | 'finalized'>
+  /** Default: the start block. */
+  readonly verified?: BlockRef
   /** The store's encoded row of forks that masters have reported. */
   readonly forks?: Uint8Array
   /** All rows of the side-chain table. */

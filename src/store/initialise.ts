@@ -10,7 +10,7 @@ import { assert } from '#base/lib/assert.ts'
 import { bigintTo, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
-import { type KeyValue, reading, type WriteTx } from '#base/io/storage/key-value.ts'
+import { type KeyValue, reading, TABLES, type WriteTx } from '#base/io/storage/key-value.ts'
 import { REPAIR_KEY } from './base-state/repair-marker.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
@@ -50,6 +50,8 @@ import type { JoinPoint } from './base-state/join-point.ts'
 const ROWS_MAX = 30_000
 const CODES_MAX = 1_000
 const HASH_BYTES = 32
+/** The tables that hold the state and its history. */
+export const STATE_TABLES = TABLES.filter((table) => ![...CHAIN_TABLES, 'meta', 'side'].includes(table))
 
 export function initialiseStore(
   kv: KeyValue,
@@ -75,12 +77,13 @@ export function initialiseAtStartBlock(tx: WriteTx, identity: StoreIdentity, sta
   tx.remove('meta', INITIALISING_KEY)
 }
 
-export function putFeedCursor(tx: WriteTx, { position, machine, finality, side, forks }: FeedCursor): void {
+export function putFeedCursor(tx: WriteTx, cursor: FeedCursor): void {
   const status = readStatus(tx)
+  const { position, machine, finality, side, forks, verified = status.heads.verified } = cursor
   putStatus(tx, {
     ...status,
     position,
-    heads: { ...status.heads, safe: finality.safe, finalized: finality.finalized },
+    heads: { ...status.heads, safe: finality.safe, finalized: finality.finalized, verified },
   })
   putMachine(tx, machine)
   if (forks !== undefined) replaceParts(tx, 'meta', FORKS_KEY, forks)
@@ -117,20 +120,37 @@ export function restartAt(
     status,
     blockHistory > 0 ? start.header.number + 1 - blockHistory : Number.POSITIVE_INFINITY,
   )
-  const { sequence, position } = status
+  forgetState(tx, status, { ...statusAtStartBlock(start), position: status.position })
+  status.catchingUpTo = start.header.number
+  putRestart(tx, start)
+}
+
+/** Implements `StoreWriter.dropState`. */
+export function dropState(tx: WriteTx, status: Status): void {
+  const { heads, position, indexed, hasPrunedBlocks, healingTo } = status
+  const chainFrom = heads.head.number + 1
+  const olderBlocks = status.olderBlocks + chainFrom - status.chainFrom
+  const kept = { heads, position, indexed, hasPrunedBlocks, healingTo, chainFrom, olderBlocks }
+  forgetState(tx, status, { ...firstStatus(heads.head), ...kept })
+  for (const table of STATE_TABLES) tx.clear(table)
+}
+
+/** Implements `StoreWriter.replaceWith`. */
+export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock): void {
+  const identity = readIdentity(tx)
+  assert(identity !== undefined, 'only an initialised store is replaced')
+  for (const table of TABLES) tx.clear(table)
+  initialiseAtStartBlock(tx, identity, start)
+  forgetState(tx, status, readStatus(tx))
+}
+
+/** Removes what refers to the state tables, and changes `status` to `next`. Readers' caches notice the change. */
+function forgetState(tx: WriteTx, status: Status, next: Status): void {
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
   const diffLayers = { ...NO_DIFF_LAYERS, undone: (status.diffLayers.undone + 1) >>> 0 }
-  const number = start.header.number
-  Object.assign(status, {
-    ...statusAtStartBlock(start),
-    sequence,
-    position,
-    diffLayers,
-    catchingUpTo: number,
-  })
+  Object.assign(status, { ...next, sequence: status.sequence, diffLayers })
   tx.remove('meta', BASE_KEY)
   tx.remove('meta', REPAIR_KEY)
-  putRestart(tx, start)
 }
 
 /**

@@ -40,7 +40,7 @@ import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys, readChanges } from './history/history.ts'
 import type { StoreStartBlock, StoreIdentity } from './identity.ts'
-import { buildFullTrie, finishRestart, initialiseStore, rejoinAt } from './initialise.ts'
+import { buildFullTrie, finishRestart, initialiseStore, rejoinAt, STATE_TABLES } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
   createStatusReader,
@@ -180,6 +180,7 @@ export function openStore(
     },
     flushDiffLayers: () => flushDiffLayers(kv, reading(kv, writeContext)),
     historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
+    stateBytes: () => STATE_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
     blockBytes: () => CHAIN_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
     predatesRetention: () => reading(kv, predatesRetention),
     dropAboveHead: () => dropAboveHead(kv, compress),

@@ -75,6 +75,8 @@ export interface Store {
   flushDiffLayers(): void
   /** Returns the approximate disk usage of history in bytes. */
   historyBytes(): number
+  /** Returns the approximate disk usage of the state and its history in bytes. */
+  stateBytes(): number
   /** Returns the approximate disk usage of blocks, receipts, logs and their indexes in bytes. */
   blockBytes(): number
   /** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
@@ -138,13 +140,11 @@ export interface StoreWriter {
   undo(): Frame
   /**
    * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
-   */
-  prepend(older: BlockFrame): void
-  /**
-   * Like `prepend`, for a block that another thread has encoded.
    *
    * @returns the number of the oldest block, which is lower than this one's if retained blocks have rejoined the chain
    */
+  prepend(older: BlockFrame): number
+  /** Like `prepend`, for a block that another thread has encoded. */
   prependRows(rows: OlderRows): number
   setForks(forks: readonly StoredFork[]): void
   /**
@@ -171,6 +171,13 @@ export interface StoreWriter {
    * before `finishRestart`.
    */
   restartAt(start: StoreStartBlock): void
+  /**
+   * Deletes the state of a partial-state store with its history, and makes the head its start block, which cannot be
+   * undone. The blocks stay. The head must not be in a gap.
+   */
+  dropState(): void
+  /** Replaces everything but the identity with a join point of the same feed. */
+  replaceWith(point: StoreStartBlock): void
   /**
    * Records that the head is moving to this block in several transactions. The store must not be served until
    * this is reset to undefined.

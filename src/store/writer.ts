@@ -22,7 +22,7 @@ import { undoDelta } from './diff-layers/undo-delta.ts'
 import { moveToRun } from './history/runs.ts'
 import { POSTINGS } from './log-index/posting-runs.ts'
 import type { Heads } from './identity.ts'
-import { restartAt } from './initialise.ts'
+import { dropState, replaceWith, restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
 import { mergedTo, putForks, putMachine, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
@@ -93,7 +93,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       else undoByKeys(tx, status, trieKeys, context)
       return frame
     },
-    prepend: (older) => void prependRows(olderRows(older, compress)),
+    prepend: (older) => prependRows(olderRows(older, compress)),
     prependRows,
     setForks: (forks) => putForks(tx, forks),
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
@@ -111,6 +111,11 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       assert(hasPartialState, 'only a partial-state store can be restarted at a newer block')
       restartAt(tx, status, { start, blockHistory: context.blockHistory })
     },
+    dropState() {
+      assert(hasPartialState, 'only a partial-state store can do without its state')
+      dropState(tx, status)
+    },
+    replaceWith: (point) => replaceWith(tx, status, point),
     setCatchingUpTo(number) {
       status.catchingUpTo = number
     },

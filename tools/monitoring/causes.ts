@@ -111,6 +111,8 @@ export const CONDITION_ALERTS = {
     details: 'To do without [those blocks](history.md#block-backfill), lower `blockHistory`.',
   },
   'backfill/pruned': 'none',
+  'snapshot/unreadable': { alert: 'DroverSyncStalled' },
+  'replica/no-join-point': { alert: 'DroverSyncStalled' },
   'feed/unreachable': { alert: 'DroverFeedDegraded', details: 'Also check the credentials.' },
   'feed/truncated': {
     alert: 'DroverFeedDegraded',

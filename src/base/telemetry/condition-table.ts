@@ -158,6 +158,21 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'snapshot/unreadable': {
+    message: 'the snapshot storage is unreachable, or its snapshots are damaged: retrying',
+    resolved: 'no longer waiting for the snapshot storage',
+    remedy: 'see the log for the reason; check the bucket or directory, its credentials, and the network',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'replica/no-join-point': {
+    message:
+      'the replica cannot start from the feed alone, and no complete replica offers a join point: retrying',
+    resolved: 'the replica no longer needs a join point',
+    remedy: 'see the log for the reason; start a complete replica, or name one with --state-from',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/truncated': {
     message: 'the feed has lost its newest records: waiting for the masters to publish those blocks again',
     resolved: 'continuing on the feed after the loss of its newest records',

@@ -33,10 +33,9 @@ export const replicaOptions = {
   dataPath: {
     flag: 'datadir',
     type: 'text',
-    required: true,
     value: 'dir',
     group: 'Storage',
-    help: 'Data directory',
+    help: 'Data directory. Required, except that --state on-demand uses a temporary one by default',
   },
   feed: {
     flag: 'feed',
@@ -158,5 +157,8 @@ export const replicaOptions = {
   ...memoryOptions,
 } as const satisfies OptionTable
 
-/** The options with `id` resolved. */
-export type ReplicaOptions = OptionValues<typeof replicaOptions> & { readonly id: string }
+/** The options with `id` and `dataPath` resolved. */
+export type ReplicaOptions = OptionValues<typeof replicaOptions> & {
+  readonly id: string
+  readonly dataPath: string
+}

@@ -9,7 +9,7 @@ export const stateSyncOptions = {
     default: 'from-replicas',
     value: 'mode',
     group: 'State sync',
-    help: 'How to get the full state in the background: from-replicas copies it from replicas found by gossip, and from-node downloads it from the P2P port of a node. With sync, which a cluster file selects, one replica downloads it and the others copy. on-demand fetches only what callers read',
+    help: 'How to get the full state in the background: from-replicas copies it from replicas found by gossip, and from-node downloads it from the P2P port of a node. With sync, which a cluster file selects, one replica downloads it and the others copy. on-demand starts at the head, needs no --datadir, and fetches only what callers read',
   },
   stateFrom: {
     flag: 'state-from',
@@ -41,6 +41,19 @@ export const stateSyncOptions = {
 } as const satisfies OptionTable
 
 export type StateSyncOptions = OptionValues<typeof stateSyncOptions>
+
+/**
+ * Returns whether the options select an on-demand replica. A feed that starts at genesis gives every replica the full
+ * state, and an index replica stores none.
+ */
+export function isOnDemandReplica(
+  options: Pick<StateSyncOptions, 'stateMode'> & {
+    readonly serve: string
+    readonly genesisPath: string | undefined
+  },
+): boolean {
+  return options.stateMode === 'on-demand' && options.genesisPath === undefined && options.serve !== 'index'
+}
 
 /** Returns whether `--state` allows a download from a node. */
 export function syncsFromNode({ stateMode }: Pick<StateSyncOptions, 'stateMode'>): boolean {

@@ -14,7 +14,7 @@ import type { PeerTable } from '#cluster/net/peers.ts'
 import type { Random } from '#base/io/random.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
-import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
+import { decodeJoinPoint, type FetchJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { withView, type Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#cluster/link/codec/state-sync.ts'
 import { measureMaster } from '#cluster/link/measure.ts'
@@ -59,6 +59,8 @@ export interface DiscoveredPeers {
         readonly isFollowing?: boolean
       }
     | undefined
+  /** The replicas to ask for a join point, best first. */
+  readonly joinFrom?: readonly string[]
   /** The members that serve snapshots, best first. Undefined if this replica fetches none from members. */
   readonly snapshots: readonly string[] | undefined
   /** The other live replicas, which backfill takes blocks from. Undefined until the members are known. */
@@ -193,27 +195,33 @@ function orNone(candidates: SourceCandidate[], reason: string): SourceCandidate[
 
 /**
  * Creates a function that fetches a join point that the feed still covers. It tries the replicas from
- * `--state-from` or gossip in order, and then this replica's own state sync thread. That function throws
+ * `--state-from` and gossip in order, and then this replica's own state sync thread. That function throws
  * Fault state-sync/no-source if none has one.
  */
 export function createJoinPointFetcher(
-  options: Caller & Pick<StateSyncOptions, 'stateFrom'>,
-  deps: CallDeps & { readonly stateSyncThread: Exchange },
+  options: Caller & Pick<StateSyncOptions, 'stateFrom'> & { readonly isOnDemand?: boolean },
+  deps: CallDeps & { readonly stateSyncThread: Exchange | undefined },
 ): FetchJoinPoint {
-  return (feedFirst, signal) => {
+  const request = async (sendRequest: StateRequester): Promise<JoinPoint> => {
+    if (!options.isOnDemand) return decodeJoinPoint((await sendRequest('joinPoint', {})).point)
+    const { point, verified } = await sendRequest('headPoint', {})
+    const decoded = decodeJoinPoint(point)
+    return { ...decoded, joined: { ...decoded.joined, verified } }
+  }
+  return (from, signal) => {
     const done = new AbortController()
-    return firstSuccess(
-      [...(deps.found?.().state?.servers ?? options.stateFrom), undefined],
-      async (address) => {
-        const sendRequest =
-          address === undefined
-            ? createStateRequester(deps.stateSyncThread)
-            : await callMember({ ...options, address }, deps, anySignal(signal, done.signal))
-        const point = decodeJoinPoint((await sendRequest('joinPoint', {})).point)
-        if (point.joined.position >= feedFirst) return point
-        throw notReady(`feed has been trimmed past the join point of ${address ?? 'this replica'}`)
-      },
-    ).finally(() => done.abort())
+    const addresses = new Set([...options.stateFrom, ...(deps.found?.().joinFrom ?? [])])
+    const own = deps.stateSyncThread ? [deps.stateSyncThread] : []
+    return firstSuccess([...addresses, ...own], async (source) => {
+      const isPeer = typeof source === 'string'
+      const point = await request(
+        isPeer
+          ? await callMember({ ...options, address: source }, deps, anySignal(signal, done.signal))
+          : createStateRequester(source),
+      )
+      if (point.joined.position >= from) return point
+      throw notReady(`the join point of ${isPeer ? source : 'this replica'} is before feed position ${from}`)
+    }).finally(() => done.abort())
   }
 }
 
@@ -253,5 +261,7 @@ async function firstSuccess<P, T>(
       reasons.push(error.message)
     }
   }
-  throw new Fault('state-sync/no-source', reasons.join('; '))
+  throw new Fault('state-sync/no-source', reasons.join('; ') || 'no complete replica is known', {
+    tried: reasons.length,
+  })
 }

@@ -26,4 +26,16 @@ export const syncLimits = {
     what: 'time without a new block: five block times, but at least this',
     over: 'the replica reports the condition `chain/stalled`',
   },
+  onDemandWindowBytes: {
+    value: 2 ** 30,
+    unit: 'bytes',
+    what: 'size of the blocks of an on-demand replica, and of its state history',
+    over: 'the oldest finalized ones are pruned',
+  },
+  onDemandStateBytesMax: {
+    value: 3 * 2 ** 30,
+    unit: 'bytes',
+    what: 'size of the state that blocks have written on an on-demand replica, with its history',
+    over: 'the replica drops all state, and fetches keys again as calls need them',
+  },
 } as const satisfies LimitTable

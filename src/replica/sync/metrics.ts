@@ -15,6 +15,8 @@ export const REPLICA_CONDITIONS = [
   'feed/masters-differ',
   'feed/damaged',
   'feed/unreachable',
+  'snapshot/unreadable',
+  'replica/no-join-point',
   'feed/truncated',
   'feed/silent',
   'feed/low-retention',

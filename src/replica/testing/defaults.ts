@@ -2,4 +2,4 @@
 import { defaultsOf } from '#base/lib/testing/option-defaults.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 
-export const REPLICA_DEFAULTS = { ...defaultsOf(replicaOptions), id: 'test' }
+export const REPLICA_DEFAULTS = { ...defaultsOf(replicaOptions), id: 'test', dataPath: '' }

@@ -301,7 +301,7 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['advertise:', 'serve: index, trie: true, advertise:', /^8: trie cannot be used with serve index/],
     [
       'stateHistory: 256',
-      `state: on-demand, stateSyncEnode: [${ENODE}]`,
+      `state: from-replicas, stateSyncEnode: [${ENODE}]`,
       /^11: stateSyncEnode requires state sync/,
     ],
     [

@@ -275,7 +275,12 @@ export function snapshotJobsOn(
   const written = topology.document.sections['snapshots']?.options
   const serving = (data: string): Host[] =>
     topology.hosts.filter((one) => servedBy(one, topology.document) === data)
-  const takers = serving(serving('none').length > 0 ? 'none' : 'all').slice(0, SNAPSHOT_MACHINES)
+  const replicas = serving(serving('none').length > 0 ? 'none' : 'all')
+  const complete = replicas.filter(
+    (one) => writtenOptions(topology, one, 'replica')['state']?.text !== 'on-demand',
+  )
+  // If there is none, the jobs report that no replica has the state.
+  const takers = (complete.length > 0 ? complete : replicas).slice(0, SNAPSHOT_MACHINES)
   if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
   const replica = memberOptions(topology, host, 'replica')
   const port = Number(replica['port']?.text || PROCESS_OPTIONS.replica.port.default)

@@ -118,6 +118,7 @@ export function createMasterMember(
         return {
           masters,
           state: findsState ? { ...state, slot } : undefined,
+          joinFrom: state.servers,
           snapshots: findsSnapshots ? found : undefined,
         }
       }

@@ -14,7 +14,12 @@ import { createDisk } from '#base/io/node/disk/disk.ts'
 import { createProblemLog } from '#base/io/logger.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { wantsBackfill, type BackfillOptions } from '#replica/backfill/options.ts'
-import { type StateSyncOptions, syncsFromNode, syncsFromReplicas } from '#replica/state-sync/options.ts'
+import {
+  isOnDemandReplica,
+  type StateSyncOptions,
+  syncsFromNode,
+  syncsFromReplicas,
+} from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
   bestStateServers,
@@ -54,6 +59,7 @@ type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chain' | 'genesisPa
 export interface JoinedReplica {
   /** The replica's options, with discovered values in place of unset ones. */
   readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateMode'>
+  readonly isOnDemand: boolean
   /** Undefined without `--join`. */
   readonly found: (() => DiscoveredPeers) | undefined
   /** Keeps reporting the replicas to ask for missing keys. There are none once this one is complete. */
@@ -99,8 +105,12 @@ export async function joinAsReplica(
   const options = { ...filled, stateMode: hasSource ? configured.stateMode : withoutNode }
   const usesNode = syncsFromNode(options)
   const election = new StateElection()
+  const isOnDemand = isOnDemandReplica({ ...configured, ...filled })
+  if (discovers && isOnDemand) await waitForMembers({ member, untilMs }, runtime)
   const findsSnapshots =
-    discovers && (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
+    discovers &&
+    !isOnDemand &&
+    (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
   // Offering the file reads all of it, and a member that needs it has a master to ask.
   if (discovers && options.genesisPath !== undefined)
     member.offerGenesis(genesisTextReader(options.genesisPath))
@@ -119,6 +129,7 @@ export async function joinAsReplica(
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
+      joinFrom: isOnDemand ? completeReplicas(membership) : bestStateServers(membership).servers,
       snapshots: findsSnapshots ? snapshotServers(membership) : undefined,
       replicas: member.isSynced() || runtime.clock.nowMs() >= untilMs ? otherReplicas(membership) : undefined,
     }
@@ -127,7 +138,8 @@ export async function joinAsReplica(
   const sharedStatus = createSharedStatus(statusBuffer)
   const syncProgress = (): number =>
     runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
-  const hasSyncer = findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured)
+  const hasSyncer =
+    !isOnDemand && (findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured))
   let syncedRatio = 0
   const neededProgress = (): number | undefined =>
     sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
@@ -164,6 +176,7 @@ export async function joinAsReplica(
       : [...configured.stateFrom, ...(discovers ? completeReplicas(membership) : [])]
   return {
     options,
+    isOnDemand,
     found: discovers ? found : undefined,
     watchStatePeers: (listener) => member.watch(() => listener(statePeers())),
   }
@@ -176,15 +189,22 @@ export async function joinAsReplica(
 async function shouldDiscoverSnapshots(
   configured: ConfiguredOptions,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
-  { clock, scope }: Runtime,
+  runtime: Runtime,
 ): Promise<boolean> {
   const { snapshots, stateFrom, stateMode, horizon } = configured
   const isRequested = snapshots.includes(GOSSIP_LOCATION)
   const isUnspecified = snapshots.length + stateFrom.length === 0 && stateMode === 'from-replicas'
   if (!isRequested && (!isUnspecified || horizon.kind === 'all' || configured.serve === 'index')) return false
-  while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+  await waitForMembers({ member, untilMs }, runtime)
   // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
   return isRequested || configured.genesisPath === undefined || snapshotServers(member.membership).length > 0
+}
+
+async function waitForMembers(
+  { member, untilMs }: { readonly member: Member; readonly untilMs: number },
+  { clock, scope }: Runtime,
+): Promise<void> {
+  while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
 }
 
 async function fillOptions(

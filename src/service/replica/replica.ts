@@ -16,6 +16,7 @@ import { joinAsReplica } from '#service/gossip/replica.ts'
 import { listenForDrain } from './drain-request.ts'
 import { connectToMasters, startMissingStateFetcher } from './missing-state.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
+import { ON_DEMAND_OPTIONS, resolveDataPath } from './on-demand.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
 import { serveReports } from '#service/reports.ts'
@@ -57,11 +58,14 @@ export async function runReplica({
   cluster,
 }: Invocation<typeof replicaCommandOptions>): Promise<void> {
   const isUnlisted = given.serve === 'none'
-  const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id: await resolveId('replica', given) }
   checkServeMode(given)
+  const dataPath = resolveDataPath(given)
+  const id = await resolveId('replica', { ...given, dataPath })
+  const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id, dataPath }
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const runtime = createRuntime(values.id, values)
   const { log, scope } = runtime
+  if (given.dataPath === undefined) log.info('using a temporary directory', { path: dataPath })
   if (process.connected)
     new Channel<JobReporterMethods>(createProcessMailbox(process)).serve({
       recordJob: (result) => recordJob(...result),
@@ -94,15 +98,18 @@ export async function runReplica({
       log.warn('this platform cannot share a port between threads: using a single RPC thread', {
         port: claim.port,
       })
-    const { options, found, watchStatePeers } = await joinAsReplica(
+    const { options, found, isOnDemand, watchStatePeers } = await joinAsReplica(
       { ...values, isUnlisted },
       { join, port, sharedStatus },
       runtime,
     )
     const replica = {
       ...(validated ?? validateOptions({ ...values, ...options })),
+      ...(isOnDemand && ON_DEMAND_OPTIONS),
       found: found?.(),
     }
+    if (given.stateMode === 'on-demand' && replica.genesisPath !== undefined)
+      log.warn('the feed starts at genesis, so this replica keeps the full state despite --state on-demand')
     if (
       replica.snapshots.length > 0 ||
       replica.found?.snapshots ||

@@ -51,10 +51,11 @@ export function spawnWriterThreads(
 
 /** Checks whether the state sync thread has state or a snapshot to download. Otherwise it only exchanges old blocks. */
 export function downloadsState(options: ApplierThreadData['options']): boolean {
-  return syncsState(options) || usesSnapshots(options)
+  return syncsState(options) || (usesSnapshots(options) && !options.isOnDemand)
 }
 
 function syncsState(options: ApplierThreadData['options']): boolean {
+  if (options.isOnDemand) return false
   return isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)
 }
 

@@ -1,7 +1,7 @@
 /**
  * A join point lets an empty store start in the middle of a feed. It captures another store at one feed
  * position, without any account state: the head, the fork-choice state and the side-chain frames. The new
- * store cannot undo that head, so a join point is served only once its head is finalized.
+ * store cannot undo that head, so only an on-demand replica, which can start over, takes one that is not finalized.
  */
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import {
@@ -46,11 +46,11 @@ export interface JoinPoint extends Required<StoreStartBlock> {
 }
 
 /**
- * Fetches a join point at or after the feed's first position from another member.
+ * Fetches a join point at or after the feed position `from` from another member.
  *
  * @throws Fault state-sync/no-source
  */
-export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
+export type FetchJoinPoint = (from: number, signal: AbortSignal) => Promise<JoinPoint>
 
 /**
  * Reads the join point at the store's head. Returns undefined if the store cannot provide one, for example

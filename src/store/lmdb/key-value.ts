@@ -326,7 +326,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
       reserve?.ensure(usedBytes)
       return commit(lastTxnId, isDiskLow, change)
     },
-    clear: (table) => commit(environment.info().lastTxnId, false, () => tables[table].clearSync()),
+    clear: (table) => commit(environment.info().lastTxnId, false, (tx) => tx.clear(table)),
     sync: () => checkpoints?.take(),
     bytes(table) {
       root.resetReadTxn()

@@ -132,6 +132,12 @@ export class Transaction implements WriteTx {
     return this.#writing().remove(this.#tables[table], key)
   }
 
+  clear(table: Table): void {
+    this.#writing()
+    this.#positioned.delete(table)
+    this.#tables[table].clearSync()
+  }
+
   /** Closes the cursors, which must not outlive lmdb's transaction. */
   end(): void {
     assert(this.#open, 'a transaction must end only once')

@@ -176,6 +176,11 @@ class MemoryWrite extends MemoryRead implements WriteTx {
     return true
   }
 
+  clear(table: Table): void {
+    this.called()
+    this.#openTable(table).length = 0
+  }
+
   #openTable(table: Table): Chunk[] {
     const own = this.#ownTables.get(table)
     if (own !== undefined) return own

@@ -82,6 +82,8 @@ export interface WriteTx extends Omit<ReadTx, 'release'> {
   append(table: Table, key: Uint8Array, value: Uint8Array): void
   /** Returns whether the row existed. */
   remove(table: Table, key: Uint8Array): boolean
+  /** Removes all rows of a table. */
+  clear(table: Table): void
 }
 
 /** Runs `read` in a read transaction and releases it afterwards, even if `read` throws. */

@@ -2,6 +2,7 @@
  * An object store in the style of S3: whole files addressed by a `folder/file` name. All methods throw Fault
  * snapshot/storage on failure.
  */
+import { Fault } from '#base/lib/fault.ts'
 import type { SpaceClaim } from './disk-floor.ts'
 
 export interface ObjectStore {
@@ -33,4 +34,9 @@ export interface ObjectFiles {
   /** Returns the number of bytes that were read. @throws WOULD_BLOCK in a trial (page-cache.ts) */
   read(name: string, offset: number, into: Uint8Array): number
   readAll(name: string): Uint8Array | undefined
+}
+
+/** Checks whether an error means that snapshots cannot be read now, so that a member must do without them or wait. */
+export function isSnapshotUnreadable(error: unknown): error is Fault {
+  return error instanceof Fault && /^snapshot\/(storage|damaged|schema)$/.test(error.code)
 }

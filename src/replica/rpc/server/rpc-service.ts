@@ -174,6 +174,7 @@ function readOnlyStore(requireStore: () => Store): Store {
     rebuildTrie: rejectWrites,
     importTrie: rejectWrites,
     finishTrieImport: rejectWrites,
+    stateBytes: () => requireStore().stateBytes(),
     blockBytes: () => requireStore().blockBytes(),
     predatesRetention: () => requireStore().predatesRetention(),
     historyBytes: () => requireStore().historyBytes(),

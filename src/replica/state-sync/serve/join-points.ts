@@ -1,7 +1,7 @@
 /**
  * Maintains a join point: the feed position and metadata from which a new replica can start
  * (store/base-state/join-point.ts). A candidate stays in memory until its head is finalized. It then replaces
- * the offered join point, which is stored with the synced state.
+ * the offered join point, which is stored with the synced state. An on-demand replica takes one at the head instead.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -59,6 +59,17 @@ export function createJoinPointUpdater(
  */
 function hasStayed({ number, hash }: BlockRef, storeView: StoreView): boolean {
   return storeView.hashAt(number) === hash && removedFrame(storeView, hash) === undefined
+}
+
+/**
+ * Returns the encoded join point at the head, with the verified head.
+ * @throws Fault state-sync/not-ready
+ */
+export function headPoint(storeView: StoreView): { point: Uint8Array; verified: BlockRef } {
+  // The frames of a feed that starts at genesis lack the previous values that a store without state needs.
+  const point = storeView.hasPartialState && storeView.catchingUpTo === undefined && storeView.joinPoint()
+  if (!point) throw notReady('replica has no join point at its head')
+  return { point: encodeJoinPoint(point), verified: storeView.heads.verified }
 }
 
 /**

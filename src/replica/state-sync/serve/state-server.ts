@@ -16,7 +16,7 @@ import { createStateResponder, type StateHandlers } from '#cluster/link/codec/st
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead } from '#replica/state-sync/source.ts'
 import { hasMismatch, notReady, requireTrusted, withSyncedState } from '#replica/state-sync/store-reads.ts'
-import { offeredJoinPoint } from './join-points.ts'
+import { headPoint, offeredJoinPoint } from './join-points.ts'
 import { createPrestateHandler } from './prestates.ts'
 import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { readTrieNodes } from '#store/trie/read-nodes.ts'
@@ -97,6 +97,7 @@ export function createStateServer(
       }),
     prestate: createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
+    headPoint: () => withView(store, headPoint),
   })
 }
 

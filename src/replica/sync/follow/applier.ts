@@ -67,7 +67,7 @@ export interface ApplierOptions extends CommitWriterOptions {
 
 export interface ApplierDeps
   extends Omit<CommitWriterDeps, 'frames'>,
-    Pick<CompactorDeps, 'blockWindow' | 'conditions' | 'isDiskLow'> {
+    Pick<CompactorDeps, 'blockWindow' | 'stateBytesMax' | 'conditions' | 'isDiskLow'> {
   readonly forks?: ForkTracker | undefined
   readonly settings?: AnnouncedSettings | undefined
   /**

@@ -13,7 +13,7 @@
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
-import { withView } from '#store/store.ts'
+import { type StoreWriter, withView } from '#store/store.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import {
@@ -32,6 +32,7 @@ import { readRange } from '#base/io/record-log/read-range.ts'
 import { type FinalizedBlock, type FeedScan, scanFeed } from './feed-scan.ts'
 import { interruptedTarget, CatchUpBatch, type CatchUpBatchDeps } from './catch-up-batch.ts'
 import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
+import { mustDropState } from './compaction.ts'
 
 /** Distance from the head at which blocks are applied in batches instead of one by one. */
 export const CATCH_UP_BLOCKS_MIN = 256
@@ -150,7 +151,7 @@ async function runBatches(
       const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
       if (reached === 0) break
       left = left.slice(reached)
-      pruneBlocks(deps)
+      prune(deps)
       start = readStartingPoint(store)
       deps.sharedStatus.setSequence(start.sequence)
       log.info('catching up', { block: start.heads.head.number, target: to })
@@ -160,13 +161,17 @@ async function runBatches(
   }
 }
 
-/** Keeps a long catch-up within the block history window, because the store's file never shrinks. */
-function pruneBlocks({ store, blockWindow, sharedStatus }: CatchUpDeps): void {
+/** Keeps a long catch-up within the store's limits, because its file never shrinks. */
+function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps): void {
+  const commit = (change: (writer: StoreWriter) => void): void => {
+    sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
+    store.commit(change, 'reserve')
+  }
+  if (mustDropState(store, stateBytesMax)) commit((writer) => writer.dropState())
   for (let step = 0; step < BATCH_BLOCKS; step++) {
     const below = withView(store, (storeView) => blocksToPrune(blockWindow?.(), storeView, store))
     if (below === undefined) return
-    sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
-    store.commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX), 'reserve')
+    commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX))
   }
 }
 

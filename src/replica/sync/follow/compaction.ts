@@ -37,11 +37,14 @@ export interface CompactorDeps extends HistoryLimitDeps {
   readonly sharedStatus: SharedStatus
   /** Returns the block history window, or undefined while no block may be pruned. */
   readonly blockWindow?: (() => Horizon | undefined) | undefined
+  /** The size at which the state of an on-demand replica is dropped. */
+  readonly stateBytesMax?: number | undefined
 }
 
 export class Compactor {
   readonly #historyLimit: HistoryLimit
   readonly #blockWindow: CompactorDeps['blockWindow']
+  readonly #stateBytesMax: number | undefined
   readonly #store: Store
   readonly #clock: Clock
   readonly #sharedStatus: SharedStatus
@@ -62,6 +65,7 @@ export class Compactor {
   constructor(horizon: Horizon, deps: CompactorDeps) {
     this.#historyLimit = new HistoryLimit(horizon, deps)
     this.#blockWindow = deps.blockWindow
+    this.#stateBytesMax = deps.stateBytesMax
     this.#store = deps.store
     this.#clock = deps.clock
     this.#sharedStatus = deps.sharedStatus
@@ -89,6 +93,7 @@ export class Compactor {
   /** Runs one step. Returns true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
+    if (mustDropState(this.#store, this.#stateBytesMax)) commit((writer) => writer.dropState())
     const { task, from, blocksFrom, isAny } = this.#due()
     if (isAny)
       commit((writer) => {
@@ -128,4 +133,10 @@ export class Compactor {
       return { task, from, blocksFrom, isAny }
     })
   }
+}
+
+/** Checks whether the store's state has outgrown `bytesMax`, and can be dropped now. */
+export function mustDropState(store: Store, bytesMax: number | undefined): boolean {
+  if (bytesMax === undefined || store.stateBytes() <= bytesMax) return false
+  return withView(store, (storeView) => !storeView.isInGap(storeView.heads.head.number))
 }

@@ -32,6 +32,8 @@ export type FollowOptions = ReplicaOptions &
     readonly feedRetentionMinMs?: number
     /** Set for a master's own store, which serves no traces. */
     readonly isLocalStore?: boolean | undefined
+    /** Set for an on-demand replica (on-demand.ts). */
+    readonly isOnDemand?: boolean | undefined
   }
 
 export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
@@ -39,7 +41,7 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   readonly genesis: GenesisSource | undefined
   /** May replace the store with a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
-  /** Fetches a join point for a store whose feed has been trimmed. */
+  /** Fetches a join point for a store whose feed has been trimmed, or for an on-demand replica. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
   /** Has the store set aside and filled again at the next start. */
   readonly markDamaged?: (reason: string) => void

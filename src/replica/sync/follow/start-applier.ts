@@ -1,13 +1,15 @@
 /** Brings a store to the point where it can follow the feed: opens or restores it, catches it up, and creates its applier. */
 import { hasLost } from '#cluster/feed/codec/truncation.ts'
+import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import { createForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { withView, type Store } from '#store/store.ts'
 import { Applier, type ApplierDeps, type ApplierOptions } from './applier.ts'
 import { catchUp } from './catch-up.ts'
 import { type FollowContext, type FollowDeps, type FollowOptions, retryWhileDiskFull } from './follow-feed.ts'
+import { joinAtHead } from './on-demand.ts'
 import { rejoinFeed } from './rejoin.ts'
 import { isAheadOfFeed, joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 
@@ -15,6 +17,8 @@ interface StartDeps extends FollowContext, Pick<ApplierDeps, 'moved'> {
   readonly feed: RecordLog
   readonly settings: AnnouncedSettings
   readonly onRecords: () => void
+  /** True if an on-demand replica must start over. */
+  readonly isStuck: boolean
 }
 
 /** Returns an applier that continues where the catch-up has ended, and the tracker of its fork schedule. */
@@ -28,7 +32,7 @@ export async function startApplier(
     reportTruncated(deps)
     return rejoinFeed(options, { ...deps, moved, onRecords }, signal)
   }
-  await retryWhileDiskFull(() => open(options, deps, signal), deps, signal)
+  await retryWhileDiskFull(() => open(options, { ...deps, moved }, signal), deps, signal)
   shareTraceFormat(deps)
   const forks = createForkTracker(genesis?.config, deps)
   const start = await retryWhileDiskFull(
@@ -92,16 +96,27 @@ export function headNumber(store: Store): number {
 
 /** Creates or validates the store, and notifies the RPC threads that they can open it. */
 async function open(
-  { horizon }: ApplierOptions,
-  { feed, ...deps }: FollowContext & { readonly feed: RecordLog },
+  { horizon, isOnDemand }: FollowOptions,
+  deps: Omit<StartDeps, 'settings' | 'onRecords'>,
   signal: AbortSignal,
 ): Promise<void> {
-  const { rpcThreads, sharedStatus, store, genesis } = deps
-  await deps.restore?.(feed)
-  // Only an operator may discard the state history of an archive.
-  if (deps.fetchJoinPoint !== undefined && (horizon.kind !== 'all' || store.identity() === undefined))
-    await joinTrimmedFeed(store, { feed, fetch: deps.fetchJoinPoint }, signal)
-  const { sequence, position } = await prepareStore(store, genesis, feed, signal)
+  const { feed, rpcThreads, sharedStatus, store, genesis, fetchJoinPoint } = deps
+  const snapshotFault = await deps.restore?.(feed).catch((error: unknown) => {
+    if (isSnapshotUnreadable(error)) return error
+    throw error
+  })
+  const prepare = async () => {
+    if (fetchJoinPoint && isOnDemand) await joinAtHead(deps, { ...deps, fetchJoinPoint }, signal)
+    // Only an operator may discard the state history of an archive.
+    else if (fetchJoinPoint && (horizon.kind !== 'all' || store.identity() === undefined))
+      await joinTrimmedFeed(store, { feed, fetch: fetchJoinPoint }, signal)
+    return prepareStore(store, genesis, feed, signal)
+  }
+  const { sequence, position } = await prepare().catch((error: unknown) => {
+    const needsSnapshot = ['state-sync/no-source', 'feed/too-old'].includes(faultCode(error) ?? '')
+    throw (needsSnapshot && snapshotFault) || error
+  })
+  if (snapshotFault) deps.log.warn('starting without a snapshot', { reason: snapshotFault.message })
   deps.metrics.generation.set(store.identity()?.generation ?? 0)
   sharedStatus.setSequence(sequence)
   sharedStatus.setApplied(position)

@@ -16,7 +16,7 @@ import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { createFeedMachine, type FeedMachine, restoreFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { Generation } from '#cluster/feed/records/records.ts'
 import { canonicalRetainedFrom } from '#cluster/feed/fork-choice/tree.ts'
-import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
+import type { FetchJoinPoint, JoinPoint } from '#store/base-state/join-point.ts'
 import type { Heads } from '#store/identity.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { withView, type Store } from '#store/store.ts'
@@ -78,12 +78,17 @@ export async function joinTrimmedFeed(
   const { first } = await feed.bounds()
   if (first <= (identity ? withView(store, ({ position }) => position) : 0)) return
   const point = await fetch(first, signal)
-  if (point.identity.feed !== (await feed.identity()))
+  await requireFeed(point, feed)
+  store.initialise(point.identity, point)
+}
+
+/** Checks that a join point is on this feed. @throws Fault feed/foreign */
+export async function requireFeed({ identity }: JoinPoint, feed: RecordLog): Promise<void> {
+  if (identity.feed !== (await feed.identity()))
     throw new Fault(
       'feed/foreign',
       'the replica at --state-from follows a different feed: check both addresses',
     )
-  store.initialise(point.identity, point)
 }
 
 /** Reads the starting point from an initialised store, without checking it against the feed. */
@@ -200,7 +205,7 @@ export async function matchFeed(
   const position = withView(store, (storeView) => storeView.position)
   const feed = await log.identity()
   const { first, next } = await log.bounds()
-  if (first > position) {
+  if (first > position && feed === identity.feed) {
     throw new Fault(
       'feed/too-old',
       `store is at feed position ${position}, but the feed has been trimmed to ${first}: delete the store's directory and start from a newer copy, or start with --snapshots`,

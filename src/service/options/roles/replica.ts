@@ -45,7 +45,8 @@ export function checkServeMode(
 
 /** Checks the enodes of a replica, or of a master's local store. @throws Fault options/invalid, peer/address */
 export function checkEnodes(values: Pick<StateSyncOptions, 'stateMode' | 'stateSyncEnodes'>): void {
-  if (values.stateSyncEnodes.length > 0 && !syncsFromNode(values))
+  // On-demand replicas share a cluster file's section with the complete ones.
+  if (values.stateSyncEnodes.length > 0 && values.stateMode === 'from-replicas')
     throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
 }

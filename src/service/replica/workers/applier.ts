@@ -28,6 +28,7 @@ import { flushDataFile } from '#store/lmdb/data-file.ts'
 import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { syncLimits } from '#replica/sync/limits.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import { runApplier } from '#replica/replica.ts'
 import { blocksWithHistory, SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
@@ -61,6 +62,7 @@ export interface ApplierThreadData {
       readonly found: DiscoveredPeers | undefined
       /** Set for the local store of a master. */
       readonly isLocalStore?: true
+      readonly isOnDemand?: true
     }
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
@@ -112,14 +114,17 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
   const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
   const holds = options.serve as Part
+  const { isOnDemand } = options
   const store = openStore(kv, {
     ...sources,
     compress,
     trie: options.trie,
     holds,
-    blockHistory: holds === 'state' ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
+    blockHistory:
+      holds === 'state' || isOnDemand ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
   })
-  const window = options.isLocalStore ? SHORTEST_WINDOW : blockWindowOf(options, store)
+  const configuredWindow = isOnDemand ? options.horizon : blockWindowOf(options, store)
+  const window = options.isLocalStore ? SHORTEST_WINDOW : configuredWindow
   if (window.kind === 'all' && options.history === undefined)
     log.info('this store keeps all blocks: set --block-history to limit its size')
   if (!options.trie && store.trieStatus().kind !== 'none') {
@@ -132,9 +137,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
   const backgroundDeps = { peers, store, commit, sharedStatus: progress, clock, log }
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
-  startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
+  if (!isOnDemand)
+    startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
   const held = watchHolds(options.dataPath, backgroundDeps, scope)
-  const restore = startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
+  const restore = isOnDemand
+    ? undefined
+    : startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
   const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
   // A master replaces the whole directory of its local store instead.
   const replacement = options.isLocalStore
@@ -158,6 +166,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
         sharedStatus: progress,
         // A snapshot reads its blocks once it has read the local layer.
         blockWindow: () => (held() === 'base' ? undefined : window),
+        // The random share keeps replicas that started together from losing their state at the same block.
+        stateBytesMax: isOnDemand && syncLimits.onDemandStateBytesMax.value * (1 - createRandom().unit() / 4),
         onApplier(next) {
           applier = next
           if (options.trie) distrustReplacement(path, store, commit)
@@ -173,7 +183,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         metrics,
         genesis,
         fetchJoinPoint:
-          stateSyncPort &&
+          (stateSyncPort ?? isOnDemand) &&
           createJoinPointFetcher(
             { ...options, secret: resolveSecret(options) },
             {
@@ -182,7 +192,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
               found,
               transport: transportFor(options),
               peers,
-              stateSyncThread: relayTo(createMailbox(stateSyncPort)),
+              stateSyncThread: stateSyncPort && relayTo(createMailbox(stateSyncPort)),
             },
           ),
         openLog: feedOpener(options.feed, options, {

@@ -1,0 +1,64 @@
+/**
+ * The life cycle of an on-demand replica's store (docs/decisions/0107). It starts at the head of a complete replica,
+ * drops its state at a size limit (compaction.ts), and starts over whenever it cannot continue on the feed.
+ *
+ * Invariant: a key without a row has not changed since the start block. Rows are therefore deleted only all at once, in
+ * the transaction that moves the start block.
+ */
+import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { RecordLog } from '#base/io/record-log/record-log.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
+import { withView } from '#store/store.ts'
+import type { ApplierDeps } from './applier.ts'
+import type { FollowDeps } from './follow-feed.ts'
+import { requireFeed } from './starting-point.ts'
+
+/** A store that is fewer records behind catches up, and so keeps the keys that it has fetched. */
+const RESUME_RECORDS_MAX = 256
+/** After these faults, the store starts over. The first is a reorg that removes its start block. */
+export const START_OVER_CODES: readonly string[] = [
+  'replica/reorg-too-deep',
+  'feed/too-old',
+  'replica/incomplete-batch',
+]
+
+interface Deps extends FollowDeps, Pick<ApplierDeps, 'moved'> {
+  readonly feed: RecordLog
+  readonly fetchJoinPoint: FetchJoinPoint
+}
+
+/**
+ * Moves the store to the head of a complete replica, unless it is near the feed's end. If none responds, the store
+ * stays where it is, provided that it can continue from there.
+ *
+ * @param isStuck whether the store has failed with one of {@link START_OVER_CODES}
+ * @throws Fault state-sync/no-source, feed/foreign, store/*
+ */
+export async function joinAtHead(
+  { isStuck }: { readonly isStuck: boolean },
+  { store, feed, fetchJoinPoint, sharedStatus, log, moved, markDamaged }: Deps,
+  signal: AbortSignal,
+): Promise<void> {
+  const [identity, { first, next }] = [store.identity(), await feed.bounds()]
+  if (identity && identity.feed !== (await feed.identity())) return
+  const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
+  const canContinue = !isStuck && position >= first
+  if (identity && canContinue && next - position < RESUME_RECORDS_MAX) return
+  const point = await fetchJoinPoint(Math.max(first, Math.min(position, next)), signal).catch((error) => {
+    if (!(error instanceof Fault)) throw error
+    if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
+    if (first > 0 || error.detail['tried'] !== 0) throw error
+    const reason = 'the store cannot continue on the feed, and no complete replica is known'
+    markDamaged?.(reason)
+    throw new Fault('store/damaged', `${reason}: the next start rebuilds it`)
+  })
+  if (!point) return
+  await requireFeed(point, feed)
+  log.info('starting at the head of a complete replica', { block: describeBlock(point.header) })
+  if (identity === undefined) return store.initialise(point.identity, point)
+  sharedStatus.setSequence(sequence + 1)
+  store.commit((writer) => writer.replaceWith(point), 'reserve')
+  sharedStatus.incrementForksRevision()
+  if (sharedStatus.isReady()) moved([], [{ position: point.joined.position - 1, change: 'cut' }])
+}

@@ -1,0 +1,60 @@
+/** What the process of an on-demand replica does differently: the options that it ignores, and its temporary directory. */
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { LockHeldError, lockFile } from '#base/io/node/disk/directory-lock.ts'
+import { ifPossible } from '#base/io/node/disk/if-possible.ts'
+import { privateTempDir } from '#base/io/node/disk/private-temp-dir.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { syncLimits } from '#replica/sync/limits.ts'
+
+/** These replace the configured values, which a cluster file shares with the complete replicas. */
+export const ON_DEMAND_OPTIONS = {
+  isOnDemand: true,
+  trie: false,
+  snapshots: [],
+  basePath: undefined,
+  history: undefined,
+  horizon: { kind: 'bytes', bytes: syncLimits.onDemandWindowBytes.value },
+} as const
+
+/**
+ * Returns `--datadir` or, with `--state on-demand`, a new directory that is removed when the process exits. It also
+ * removes those of killed processes, whose locks are stale.
+ *
+ * @throws Fault options/missing
+ */
+export function resolveDataPath(
+  { dataPath, stateMode }: { readonly dataPath: string | undefined; readonly stateMode: string },
+  temporary = tmpdir(),
+): string {
+  if (dataPath !== undefined) return dataPath
+  const parent = stateMode === 'on-demand' ? privateTempDir('drover-replicas', temporary) : undefined
+  if (parent === undefined) {
+    const why = stateMode === 'on-demand' ? `, because ${temporary} has no room for a private directory` : ''
+    throw new Fault(
+      'options/missing',
+      `--datadir is required${why}: set it with --datadir <dir> or DROVER_DATADIR`,
+    )
+  }
+  for (const entry of readdirSync(parent, { withFileTypes: true }))
+    try {
+      if (entry.isDirectory()) claim(join(parent, entry.name))()
+    } catch (error) {
+      if (!(error instanceof LockHeldError)) throw error
+    }
+  const path = join(parent, randomBytes(6).toString('hex'))
+  process.once('exit', claim(path))
+  mkdirSync(path)
+  return path
+}
+
+/** Locks a directory, which need not exist yet. Returns a function that removes it. @throws LockHeldError */
+function claim(path: string): () => void {
+  const release = lockFile(`${path}.lock`)
+  return () => {
+    ifPossible(() => rmSync(path, { recursive: true, force: true }))
+    release()
+  }
+}
