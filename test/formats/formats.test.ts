@@ -42,6 +42,7 @@ const UNRECORDED_FILES = {
   'they are hints, or are created again': [
     'markers of a repair; `scrub-cursor`, `*.bus-error`, `crashes`',
     'links to `--base-datadir`',
+    'an unfinished snapshot',
     '`origin.json` of an import',
     'cluster file, genesis, secret and saved chain of `drover dev`',
   ],

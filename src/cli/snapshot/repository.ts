@@ -8,7 +8,7 @@ import { Fault } from '#base/lib/fault.ts'
 import { joinCheckFromRecords } from '#cluster/snapshot/repository/feed-coverage.ts'
 import { countBlocks } from '#cluster/snapshot/repository/history.ts'
 import { verifyHistory, verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
-import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
 import {
   pruneAndReport,
   chooseSnapshot,
@@ -39,13 +39,25 @@ export const listCommand = defineCommand({
           : undefined
       const snapshots = found.map((one) => ({ ...summaryOf(one), rejectionReason: rejectionReason?.(one) }))
       const rows = [
-        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'history', 'restores'],
+        [
+          'snapshot',
+          'age',
+          'size',
+          'generation',
+          'block',
+          'position',
+          'layers',
+          'history',
+          'checked',
+          'restores',
+        ],
         ...snapshots.map((one) => [
           shortId(one),
           formatDuration(Date.now() - one.takenAtMs),
           formatSize(one.bytes),
           ...[one.generation, one.block.number, one.position, one.layers].map(String),
           one.history.blocks === 0 ? 'none' : `${one.history.blocks} blocks from ${one.history.from}`,
+          one.isChecked ? 'yes' : `${formatDuration(Date.now() - one.checkedAtMs)} ago`,
           one.rejectionReason
             ? `nothing: ${one.rejectionReason}`
             : one.startsMasters
@@ -70,6 +82,8 @@ function summaryOf(snapshot: Manifest) {
   } = snapshot
   return {
     ...summary,
+    isChecked: isChecked(snapshot),
+    checkedAtMs: lastCheckMs(snapshot),
     layers: layers.length - 1,
     bytes: bytesOf([...allBlobsOf(snapshot), ...history]),
     history: { from: history[0]?.first, blocks: countBlocks(history), bytes: bytesOf(history) },
@@ -102,7 +116,7 @@ export const verifyCommand = defineCommand({
 export const pruneCommand = defineCommand({
   name: 'snapshot prune',
   description:
-    'For each feed, keeps the newest complete snapshots, and as many that can start a master. It never deletes the last snapshot from which a feed can be joined.',
+    'For each feed, keeps the newest complete snapshots, and as many that can start a master. It also keeps the newest that had the full check, and all later ones. It never deletes the last snapshot from which a feed can be joined.',
   examples: ['drover snapshot prune --snapshots ./snapshots --keep 3'],
   options: {
     keep: { ...keepOption, default: '2', help: 'Number of snapshots to keep per feed' },

@@ -23,7 +23,7 @@ import { reading } from '#base/io/storage/key-value.ts'
 import { withProgress } from '#cluster/snapshot/repository/verify.ts'
 import { readState, type StateDeps } from '#cluster/snapshot/create/read-state.ts'
 import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
-import { proveRows } from '#store/chunks/state-root.ts'
+import { Prover } from '#store/chunks/state-root.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
@@ -120,9 +120,7 @@ async function checkSnapshotBacked(
     copy: undefined,
     step,
   })
-  const counts = await proveRows(withProgress('checking', state(), step), {
-    stateRoot: toHex(stateRoot),
-    hasPlainKeys: false,
-  })
+  const prover = new Prover({ stateRoot: toHex(stateRoot), hasPlainKeys: false })
+  const counts = await prover.prove(withProgress('checking', state.rows(), step))
   return { kind: 'equal', block: number, root: stateRoot, ...counts }
 }

@@ -22,7 +22,7 @@ const UNUSED = {
   control:
     /^(id|standalone|feed|chain|kafka-.*|accept-history-loss|datadir|min-free-disk|max-response-size)$/,
   snapshot: /^(control|chain|etcd-.*|max-response-size|trim|retention-time)$/,
-  retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie)$/,
+  retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie|check-interval)$/,
 } satisfies Record<Process['role'], RegExp>
 /** The options that say where a run works, how fast, and what it deletes. */
 const INTERRUPTING = {

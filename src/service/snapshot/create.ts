@@ -14,7 +14,7 @@ import { reservePort } from '#base/io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from './children.ts'
 import { holdReplica } from './hold.ts'
 import { replayAsMaster } from './master.ts'
-import { openLocalChunks, usesSnapshots } from './locations.ts'
+import { openChunkReader, openLocalChunks, usesSnapshots } from './locations.ts'
 import { printLine, formatSize, formatDuration } from './progress.ts'
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
@@ -29,7 +29,7 @@ import { collectFault } from '#cluster/snapshot/repository/repository.ts'
 import { openWithReadRetries } from '#cluster/snapshot/repository/retry.ts'
 import { notReady } from '#cluster/snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#cluster/snapshot/create/take.ts'
-import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, isChecked } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
@@ -50,6 +50,7 @@ export const createOptions = {
   dataPath: datadirOption('Data directory of a replica with the full state'),
   ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
+  checkEveryMs: scheduleOptions.checkEveryMs,
   loadPercent: scheduleOptions.loadPercent,
   waitMs: {
     flag: 'wait',
@@ -91,7 +92,7 @@ export async function createAndPrune(
   const faults: Fault[] = []
   await collectFault(faults, create(values, task))
   // Prune even after a failure, because its chunks may have filled the disk.
-  if (values.keep !== undefined && !task.scope.signal.aborted)
+  if (values.keep !== undefined && faults[0]?.code !== 'snapshot/stopped' && !task.scope.signal.aborted)
     await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
       if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
       printLine(`skipped pruning: ${messageOf(error)}`)
@@ -136,6 +137,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     copy,
     store,
     base: openLocalChunks(values).withFallback(repository),
+    chunks: openChunkReader(values, scope),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope, floorOf('scratch', values)),
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
@@ -151,6 +153,8 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   printLine(
     `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
   )
+  if (!isChecked(snapshot))
+    printLine('its new layer was compared with the store; the full check of the root is not due yet')
   if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
   if (feed === undefined)
     printLine('without --feed, this snapshot can only start replicas, and does not count for retention')

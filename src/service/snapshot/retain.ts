@@ -1,6 +1,6 @@
 /**
- * Trims an embedded or Kafka feed safely. Each run first test-restores a snapshot on this machine, and then
- * deletes only records that precede it. It keeps no state, and any failure leaves the feed untouched.
+ * Trims an embedded or Kafka feed safely. It deletes only records that precede the newest snapshot with a full check,
+ * which it first test-restores on this machine. Any failure leaves the feed untouched.
  */
 import { join } from 'node:path'
 import { datadirOption } from '#service/options/datadir.ts'
@@ -32,7 +32,7 @@ import { lockForWriting } from '#cluster/snapshot/repository/lock.ts'
 import { openWithReadRetries } from '#cluster/snapshot/repository/retry.ts'
 import { verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import { blobsOf, type Manifest } from '#store/chunks/manifest.ts'
+import { blobsOf, isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
@@ -78,32 +78,42 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
   const usable = await usableSnapshots((await repository.list()).found, feed)
   const [newest] = usable
-  const restoreMs = await testRestore(newest, values, { ...task, feed }).catch(async (error: Error) => {
-    if (!isDiskShortage(error)) throw error
-    // Trimming frees space, so it must not depend on room for a copy.
-    task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
-      reason: error.message,
-    })
-    await verifySnapshot(newest, task)
-    return undefined
-  })
-  await testCheckpoint(newest, { ...task, feed })
+  // The later ones may yet fail a full check, and the cluster would then recover from this one.
+  const checked = usable.find(isChecked) ?? newest
+  const last = await lastTestRestore(repository)
+  // A test restore reads the whole state, so it is repeated only as often as the full check.
+  const isTested =
+    checked !== newest && last?.id === checked.id && blobsOf(checked).every(await repository.inventory())
+  const restoreMs = isTested
+    ? last.restoreMs
+    : await testRestore(checked, values, { ...task, feed }).catch(async (error: Error) => {
+        if (!isDiskShortage(error)) throw error
+        // Trimming frees space, so it must not depend on room for a copy.
+        task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
+          reason: error.message,
+        })
+        await verifySnapshot(checked, task)
+        return undefined
+      })
+  await testCheckpoint(checked, { ...task, feed })
   if (restoreMs !== undefined) {
-    const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
+    const result: TestRestore = { id: checked.id, atMs: Date.now(), restoreMs }
     await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
-    printLine(
-      `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
-    )
+    if (!isTested)
+      printLine(
+        `restored and verified snapshot ${shortId(checked)} of block ${checked.block.number} (restored in ${formatDuration(restoreMs)})`,
+      )
   }
-  await usableSnapshots([newest], feed)
-  const needs = usable
-    .slice(0, values.keep)
-    .map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
+  await usableSnapshots([checked], feed)
+  const needs = [...usable.slice(0, values.keep), checked].map((one): [string, number] => [
+    `snapshot ${shortId(one)}`,
+    one.position,
+  ])
   needs.push(['--retention-time', await positionAt(feed, Date.now() - values.retainAgeMs)])
   const [reason, before] = needs.reduce((a, b) => (b[1] < a[1] ? b : a))
   const previous = await feed.bounds()
   const { first } = await lock.confirm(
-    () => blobsOf(newest),
+    () => blobsOf(checked),
     () => feed.trim(before),
   )
   printLine(

@@ -41,6 +41,11 @@ export interface Manifest {
   /** Unix time in milliseconds. */
   readonly takenAtMs: number
   /**
+   * When the last snapshot beneath this one whose state root was recomputed was taken. Absent if this one's own root
+   * was recomputed.
+   */
+  readonly checkedAtMs?: number | undefined
+  /**
    * True for a cluster that started from genesis. A slot's value then starts with its plain key, if that is known.
    */
   readonly hasPlainKeys: boolean
@@ -65,6 +70,14 @@ export interface Manifest {
   /** A master's checkpoint of the feed up to `position`. */
   readonly checkpoint?: Blob | undefined
 }
+
+/** A snapshot that has not been published yet. */
+export type Draft = Omit<Manifest, 'id'>
+
+/** Reports whether a snapshot has had the full check, which recomputes its state root. */
+export const isChecked = ({ checkedAtMs }: Draft): boolean => checkedAtMs === undefined
+/** Returns when the last full check of a snapshot, or of one beneath it, began. */
+export const lastCheckMs = ({ checkedAtMs, takenAtMs }: Draft): number => checkedAtMs ?? takenAtMs
 
 /** Returns the object name of the manifest with this id. */
 export const manifestName = (id: string): string => `manifests/${id}`
@@ -106,17 +119,17 @@ function objectIn(id: string, bytes: Uint8Array): { readonly schema?: unknown } 
 /**
  * Lists the blobs that every restore needs: state chunks, block chunks, the join point and any checkpoint.
  */
-export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest, 'id'>): Blob[] {
+export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Draft): Blob[] {
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
 }
 
 /** Lists the blobs that a replica keeps beside its store. The blocks are in the store itself. */
-export function localBlobsOf(manifest: Omit<Manifest, 'id'>): Blob[] {
+export function localBlobsOf(manifest: Draft): Blob[] {
   return blobsOf({ ...manifest, blocks: [] })
 }
 
 /** Lists every blob that a manifest references, including those of its trie, but not its history. */
-export function allBlobsOf(manifest: Omit<Manifest, 'id'>): Blob[] {
+export function allBlobsOf(manifest: Draft): Blob[] {
   return [...blobsOf(manifest), ...Object.values(manifest.trie ?? {}).flat(2)]
 }
 

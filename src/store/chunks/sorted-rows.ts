@@ -2,7 +2,7 @@
  * Merges and compares streams of rows that are sorted by key. Rows arrive in batches, because a promise per
  * row would cost more than processing the row.
  */
-import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
+import { compareBytes, equalBytes, fromHex, type Hex } from '#base/lib/bytes.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 
 export type SortedRows = AsyncIterable<readonly Row[]> | Iterable<readonly Row[]>
@@ -19,6 +19,13 @@ export function mergeLayers(streams: readonly SortedRows[]): SortedRows {
 /** Filters out deletions, which are rows with an empty value. */
 export async function* withoutRemoved(stream: SortedRows): SortedRows {
   for await (const rows of stream) yield rows.filter(({ value }) => value.length > 0)
+}
+
+/** Filters out the rows up to and including the key `after`. */
+export async function* rowsAfter(after: Hex, stream: SortedRows): SortedRows {
+  const last = fromHex(after)
+  const follows = ({ key }: Row): boolean => compareBytes(key, last) > 0
+  for await (const rows of stream) yield rows[0] && follows(rows[0]) ? rows : rows.filter(follows)
 }
 
 /** Computes the layer that turns the state `before` into `after`. Deleted keys get an empty value. */

@@ -3,9 +3,9 @@
  * memory.
  */
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
-import { RootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import { RootBuilder, type SavedRootBuilder } from '#ethereum/chain/trie/root-builder.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
+import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
@@ -18,58 +18,99 @@ import type { SortedRows } from './sorted-rows.ts'
 
 export type Counts = Record<'accounts' | 'slots' | 'codes', number>
 
+/** The state of a `Prover`, as JSON. */
+export interface SavedProver {
+  readonly after: Hex
+  readonly counts: Counts
+  readonly accounts: SavedRootBuilder
+  readonly storage: SavedRootBuilder
+  readonly hasCode: readonly (readonly [Hex, boolean])[]
+  readonly owner?: readonly [key: Hex, value: Hex] | undefined
+  readonly root?: Hex | undefined
+}
+
 /**
  * Recomputes the state root from sorted rows and compares it with `stateRoot`. Also checks that all
  * referenced code is present and that code and plain keys match their hashes.
- *
- * @returns the number of accounts, slots and codes
- * @throws Fault snapshot/unproven on any mismatch
  */
-export async function proveRows(
-  stream: SortedRows,
-  { stateRoot, hasPlainKeys }: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>,
-): Promise<Counts> {
-  const prover = new Prover()
-  for await (const rows of stream)
-    for (const row of rows)
-      if (kindOf(row.key) === 'code') prover.code(row)
-      else prover.leaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
-  const root = toHex(prover.root())
-  if (root !== stateRoot) throw unproven(`computed root ${root}, header has ${stateRoot}`)
-  return prover.counts
-}
-
-class Prover {
-  readonly counts: Counts = { accounts: 0, slots: 0, codes: 0 }
-  readonly #accounts = new RootBuilder()
-  readonly #storage = new RootBuilder()
+export class Prover {
+  /** The last key that has been read, or `0x`. */
+  after: Hex
+  readonly #expected: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>
+  readonly #counts: Counts
+  readonly #accounts: RootBuilder
+  readonly #storage: RootBuilder
   /** By code hash. False means that an account references the code, but it has not been seen yet. */
-  readonly #hasCode = new Map<Hex, boolean>()
+  readonly #hasCode: Map<Hex, boolean>
   #owner: Row | undefined
+  #root: Hex | undefined
 
-  code({ key, value }: Row): void {
+  constructor(expected: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>, saved?: SavedProver) {
+    this.after = saved?.after ?? '0x'
+    this.#expected = expected
+    this.#counts = { accounts: 0, slots: 0, codes: 0, ...saved?.counts }
+    this.#accounts = new RootBuilder(saved?.accounts)
+    this.#storage = new RootBuilder(saved?.storage)
+    this.#hasCode = new Map(saved?.hasCode)
+    this.#owner = saved?.owner && { key: fromHex(saved.owner[0]), value: fromHex(saved.owner[1]) }
+    this.#root = saved?.root
+  }
+
+  /**
+   * Reads all rows that follow the key `after`.
+   *
+   * @returns the number of accounts, slots and codes
+   * @throws Fault snapshot/unproven on any mismatch
+   */
+  async prove(stream: SortedRows): Promise<Counts> {
+    const { stateRoot, hasPlainKeys } = this.#expected
+    for await (const rows of stream) {
+      for (const row of rows)
+        if (kindOf(row.key) === 'code') this.#code(row)
+        else this.#leaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
+      if (rows.length > 0) this.after = toHex((rows.at(-1) as Row).key)
+    }
+    this.#root ??= toHex(this.#finish())
+    if (this.#root !== stateRoot) throw unproven(`computed root ${this.#root}, header has ${stateRoot}`)
+    return this.#counts
+  }
+
+  /** Returns the state from which a new prover can continue. It is not valid once `prove` has failed. */
+  save(): SavedProver {
+    return {
+      after: this.after,
+      counts: { ...this.#counts },
+      accounts: this.#accounts.save(),
+      storage: this.#storage.save(),
+      hasCode: [...this.#hasCode],
+      owner: this.#owner && [toHex(this.#owner.key), toHex(this.#owner.value)],
+      root: this.#root,
+    }
+  }
+
+  #code({ key, value }: Row): void {
     const hash = toHex(key, 0, HASH_BYTES)
     if (toHex(keccak256(value)) !== hash) throw unproven(`code ${hash} does not match its hash`)
     this.#hasCode.set(hash, true)
-    this.counts.codes++
+    this.#counts.codes++
   }
 
-  leaf(key: Uint8Array, value: Uint8Array): void {
+  #leaf(key: Uint8Array, value: Uint8Array): void {
     if (kindOf(key) === 'slot') {
       if (this.#owner === undefined || sharedBytes(this.#owner.key, key) < HASH_BYTES)
         throw unproven(`slot ${toHex(key)} has no account`)
       this.#storage.leaf(key.slice(HASH_BYTES), encodeRlp(value))
-      this.counts.slots++
+      this.#counts.slots++
       return
     }
     this.#finishOwner()
     this.#owner = { key, value }
-    this.counts.accounts++
+    this.#counts.accounts++
     const code = codeHashIn(value)
     if (code && !this.#hasCode.has(toHex(code))) this.#hasCode.set(toHex(code), false)
   }
 
-  root(): Uint8Array {
+  #finish(): Uint8Array {
     for (const [hash, isPresent] of this.#hasCode) if (!isPresent) throw unproven(`code ${hash} is missing`)
     this.#finishOwner()
     return this.#accounts.root()

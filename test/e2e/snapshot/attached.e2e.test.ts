@@ -48,7 +48,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
   const snapshotFlags = ['--snapshots', path('snapshots'), '--feed', pool.feed]
-  const create = async (id: string): Promise<void> => {
+  const create = async (id: string, ...more: string[]): Promise<void> => {
     rig.network.begin()
     await drover(
       'snapshot',
@@ -60,6 +60,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       '--duty-cycle',
       '100',
       ...snapshotFlags,
+      ...more,
     )
     await rig.network.quiet()
   }
@@ -118,18 +119,18 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     await feed.close()
     assert.deepEqual([...bases], [first])
   })
+  const retain = [
+    'snapshot',
+    'retain',
+    ...snapshotFlags,
+    '--datadir',
+    path('trial'),
+    '--retention-time',
+    '0s',
+    '--trim-secret',
+    TRIM_SECRET,
+  ]
   await t.test('the feed is trimmed only after a snapshot has been restored', async () => {
-    const retain = [
-      'snapshot',
-      'retain',
-      ...snapshotFlags,
-      '--datadir',
-      path('trial'),
-      '--retention-time',
-      '0s',
-      '--trim-secret',
-      TRIM_SECRET,
-    ]
     corruptLastByte(baseChunk('snapshots'))
     assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
     const belowFloor = [...retain, '--min-free-disk', '900000GiB']
@@ -252,6 +253,33 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       await untilLogged(r3.process, 'replaced a damaged chunk')
       await r3.process.stop()
       assert.match(await drover('check', '--datadir', path('r3')), /match the header's state root/)
+    },
+  )
+  await t.test(
+    'a snapshot of only the changes has the state root, and the feed is kept from the last check',
+    async () => {
+      const list = async (): Promise<(Manifest & { isChecked: boolean })[]> =>
+        JSON.parse(await drover('snapshot', 'list', '--json', ...snapshotFlags)).snapshots
+      // A new base has the full check, and so has a snapshot of a replica that has not rebased yet.
+      for (let attempt = 0; attempt < 3 && (await list())[0]?.isChecked; attempt++) {
+        await untilRebased(path('r2'), (await list())[0]?.id)
+        await create('r2', '--check-interval', '7d')
+      }
+      const [newest, checked] = await list()
+      assert.deepEqual([newest?.isChecked, checked?.isChecked], [false, true])
+      assert.match(
+        await drover('snapshot', 'verify', '--snapshots', path('snapshots')),
+        /match the state root/,
+      )
+      const kept = new RegExp(`records from ${checked?.position} on are kept`)
+      const [once, again] = [await drover(...retain, '--keep', '1'), await drover(...retain, '--keep', '1')]
+      assert.deepEqual(
+        [once, again].map((output) => [kept.test(output), output.includes('restored and verified')]),
+        [
+          [true, true],
+          [true, false],
+        ],
+      )
     },
   )
 })

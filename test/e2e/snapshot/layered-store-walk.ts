@@ -10,10 +10,11 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-vi
 import { bigintTo, fromHex } from '#base/lib/bytes.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { canRebaseOnto } from '#cluster/snapshot/restore/rebase.ts'
-import { writeLayers } from '#cluster/snapshot/create/layers.ts'
+import { addLayer, writeLayers } from '#cluster/snapshot/create/layers.ts'
 import { readState } from '#cluster/snapshot/create/read-state.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
+import { difference } from '#store/chunks/sorted-rows.ts'
 import { openStore } from '#store/open-store.ts'
 import { Tag, withTag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -149,7 +150,7 @@ class Walk {
     }
     const state = await readState(this.#final, (read) => withView(this.#top, read), parts)
     // The store's own markers would hide a cleared slot that the snapshot has kept.
-    for await (const rows of state())
+    for await (const rows of state.rows())
       for (const { key, value } of rows) {
         const tagged = withTag(key.length === 64 ? Tag.slot : Tag.account, key)
         assert.deepEqual(
@@ -157,7 +158,12 @@ class Walk {
           withView(this.#flat, (view) => view.valueAt(this.#final, tagged)),
         )
       }
-    const layers = await writeLayers(state(), this.#snapshots.at(-1)?.layers ?? [], parts)
+    const last = this.#snapshots.at(-1)
+    const isIncremental = last !== undefined && last.id === state.baseId
+    const layers = isIncremental
+      ? await addLayer(state.changes(this.#chunks(last.id)), last.layers, parts)
+      : await writeLayers(state.rows(), last?.layers ?? [], parts)
+    for await (const wrong of difference(repository.state(layers), state.rows())) assert.deepEqual(wrong, [])
     this.#snapshots.push(await repository.publish({ layers, block: this.#refAt(this.#final) } as Manifest))
   }
 

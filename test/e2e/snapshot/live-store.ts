@@ -22,6 +22,21 @@ import { memoryRepository } from './memory-objects.ts'
 export const step = async (): Promise<void> => {}
 export const lock = { check() {}, confirm: <T>(_needed: unknown, commit: () => Promise<T>) => commit() }
 
+/** Returns the dependencies of a snapshot that has no replica to hold and no outage to wait for. */
+export function idleDeps() {
+  const retry: TakeDeps['retry'] = (request) => request()
+  return {
+    step,
+    lock,
+    retry,
+    copy: undefined,
+    scratch: memoryKeyValue(),
+    holdHistory: step,
+    compress: stored,
+    log: silent,
+  }
+}
+
 /** Creates a flat store on a chain with real state roots. Blocks are finalized at a depth of 3. */
 export async function liveStore(seed: number) {
   const chain = createChangingChain(createPrng(seed))
@@ -45,18 +60,12 @@ export async function liveStore(seed: number) {
     takeSnapshot(
       { waitMs: 1, trie: trie !== undefined },
       {
+        ...idleDeps(),
         store,
         kv,
         repository,
-        step,
-        lock,
-        retry: (request) => request(),
         base: repository,
-        copy: undefined,
-        scratch: memoryKeyValue(),
-        holdHistory: step,
-        compress: stored,
-        log: silent,
+        chunks: location.chunks(),
         clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow },
         ...more,
       },
@@ -66,7 +75,7 @@ export async function liveStore(seed: number) {
 }
 
 /** Sets the header's roots to those of a block without transactions. */
-function withRoots(made: TestBlock): TestBlock {
+export function withRoots<T extends Pick<TestBlock, 'header' | 'frame'>>(made: T): T {
   const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
   const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }
   const header = headerFromFields({

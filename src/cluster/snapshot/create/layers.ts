@@ -2,8 +2,11 @@
  * Writes the state of a snapshot as an incremental layer on top of the previous snapshot. A layer that grows
  * beyond half the size of the one below is merged into it.
  */
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
 import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { difference, mergeLayers, type SortedRows } from '#store/chunks/sorted-rows.ts'
 import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
@@ -18,6 +21,12 @@ export interface LayerDeps {
   readonly step: ProgressCallback
 }
 
+interface WriteDeps extends LayerDeps {
+  readonly filters?: 'filters' | 'none'
+  /** Receives the chunks of a new base as they are stored. */
+  readonly newBase?: Chunk[]
+}
+
 /**
  * Writes `state` and returns the new snapshot's base and layers, bottom first.
  * @param before the base and layers of the previous snapshot; empty to write a new base
@@ -25,22 +34,30 @@ export interface LayerDeps {
 export async function writeLayers(
   state: SortedRows,
   before: readonly Run[],
-  { repository, base, step, filters = 'filters' }: LayerDeps & { readonly filters?: 'filters' | 'none' },
+  deps: WriteDeps,
 ): Promise<readonly Run[]> {
-  const [bottom, ...layers] = before
-  if (bottom === undefined)
-    return [await repository.writeRun(withProgress('writing the base layer', state, step), 'none')]
+  const { repository, base, step, newBase } = deps
+  if (before.length === 0)
+    return [await repository.writeRun(withProgress('writing the base layer', state, step), 'none', newBase)]
+  const compared = withProgress('writing an incremental layer', state, step)
+  return addLayer(difference(base.withFallback(repository).state(before), compared), before, deps)
+}
+
+/** Writes `changes` on top of a base and its layers, and returns the resulting base and layers. */
+export async function addLayer(
+  changes: SortedRows,
+  [bottom = [], ...layers]: readonly Run[],
+  { repository, base, step, filters = 'filters', newBase }: WriteDeps,
+): Promise<readonly Run[]> {
   const localFirst = base.withFallback(repository)
-  const added = await repository.writeRun(
-    difference(localFirst.state(before), withProgress('writing an incremental layer', state, step)),
-    filters,
-  )
+  const added = await repository.writeRun(changes, filters)
   if (added.length > 0) layers.push(added)
   if (bytesOf(layers.flat()) > bytesOf(bottom) / 2)
     return [
       await repository.writeRun(
         withProgress('merging layers into a new base', localFirst.state([bottom, ...layers]), step),
         'none',
+        newBase,
       ),
     ]
   while (shouldMerge(layers)) {
@@ -48,6 +65,27 @@ export async function writeLayers(
     layers.push(await repository.writeRun(withProgress('merging layers', merged, step), filters))
   }
   return [bottom, ...layers]
+}
+
+/**
+ * Reads back the layers that `addLayer` has written, and compares them with its input.
+ * @throws Fault snapshot/damaged, snapshot/storage
+ */
+export async function verifyLayers(
+  layers: readonly Run[],
+  { before, changes }: { readonly before: readonly Run[]; readonly changes: SortedRows },
+  { repository, step }: LayerDeps,
+): Promise<void> {
+  const rowsOf = (runs: readonly Run[], others: readonly Run[]): SortedRows[] =>
+    runs.filter((run) => !others.includes(run)).map((run) => repository.rows(run))
+  const expected = withProgress(
+    'verifying the new layer',
+    mergeLayers([...rowsOf(before, layers), changes]),
+    step,
+  )
+  for await (const [wrong] of difference(mergeLayers(rowsOf(layers, before)), expected))
+    if (wrong)
+      throw new Fault('snapshot/damaged', `the new layer differs from the store at row ${toHex(wrong.key)}`)
 }
 
 /** Derives the trie from `state`, and writes each of its parts in layers on top of the previous snapshot's. */

@@ -4,13 +4,15 @@
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { concatBytes } from '#base/lib/bytes.ts'
+import { compareBytes, concatBytes, fromHex, type Hex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { type KeyValue, reading, type Row } from '#base/io/storage/key-value.ts'
 import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import { readPacks, decodeRange } from '#store/base-state/synced-state.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import {
+  afterAccount,
   END_KEY,
   FIRST_KEY,
   HASH_BYTES,
@@ -27,7 +29,8 @@ import {
   putOverlay,
 } from '#store/base-state/local-layer.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
-import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+import type { ChunkReader } from '#store/chunks/lookup.ts'
+import { mergeLayers, rowsAfter, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 import { getParts } from '#store/parts.ts'
 import { withPreimage } from '#store/preimages.ts'
 import { Tag } from '#store/rows/rows.ts'
@@ -36,7 +39,7 @@ import { storeMoved, type PinnedBlock } from './pinned-block.ts'
 
 /** Rows read per transaction of the replica's store. */
 const ROWS_MAX = 4_096
-const [PACKS_MAX, CODES_MAX] = [128, 64]
+const [PACKS_MAX, CODES_MAX, PAGES_MAX] = [128, 64, 4]
 /** The fraction of rows that are accounts, as on mainnet. Used only to estimate progress. */
 const ACCOUNTS_SHARE = 0.25
 
@@ -53,18 +56,35 @@ export interface StateDeps {
   readonly rowsMax?: number
 }
 
+/** The state of a store at one block. Each method streams rows in order of hashed keys, and can be called repeatedly. */
+export interface StoreState {
+  /** The snapshot on which the store is based. */
+  readonly baseId: string | undefined
+  /** No key that `ownRows` lacks has changed after this block. */
+  readonly unchangedSince: number
+  /** Streams the full state, from above the key `after`. */
+  rows(after?: Hex): SortedRows
+  /** Streams the store's own rows and code. An empty value is a deletion. */
+  ownRows(): SortedRows
+  /**
+   * Streams the layer that turns the store's base snapshot into this state. It looks up only code and the slots of
+   * cleared accounts there, so a row may repeat the snapshot's value.
+   * @throws Fault snapshot/damaged if the replica lacks a chunk
+   */
+  changes(base: ChunkReader): SortedRows
+}
+
 /**
  * Copies the store's own rows at block `number` into the scratch database. After that, the store may prune the
  * block's history.
  *
- * @returns a function that streams the full state in order of hashed keys, and can be called repeatedly
  * @throws Fault snapshot/*
  */
 export async function readState(
   number: number,
   read: PinnedBlock['read'],
   deps: StateDeps,
-): Promise<() => SortedRows> {
+): Promise<StoreState> {
   const { kv, copy, base, scratch } = deps
   const { mark, hasPartialState } = read((view) => ({
     mark: view.baseMarker(),
@@ -81,13 +101,29 @@ export async function readState(
     })
   await copyLocalLayer({ number, hasPartialState }, readKept, deps)
   if (!hasPartialState) await addPreimages(readKept, deps)
-  const below = (): SortedRows[] => {
-    if (layers !== undefined) return layers.map((run) => base.rows(run))
-    return hasPartialState && copy ? [syncedRows(copy), codesIn(copy)] : []
+  const below = (after: Hex, from: Uint8Array): SortedRows[] => {
+    if (layers !== undefined) return [base.state(layers, after)]
+    return hasPartialState && copy ? [syncedRows(copy, from), codesIn(copy, from)] : []
   }
-  return () => {
-    const baseRows = withoutCleared(mergeLayers(below()), scratch)
-    return withoutRemoved(mergeLayers([baseRows, sortedRows(scratch), codesIn(kv)]))
+  return {
+    baseId: mark?.id,
+    // A full-state store keeps no row of a deleted key.
+    unchangedSince: readKept((view) =>
+      hasPartialState
+        ? Math.max(view.baseMarker()?.sweptAt ?? view.first().number, view.lastClearedAt, view.repairedAt)
+        : Number.POSITIVE_INFINITY,
+    ),
+    rows(after = '0x') {
+      const from = after === '0x' ? FIRST_KEY : fromHex(after).slice(0, HASH_BYTES)
+      const baseRows = withoutCleared(mergeLayers(below(after, from)), scratch)
+      return rowsAfter(
+        after,
+        withoutRemoved(mergeLayers([baseRows, sortedRows(scratch, from), codesIn(kv, from)])),
+      )
+    },
+    ownRows: () => mergeLayers([sortedRows(scratch), codesIn(kv)]),
+    changes: (chunks) =>
+      mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), newCodes(kv, chunks)]),
   }
 }
 
@@ -156,8 +192,33 @@ async function* withoutCleared(stream: SortedRows, scratch: Reads): SortedRows {
     })
 }
 
-function* sortedRows(scratch: Reads): SortedRows {
-  for (let from: Uint8Array | undefined = FIRST_KEY; from !== undefined; )
+/** Streams a deletion for each slot that the base snapshot has of an account whose storage has been cleared. */
+function* clearedSlots(scratch: Reads, base: ChunkReader): SortedRows {
+  const clearedFrom = (key: Uint8Array) => reading(scratch, (tx) => tx.seek('cleared', key)?.key.slice())
+  for (let account = clearedFrom(FIRST_KEY); account; account = clearedFrom(afterAccount(account))) {
+    const end = afterAccount(account)
+    for (let from: Uint8Array | undefined = account; from && compareBytes(from, end) < 0; ) {
+      const { rows, to }: NonNullable<ReturnType<ChunkReader['range']>> =
+        base.range(from, PAGES_MAX) ?? failOnMissingChunk()
+      const slots = rows.filter(({ key }) => kindOf(key) === 'slot' && compareBytes(key, end) < 0)
+      yield slots.map(({ key }) => ({ key, value: new Uint8Array(0) }))
+      from = to
+    }
+  }
+}
+
+/** Streams the store's code that the base snapshot lacks. A rebase deletes none. */
+async function* newCodes(kv: Reads, base: ChunkReader): SortedRows {
+  for await (const rows of codesIn(kv))
+    yield rows.filter(({ key }) => (base(key) ?? failOnMissingChunk()).length === 0)
+}
+
+function failOnMissingChunk(): never {
+  throw new Fault('snapshot/damaged', "a chunk of the replica's snapshot is missing or damaged")
+}
+
+function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
+  for (let from: Uint8Array | undefined = first; from !== undefined; )
     yield reading(scratch, (tx) => {
       const rows: Row[] = []
       let row = tx.seek(OVERLAY, from as Uint8Array)
@@ -168,8 +229,8 @@ function* sortedRows(scratch: Reads): SortedRows {
     })
 }
 
-function* syncedRows(copy: Reads): SortedRows {
-  for (let from = FIRST_KEY; !isEnd(from); ) {
+function* syncedRows(copy: Reads, first: Uint8Array): SortedRows {
+  for (let from = first; !isEnd(from); ) {
     const packed = reading(copy, (tx) => {
       const mark = readSyncMarker(tx)
       if (mark === undefined || !isEnd(mark.next)) throw storeMoved('replica has restarted state sync')
@@ -181,8 +242,8 @@ function* syncedRows(copy: Reads): SortedRows {
 }
 
 /** Streams all bytecode. Code is never deleted, so this includes that of later blocks. */
-function* codesIn(kv: Reads): SortedRows {
-  for (let from: Uint8Array | undefined = FIRST_KEY; from !== undefined; )
+function* codesIn(kv: Reads, first = FIRST_KEY): SortedRows {
+  for (let from: Uint8Array | undefined = first; from !== undefined; )
     yield reading(kv, (tx) => {
       const rows: Row[] = []
       while (from !== undefined && rows.length < CODES_MAX) {

@@ -1,7 +1,7 @@
 /**
  * Takes a snapshot of a running store. It reads the store's own rows at the head, waits until that block is
- * finalized, writes what differs from the previous snapshot, and reads everything back to verify it. Only
- * then does it publish the manifest.
+ * finalized, writes what differs from the previous snapshot, and reads that back. If the full check is due (check.ts),
+ * it reads everything back. Only then does it publish the manifest.
  */
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -13,17 +13,25 @@ import { chunksOf } from '#cluster/snapshot/repository/history.ts'
 import type { WriteLock } from '#cluster/snapshot/repository/lock.ts'
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { Retry } from '#cluster/snapshot/repository/retry.ts'
-import { verifySnapshot, type VerifyDeps } from '#cluster/snapshot/repository/verify.ts'
+import { ProgressRecord, readUnfinished } from '#cluster/snapshot/repository/unfinished.ts'
+import { verifyChain, type VerifyDeps, withProgress } from '#cluster/snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Blob, Chunk } from '#store/chunks/chunk.ts'
-import { chunkFinder } from '#store/chunks/lookup.ts'
-import { allBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
-import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { chunkFinder, type ChunkReader } from '#store/chunks/lookup.ts'
+import {
+  allBlobsOf,
+  bytesOf,
+  type Draft,
+  lastCheckMs,
+  type Manifest,
+  type Run,
+} from '#store/chunks/manifest.ts'
 import { withView, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
+import { checkDraft, needsCheck } from './check.ts'
 import { writeHistory } from './history.ts'
-import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
-import { readState, type StateDeps } from './read-state.ts'
+import { addLayer, type LayerDeps, verifyLayers, writeLayers, writeTrie } from './layers.ts'
+import { readState, type StateDeps, type StoreState } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } from './pinned-block.ts'
 import { wasReverted } from './reverted-block.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
@@ -34,9 +42,16 @@ const ATTEMPTS_MAX = 20
 const [LONG_ATTEMPTS_MAX, LONG_ATTEMPT_MS] = [5, 600_000]
 const POLL_INTERVAL_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
+const CHECK_EVERY_MS = 7 * 86_400_000
+/** A smaller state is compared and checked in seconds, so by default every snapshot does that. */
+const LARGE_STATE_BYTES = 16 << 20
+/** The Faults that leave an unfinished snapshot worth continuing. After any other, its chunks may be the cause. */
+const INTERRUPTIONS = /^(snapshot\/(stopped|not-ready|busy)|feed\/|net\/)/
 
 export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly store: Pick<Store, 'view'>
+  /** Opens the snapshot on which the store is based. */
+  readonly chunks: (id: string) => ChunkReader
   /**
    * Requests that the replica keep the state of this block and all later ones. Undefined releases the hold.
    */
@@ -51,48 +66,82 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly log: Logger
 }
 
+type RunDeps = TakeDeps & { readonly record: ProgressRecord }
+
+interface TakeOptions {
+  /** How long to wait for the block to be finalized. */
+  readonly waitMs: number
+  /** Allows a snapshot that lacks old blocks which the previous one has. */
+  readonly dropsBlocks?: boolean
+  /** Whether to include the state trie. */
+  readonly trie?: boolean
+  /** The interval between snapshots, of which block history may take half. */
+  readonly everyMs?: number | undefined
+  /** The longest interval between full checks. */
+  readonly checkEveryMs?: number | undefined
+}
+
 /**
- * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. Starts over, a
- * limited number of times, if a reorg or pruning invalidates the block, or a prune deletes its chunks.
+ * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. If an earlier run was
+ * interrupted during its full check, it finishes that snapshot instead. Starts over, a limited number of times, if a
+ * reorg or pruning invalidates the block, or a prune deletes its chunks.
  *
- * @param waitMs how long to wait for the block to be finalized
- * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has
- * @param trie whether to include the state trie
- * @param everyMs the interval between snapshots, of which block history may take half
  * @throws Fault snapshot/*
  */
-export async function takeSnapshot(
-  {
-    waitMs,
-    dropsBlocks = false,
-    trie = false,
-    everyMs = Number.POSITIVE_INFINITY,
-  }: {
-    readonly waitMs: number
-    readonly dropsBlocks?: boolean
-    readonly trie?: boolean
-    readonly everyMs?: number | undefined
-  },
-  deps: TakeDeps,
-): Promise<Manifest> {
+export async function takeSnapshot(options: TakeOptions, given: TakeDeps): Promise<Manifest> {
+  const record = new ProgressRecord(await given.retry(() => readUnfinished(given.repository)), given)
+  const step: TakeDeps['step'] = (what, share) => record.saveIfDue().then(() => given.step(what, share))
+  const deps = { ...given, record, step }
   for (let attempt = 1, longAttempts = 0; ; attempt++) {
     const startMs = deps.clock.nowMs()
     try {
-      await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
-      const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
-      const state = await readState(pinned.point.header.number, pinned.read, deps)
-      await deps.holdHistory(undefined)
-      await untilFinalized(pinned, waitMs, deps)
-      if (deps.feed && (await wasReverted(pinned.point, deps.feed)))
-        throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
-      return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie, everyMs }, deps)
+      const snapshot = (await finishCheck(options, deps)) ?? (await takeHead(options, deps))
+      await record.discard()
+      return snapshot
     } catch (error) {
       if (deps.clock.nowMs() - startMs >= LONG_ATTEMPT_MS) longAttempts++
-      const isLast = attempt === ATTEMPTS_MAX || longAttempts === LONG_ATTEMPTS_MAX
-      if (faultCode(error) !== 'snapshot/aborted' || isLast) throw error
+      const [code, isLast] = [
+        faultCode(error),
+        attempt === ATTEMPTS_MAX || longAttempts === LONG_ATTEMPTS_MAX,
+      ]
+      if (code !== 'snapshot/aborted' || isLast) {
+        if (code !== undefined && !INTERRUPTIONS.test(code)) await record.discard()
+        throw error
+      }
+      record.current = undefined
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
     }
   }
+}
+
+/** Continues the full check of an interrupted run and publishes its snapshot, unless that is no longer of use. */
+async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifest | undefined> {
+  const { record, repository } = deps
+  if (record.earlier?.kind !== 'check') return undefined
+  const { draft, prover: saved } = record.earlier
+  const { found } = await repository.list()
+  const [earlier, { point, read }] = [found.filter(({ feed }) => feed === draft.feed), pinHead(deps.store)]
+  const oldest = Math.max(earlier[0]?.block.number ?? 0, read(readForkChoiceState).startBlockNumber ?? 0)
+  const isWanted = (draft.trie || !options.trie) && (draft.checkpoint || !deps.checkpointAt)
+  record.earlier = undefined
+  if (!isWanted || draft.feed !== point.identity.feed || draft.block.number < oldest) return undefined
+  if (!allBlobsOf(draft).every(await repository.inventory())) return undefined
+  deps.log.info('continuing the check of an unfinished snapshot', { block: draft.block.number })
+  await checkDraft(draft, { earlier, saved }, deps).catch((error: unknown) => {
+    throw faultCode(error) === 'snapshot/damaged' ? storeMoved(messageOf(error)) : error
+  })
+  return publish(draft, found, deps)
+}
+
+async function takeHead(options: TakeOptions, deps: RunDeps): Promise<Manifest> {
+  await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
+  const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
+  const state = await readState(pinned.point.header.number, pinned.read, deps)
+  await deps.holdHistory(undefined)
+  await untilFinalized(pinned, options.waitMs, deps)
+  if (deps.feed && (await wasReverted(pinned.point, deps.feed)))
+    throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
+  return write({ ...options, pinned, state, takenAtMs }, deps)
 }
 
 async function untilFinalized(
@@ -115,19 +164,14 @@ async function untilFinalized(
   }
 }
 
-interface Capture {
+interface Capture extends TakeOptions {
   readonly pinned: PinnedBlock
-  readonly state: () => SortedRows
+  readonly state: StoreState
   readonly takenAtMs: number
-  readonly dropsBlocks: boolean
-  readonly hasTrie: boolean
-  readonly everyMs: number
 }
 
-async function publish(
-  { pinned, state, takenAtMs, dropsBlocks, hasTrie, everyMs }: Capture,
-  deps: TakeDeps,
-): Promise<Manifest> {
+async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
+  const { pinned, state, takenAtMs, dropsBlocks = false, everyMs = Number.POSITIVE_INFINITY } = capture
   const { repository } = deps
   const { header, joined, identity } = pinned.point
   const { cluster, chainId, generation, feed } = identity
@@ -140,7 +184,8 @@ async function publish(
     if (!listed.found.some(isEarlier) && storageFault !== undefined && !dropsBlocks) throw storageFault
     return listed
   })
-  const last = found.find(isEarlier)
+  const earlier = found.filter(isEarlier)
+  const [last] = earlier
   const checkpoint = await deps.checkpointAt?.(pinned.point)
   // A killed run may have left chunks that this one needs.
   const isStored = await repository.inventory()
@@ -174,27 +219,24 @@ async function publish(
   const writeOn = async (
     before: Pick<Manifest, 'layers' | 'blocks' | 'trie'>,
     target: Repository,
-  ): Promise<Omit<Manifest, 'id'>> => {
-    const blocks = await writeBlocks(
-      pinned,
-      { before: before.blocks, start },
-      { ...deps, repository: target },
-    )
+  ): Promise<Draft> => {
+    const writing = { ...deps, repository: target }
+    const blocks = await writeBlocks(pinned, { before: before.blocks, start }, writing)
     if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
-    const layers = await writeLayers(state(), before.layers, { ...deps, repository: target })
-    const trie = hasTrie
-      ? await writeTrie({ rows: state(), hasPlainKeys: fields.hasPlainKeys }, before.trie, {
-          ...deps,
-          repository: target,
-        })
+    const below = before.layers.length > 0 ? last : undefined
+    const { layers, checkedAtMs } = await writeState(capture, { last: below, isStored }, writing)
+    const trie = capture.trie
+      ? await writeTrie({ rows: state.rows(), hasPlainKeys: fields.hasPlainKeys }, before.trie, writing)
       : undefined
-    const draft = { ...fields, layers, trie, blocks, hot: hotChunks(pinned, layers) }
-    await verifySnapshot(draft, deps, before.blocks)
+    const draft = { ...fields, checkedAtMs, layers, trie, blocks, hot: hotChunks(pinned, layers) }
+    if (checkedAtMs === undefined) await checkDraft(draft, { earlier }, deps)
+    else await verifyChain({ ...draft, blocks: newBlocks(blocks, before.blocks) }, deps, before.blocks)
     return draft
   }
   const previous = { layers: last?.layers ?? [], trie: last?.trie, blocks: lastBlocks }
   const draft = await writeOn(previous, repository.skipping(isStored)).catch(async (error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
+    await deps.record.discard()
     // After a prune, a new base would not be enough.
     await deps.lock.confirm(
       () => [fields.joinPoint],
@@ -205,7 +247,67 @@ async function publish(
     })
     return writeOn({ layers: [], blocks: await readable(lastBlocks, deps) }, repository)
   })
-  return deps.lock.confirm(
+  return publish(draft, found, deps)
+}
+
+/**
+ * Writes the state in the cheapest way that applies: as the rest of an unfinished base, as the store's own rows on top
+ * of the previous snapshot, or else by comparing all of it with that snapshot.
+ *
+ * @returns the layers, with the time of the last full check unless they need one now
+ */
+async function writeState(
+  { pinned, state, takenAtMs, trie, checkEveryMs }: Capture,
+  { last, isStored }: { readonly last: Manifest | undefined; readonly isStored: (blob: Blob) => boolean },
+  deps: RunDeps,
+): Promise<Pick<Manifest, 'layers' | 'checkedAtMs'>> {
+  const { record, step, log } = deps
+  const [{ feed }, { number }] = [pinned.point.identity, pinned.point.header]
+  const begun = record.earlier?.kind === 'base' && record.earlier.feed === feed ? record.earlier : undefined
+  const continues =
+    begun && state.unchangedSince <= begun.from && begun.to <= number && begun.run.every(isStored)
+  const [newBase, from] = continues ? [[...begun.run], begun.from] : [[], number]
+  record.current = () =>
+    newBase.length > 0 ? { kind: 'base', feed, from, to: number, run: newBase } : undefined
+  if (continues) {
+    log.info('continuing an unfinished base', { chunks: newBase.length })
+    const base = await writeLayers(state.rows(newBase.at(-1)?.last), [], { ...deps, newBase })
+    // The first chunks have the state of an older block, but the store has a row for each key that has changed since.
+    const changes = await deps.repository.writeRun(
+      withProgress('writing the changes', state.ownRows(), step),
+      'filters',
+    )
+    return { layers: changes.length > 0 ? [...base, changes] : base }
+  }
+  const before = last?.layers ?? []
+  const isLarge = checkEveryMs !== undefined || bytesOf(before.flat()) >= LARGE_STATE_BYTES
+  if (last !== undefined && last.id === state.baseId && isLarge && allBlobsOf(last).every(isStored))
+    try {
+      const changes = () => state.changes(deps.chunks(last.id))
+      const layers = await addLayer(withProgress('writing the changes', changes(), step), before, {
+        ...deps,
+        newBase,
+      })
+      // A trie is derived from the whole state.
+      const isDue =
+        trie || needsCheck(pinned, last, { takenAtMs, checkEveryMs: checkEveryMs ?? CHECK_EVERY_MS })
+      if (isDue || layers[0] !== before[0]) return { layers }
+      await verifyLayers(layers, { before, changes: changes() }, deps)
+      return { layers, checkedAtMs: lastCheckMs(last) }
+    } catch (error) {
+      if (faultCode(error) !== 'snapshot/damaged') throw error
+      log.warn('cannot write only the changes: reading the whole state', { reason: messageOf(error) })
+      newBase.length = 0
+    }
+  return { layers: await writeLayers(state.rows(), before, { ...deps, newBase }) }
+}
+
+function publish(
+  draft: Draft,
+  found: readonly Manifest[],
+  { lock, repository }: TakeDeps,
+): Promise<Manifest> {
+  return lock.confirm(
     () => blobsToConfirm(draft, found, repository),
     () => repository.publish(draft),
   )
@@ -213,7 +315,7 @@ async function publish(
 
 /** Lists a draft's chunks, except those of inherited history, which is kept even if some are missing (history.ts). */
 async function* blobsToConfirm(
-  draft: Omit<Manifest, 'id'>,
+  draft: Draft,
   earlier: readonly Manifest[],
   repository: Repository,
 ): AsyncGenerator<Blob> {
@@ -235,6 +337,12 @@ function requireOldBlocks(blocks: Run, before: Run): void {
     throw notReady(
       `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,
     )
+}
+
+/** Returns the block chunks from the first new one on, and the one before it, which has the parent of its first block. */
+function newBlocks(blocks: Run, before: Run): Run {
+  const first = blocks.findIndex((chunk, i) => chunk !== before[i])
+  return blocks.slice(first < 0 ? -1 : Math.max(0, first - 1))
 }
 
 async function readable(run: Run, { repository, step }: TakeDeps): Promise<Run> {

@@ -5,10 +5,18 @@
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import { allBlobsOf, blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import {
+  allBlobsOf,
+  blobsOf,
+  chunkName,
+  type Draft,
+  isChecked,
+  type Manifest,
+} from '#store/chunks/manifest.ts'
 import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
 import { inParallel, type Repository } from './repository.ts'
+import { readUnfinished } from './unfinished.ts'
 
 export interface PruneOptions {
   /** How many complete snapshots to keep. At least 1. */
@@ -19,7 +27,8 @@ export interface PruneOptions {
 
 /**
  * Deletes all but the newest `keep` complete snapshots of each feed, along with
- * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
+ * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too, as are the newest
+ * one that had the full check, all later ones, and the chunks of an unfinished one. Deletes nothing
  * if any manifest, or the list of a kept snapshot's history, is unreadable.
  *
  * @returns the numbers of snapshots removed and kept, and the bytes of chunks freed
@@ -42,19 +51,25 @@ export async function prune(
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
   const isStored = await repository.inventory()
   const kept = snapshotsToKeep(snapshots.found, options, isStored)
-  const history = await blobsOfHistory(kept, repository)
+  const unfinished = await readUnfinished(repository)
+  const needed = unfinished?.kind === 'check' ? [...kept, unfinished.draft] : kept
+  const history = await blobsOfHistory(needed, repository)
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)
   }
   const old = snapshots.found.filter((one) => !kept.includes(one)).map(({ id }) => `manifests/${id}`)
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
-  const used = [...kept.flatMap(allBlobsOf), ...history]
+  const used = [
+    ...needed.flatMap(allBlobsOf),
+    ...history,
+    ...(unfinished?.kind === 'base' ? unfinished.run : []),
+  ]
   const freedBytes = await removeUnusedChunks(repository, used, remove)
   return { removed: old.length, kept: kept.length, freedBytes }
 }
 
-async function blobsOfHistory(snapshots: readonly Manifest[], repository: Repository): Promise<Blob[]> {
+async function blobsOfHistory(snapshots: readonly Draft[], repository: Repository): Promise<Blob[]> {
   const segments = new Map(
     snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),
   )
@@ -73,7 +88,7 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
-      if (/^([0-9a-f]{64}|last)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
+      if (/^([0-9a-f]{64}|last|unfinished)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
   return names
 }
 
@@ -92,6 +107,7 @@ function snapshotsToKeep(
   )
   const kept = [...byFeed.values()].flatMap((some) => [
     ...newest(some, keep, isComplete),
+    ...newest(some, 1, (one) => isChecked(one) && isComplete(one)),
     ...newest(
       some.filter(({ checkpoint }) => checkpoint),
       keep,

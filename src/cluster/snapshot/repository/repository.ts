@@ -3,6 +3,7 @@
  * storage locations. Each object is verified against its name when it is read. The manifest is written last,
  * so a snapshot appears atomically.
  */
+import type { Hex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
@@ -11,17 +12,20 @@ import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '
 import {
   chunkName,
   decodeManifest,
+  type Draft,
   encodeManifest,
   type Manifest,
   manifestName,
   type Run,
 } from '#store/chunks/manifest.ts'
-import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+import { mergeLayers, rowsAfter, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 
 /** Chunks that a process fetches concurrently. Those that reads have missed go first. */
 const FETCH_CONCURRENCY = 4
 /** Matches the name of a finished object. Other names belong to unfinished writes. */
 const HASH = /^[0-9a-f]{64}$/
+/** Follows the name of a manifest that has been withdrawn. */
+const WITHDRAWN = '.withdrawn'
 
 export interface Hashing {
   readonly sha256: (bytes: Uint8Array) => Promise<string>
@@ -87,15 +91,15 @@ export class Repository {
   }
 
   /**
-   * Lists the manifests, newest first. `faults` has an entry for each location and each manifest that cannot
+   * Lists the manifests, newest first, except those that any location has withdrawn. `faults` has an entry for each location and each manifest that cannot
    * be read.
    */
   async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
-    const [found, faults, ids] = [[] as Manifest[], [] as Fault[], new Set<string>()]
+    const [found, faults, files] = [[] as Manifest[], [] as Fault[], new Set<string>()]
     for (const location of this.locations)
-      for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? [])
-        if (HASH.test(file)) ids.add(file)
-    for (const id of ids) {
+      for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? []) files.add(file)
+    for (const id of files) {
+      if (!HASH.test(id) || files.has(id + WITHDRAWN)) continue
       const manifest = await collectFault(faults, this.manifest(id))
       if (manifest !== undefined) found.push(manifest)
     }
@@ -114,10 +118,22 @@ export class Repository {
     return this.#read(manifestName(id), async (bytes) => decodeManifest(id, bytes))
   }
 
-  async publish(fields: Omit<Manifest, 'id'>): Promise<Manifest> {
+  async publish(fields: Draft): Promise<Manifest> {
     const { id, bytes } = encodeManifest({ ...fields, id: undefined })
     await this.first.put(manifestName(id), bytes)
     return this.manifest(id)
+  }
+
+  /** Deletes a snapshot that may be wrong, and leaves a marker that also hides the copies of its manifest on replicas. */
+  async withdraw(id: string): Promise<void> {
+    await this.first.put(manifestName(id) + WITHDRAWN, Uint8Array.of(1))
+    await this.first.remove(manifestName(id))
+  }
+
+  /** Reports whether a location that can be reached has withdrawn a snapshot. */
+  async isWithdrawn(id: string): Promise<boolean> {
+    const name = manifestName(id) + WITHDRAWN
+    return (await Promise.all(this.locations.map((one) => collectFault([], one.get(name))))).some(Boolean)
   }
 
   /**
@@ -168,14 +184,15 @@ export class Repository {
     }
   }
 
-  /** Streams the state that results from merging a base with its layers. */
-  state(layers: readonly Run[]): SortedRows {
-    return withoutRemoved(mergeLayers(layers.map((run) => this.rows(run))))
+  /** Streams the state that results from merging a base with its layers, from above the key `after`. */
+  state(layers: readonly Run[], after: Hex = '0x'): SortedRows {
+    const streams = layers.map((run) => this.rows(run.filter(({ last }) => last > after)))
+    return rowsAfter(after, withoutRemoved(mergeLayers(streams)))
   }
 
-  async writeRun(stream: SortedRows, filters: 'filters' | 'none'): Promise<Run> {
+  /** Writes sorted rows as chunks. Each is appended to `run` once it is stored. */
+  async writeRun(stream: SortedRows, filters: 'filters' | 'none', run: Chunk[] = []): Promise<Run> {
     const { checksum, chunkBytesMax = CHUNK_BYTES_MAX } = this.#hashing
-    const run: Chunk[] = []
     let writer = new ChunkWriter(checksum, filters)
     const endChunk = async (): Promise<void> => {
       const finished = writer.finish()

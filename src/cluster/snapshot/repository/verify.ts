@@ -9,10 +9,9 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
-import type { Chunk } from '#store/chunks/chunk.ts'
-import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import type { Draft, Manifest, Run } from '#store/chunks/manifest.ts'
 import { difference, type SortedRows } from '#store/chunks/sorted-rows.ts'
-import { type Counts, proveRows } from '#store/chunks/state-root.ts'
+import { type Counts, Prover } from '#store/chunks/state-root.ts'
 import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
@@ -39,29 +38,33 @@ export interface VerifyDeps {
  *
  * @param proven chunks whose blocks were verified earlier. Only their hashes and their first and last blocks
  *   are checked again.
+ * @param deps.prover continues an interrupted check
  * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
  */
 export async function verifySnapshot(
-  manifest: Omit<Manifest, 'id'>,
-  deps: VerifyDeps,
+  manifest: Draft,
+  deps: VerifyDeps & { readonly prover?: Prover },
   proven: Run = [],
 ): Promise<Counts> {
-  const { repository, step } = deps
+  const { repository, step, prover = new Prover(manifest) } = deps
+  const { layers, trie, hasPlainKeys } = manifest
+  if (prover.after === '0x') await verifyChain(manifest, deps, proven)
+  const rest = repository.state(layers, prover.after)
+  const counts = await prover.prove(withProgress('verifying the state', rest, step))
+  const rows = withProgress('verifying the trie', repository.state(layers), step)
+  if (trie) await verifyTrie(trie, { rows, hasPlainKeys }, repository)
+  return counts
+}
+
+/** Verifies a snapshot's join point, checkpoint and blocks, like `verifySnapshot`. */
+export async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run): Promise<void> {
+  const { repository } = deps
   const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const isSamePosition = joined.position === manifest.position && identity.feed === manifest.feed
   if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePosition)
     throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
-  await verifyBlocks({ ...manifest, proven: new Set(proven) }, deps)
-  const state = (what: string): SortedRows => withProgress(what, repository.state(manifest.layers), step)
-  const counts = await proveRows(state('verifying the state'), manifest)
-  if (manifest.trie)
-    await verifyTrie(
-      manifest.trie,
-      { rows: state('verifying the trie'), hasPlainKeys: manifest.hasPlainKeys },
-      repository,
-    )
-  return counts
+  await verifyBlocks({ ...manifest, proven: new Set(proven.map(({ hash }) => hash)) }, deps)
 }
 
 /**
@@ -114,7 +117,7 @@ export async function verifyBlocks(
     proven,
   }: Pick<Manifest, 'blocks' | 'block'> & {
     readonly parent?: BlockHash | undefined
-    readonly proven?: ReadonlySet<Chunk>
+    readonly proven?: ReadonlySet<string>
   },
   { repository, compress, step }: VerifyDeps,
 ): Promise<void> {
@@ -126,7 +129,7 @@ export async function verifyBlocks(
         await step('verifying blocks', (number - first) / (block.number + 1 - first))
         const isInner = number > Number(chunk.first) && number < Number(chunk.last)
         parent =
-          isInner && proven?.has(chunk)
+          isInner && proven?.has(chunk.hash)
             ? undefined
             : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
       }

@@ -56,7 +56,7 @@ export interface RebaseDeps extends BlockDeps {
 }
 
 /**
- * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
+ * Checks whether the store can rebase onto a snapshot. A block has only one state, so a snapshot from any
  * feed will do if its block is on this chain. A snapshot from before a repair may have the same fault.
  */
 export function canRebaseOnto(

@@ -16,7 +16,14 @@ import { collectFault, type Repository } from '#cluster/snapshot/repository/repo
 import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
-import { blobsOf, bytesOf, localBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import {
+  blobsOf,
+  bytesOf,
+  localBlobsOf,
+  type Manifest,
+  manifestName,
+  type Run,
+} from '#store/chunks/manifest.ts'
 import { TRIE_PARTS } from '#store/chunks/trie-rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
@@ -72,6 +79,9 @@ export async function restoreStore(
       { compress, trie },
     ).finally(() => space?.hold(0))
   }
+  // The store would rebase onto it again.
+  for (const { id } of (await deps.base.list()).found)
+    if (await repository.isWithdrawn(id)) await deps.base.first.remove(manifestName(id))
   // A cloned volume already has the manifest, and may have no room for a second copy.
   if (!(await collectFault([], deps.base.manifest(manifest.id)))) await deps.base.publish(manifest)
   initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)

@@ -5,7 +5,7 @@
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
-import { fromHex } from '#base/lib/bytes.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { nibbleAt, sharedNibbles } from './nibbles.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 
@@ -18,6 +18,13 @@ const BRANCH_ITEMS = 17
 const LIST_PREFIX_BYTES = 3
 const NODE_BYTES_MAX = LIST_PREFIX_BYTES + BRANCH_ITEMS * (1 + HASH_BYTES)
 const ABOVE_ROOT = -1
+
+/** The state of a `RootBuilder` that has only been given leaves, as JSON. */
+export interface SavedRootBuilder {
+  readonly open: readonly SavedNode[]
+  readonly leaf?: readonly [key: Hex, value: Hex] | undefined
+}
+type SavedNode = readonly [depth: number, items: number, bytes: Hex]
 
 /**
  * Computes the root of a trie from leaves and subtrees that are added in ascending order of their hashed
@@ -32,6 +39,18 @@ export class RootBuilder {
   #nibbles = 0
   #content: Uint8Array = new Uint8Array(0)
   #isLeaf = false
+
+  constructor({ open, leaf }: SavedRootBuilder = { open: [] }) {
+    for (const saved of open) this.#open.push(Node.from(saved))
+    if (leaf) this.leaf(fromHex(leaf[0]), fromHex(leaf[1]))
+  }
+
+  /** Returns the state from which a new builder can continue. The last item must be a leaf. */
+  save(): SavedRootBuilder {
+    assert(this.#key === undefined || this.#isLeaf, 'a builder is saved after a leaf')
+    const leaf = this.#key && ([toHex(this.#key), toHex(this.#content)] as const)
+    return { open: this.#open.map((node) => node.save()), leaf }
+  }
 
   /** Adds a leaf. `key` (32 bytes) and `value` must stay unmodified until the next item is added. */
   leaf(key: Uint8Array, value: Uint8Array): void {
@@ -105,6 +124,17 @@ class Node {
 
   constructor(depth: number) {
     this.depth = depth
+  }
+
+  static from([depth, items, bytes]: SavedNode): Node {
+    const node = new Node(depth)
+    node.#item(fromHex(bytes))
+    node.#items = items
+    return node
+  }
+
+  save(): SavedNode {
+    return [this.depth, this.#items, toHex(this.#bytes.subarray(LIST_PREFIX_BYTES, this.#end))]
   }
 
   /** Hex-prefix encoding (Yellow Paper appendix C). */

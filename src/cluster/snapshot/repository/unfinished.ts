@@ -1,0 +1,71 @@
+/**
+ * The record of an unfinished snapshot, from which the next run continues. It is kept in the repository, so that
+ * run may be on another machine. It is only a hint: a run that continues from it ends with the full check.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import { decodeChecked, encodeChecked } from '#base/io/storage/checked-file.ts'
+import { Backoff } from '#base/lib/backoff.ts'
+import type { Draft, Run } from '#store/chunks/manifest.ts'
+import type { SavedProver } from '#store/chunks/state-root.ts'
+import { collectFault, type Repository } from './repository.ts'
+
+const [NAME, FORMAT] = ['trials/unfinished', 'unfinished-snapshot 1']
+/** The time between two saves. It grows, because a save late in the check has a hash for each contract's code. */
+const SAVE_INTERVAL = { minMs: 10_000, maxMs: 600_000 }
+
+export type Unfinished =
+  /** The first chunks of a new base. Each has the state of some block in `from..to`. */
+  | {
+      readonly kind: 'base'
+      readonly feed: string
+      readonly from: number
+      readonly to: number
+      readonly run: Run
+    }
+  /** All chunks are written, and the full check is under way. */
+  | { readonly kind: 'check'; readonly draft: Draft; readonly prover: SavedProver }
+
+/** Reads the record. Returns undefined if it is missing, damaged or of another format. @throws Fault snapshot/storage */
+export async function readUnfinished({ first }: Repository): Promise<Unfinished | undefined> {
+  const text = decodeChecked(await first.get(NAME), FORMAT)
+  return text === undefined ? undefined : JSON.parse(text)
+}
+
+/** Saves the progress of a run from time to time. A failed save costs only that progress, so it is ignored. */
+export class ProgressRecord {
+  /** What an earlier run has saved. */
+  earlier: Unfinished | undefined
+  /** Returns the progress so far, if there is any to save. */
+  current: (() => Unfinished | undefined) | undefined
+  readonly #repository: Repository
+  readonly #clock: Pick<Clock, 'nowMs'>
+  readonly #interval = new Backoff(SAVE_INTERVAL)
+  #dueMs: number
+  #exists: boolean
+
+  constructor(
+    earlier: Unfinished | undefined,
+    { repository, clock }: { readonly repository: Repository; readonly clock: Pick<Clock, 'nowMs'> },
+  ) {
+    this.earlier = earlier
+    this.#exists = earlier !== undefined
+    this.#repository = repository
+    this.#clock = clock
+    this.#dueMs = clock.nowMs() + this.#interval.nextMs()
+  }
+
+  async saveIfDue(): Promise<void> {
+    const progress = this.#clock.nowMs() >= this.#dueMs && this.current?.()
+    if (!progress) return
+    this.#dueMs = this.#clock.nowMs() + this.#interval.nextMs()
+    this.#exists = true
+    await collectFault([], this.#repository.first.put(NAME, encodeChecked(JSON.stringify(progress), FORMAT)))
+  }
+
+  /** Forgets all progress, so that the next prune deletes its chunks unless a snapshot has them. */
+  async discard(): Promise<void> {
+    this.earlier = this.current = undefined
+    if (this.#exists) await collectFault([], this.#repository.first.remove(NAME))
+    this.#exists = false
+  }
+}
