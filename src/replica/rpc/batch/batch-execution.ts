@@ -482,7 +482,9 @@ export class BatchExecution implements RpcContext {
   /** Leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it. */
   #setResponse(at: number, call: Call, item: ResponseItem, refusal?: string): undefined {
     const before = this.#length
-    this.#set(at, item)
+    // Without a complete replica to ask, the keys that the call has missed are on their way from a node.
+    const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && this.missed !== undefined
+    this.#set(at, isMissing && !this.#deps.sharedStatus.hasStatePeer() ? { ...item, usedClient: true } : item)
     if (!this.#isBatch || before > BUFFERED_BYTES_MAX || (this.#length <= BUFFERED_BYTES_MAX && !refusal))
       return
     const otherwise = refusal ?? errorText(call.idText, TOO_LARGE)

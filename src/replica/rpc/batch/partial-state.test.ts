@@ -93,6 +93,11 @@ function replica({
     const [item] = items
     if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
+    assert.equal(
+      item.usedClient === true,
+      hasMasters && item.reason === 'missing_state',
+      'only a fetch counts',
+    )
     const searched = { head: withView(store, handler.served), chainFrom: 0 }
     return {
       requested: pin(ownCall(method, params), searched, item.blocks).params,
