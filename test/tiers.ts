@@ -135,6 +135,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/execution-clients/reth-agree.e2e.test.ts',
   'test/e2e/execution-clients/reth-attached.e2e.test.ts',
   'test/e2e/geth/adversarial/adversarial.e2e.test.ts',
+  'test/e2e/geth/attached/on-demand-status.e2e.test.ts',
   'test/e2e/geth/attached/backfill-once.e2e.test.ts',
   'test/e2e/geth/attached/backfill.e2e.test.ts',
   'test/e2e/geth/attached/gap.e2e.test.ts',

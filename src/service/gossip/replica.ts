@@ -89,7 +89,7 @@ export async function joinAsReplica(
       link: port.address,
       isStarting: true,
       ...(configured.isUnlisted && { isUnlisted: true }),
-      ...(configured.stateMode === 'on-demand' && { isOnDemand: true }),
+      ...(isOnDemandReplica(configured) && { isOnDemand: true }),
     },
     createHealthReporter(runtime),
   )

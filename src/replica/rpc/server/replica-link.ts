@@ -27,8 +27,7 @@ export interface ReplicaLinkOptions extends RpcHandlerOptions {
   readonly secret: string | undefined
   /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
   readonly streams?: number
-  /** The value of `--state`. */
-  readonly stateMode?: string
+  readonly isOnDemand?: boolean
 }
 
 export interface ReplicaLinkDeps {
@@ -65,7 +64,7 @@ export async function openLink(
     streams: options.streams ?? 1,
     holds: identity.holds,
     keepsTrie: store.keepsTrie(),
-    isOnDemand: options.stateMode === 'on-demand' && store.hasPartialState(),
+    isOnDemand: options.isOnDemand,
   }
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
