@@ -3,6 +3,7 @@
  * layer that the snapshot covers, and stores the snapshot's blocks. It runs on the applier's thread, in short
  * transactions between new blocks.
  */
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -52,6 +53,7 @@ export interface RebaseDeps extends BlockDeps {
    * base.
    */
   readonly held: () => 'localLayer' | 'base' | undefined
+  readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
   readonly log: Logger
 }
 
@@ -125,7 +127,13 @@ export async function runRebaseLoop(
 async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
   const { store, commit, clock, log, held } = deps
   const next = withView(store, (view) => own.find((one) => canRebaseOnto(one, view)))
-  if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next))) {
+  const setBase = (manifest: Manifest): boolean =>
+    commit((writer) => {
+      writer.setBaseSnapshot(manifest)
+      // Until the chunk fetcher noticed the new base, a complete replica would otherwise appear to have no state.
+      deps.sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })
+    })
+  if (next !== undefined && held() === undefined && setBase(next)) {
     // The chunks of the previous snapshot are deleted once the sweep has ended.
     store.sync()
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
