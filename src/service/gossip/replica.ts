@@ -170,6 +170,10 @@ export async function joinAsReplica(
     !hasWrongBase(sharedStatus) &&
     (syncedRatio === 1 || isWhole() || hasGenesisState())
   member.watch(() => member.announce({ isComplete: isComplete() || undefined }))
+  const isJoining = (): boolean => discovers && !member.isSynced() && runtime.clock.nowMs() < untilMs
+  // Without any source of state, a rollout must not wait for it.
+  const canGetState = (): boolean => syncedRatio > 0 || isJoining() || completeReplicas(membership).length > 0
+  if (hasSyncer) member.watch(() => sharedStatus.setAwaitsState(!isComplete() && canGetState()))
   const statePeers = (): readonly string[] =>
     syncedRatio === 1 || isWhole()
       ? []
@@ -215,8 +219,8 @@ async function fillOptions(
   const { feed, genesisPath, masters } = configured
   const isEnough =
     configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
-  const needsMaster =
-    wantsBackfill(configured) || (syncsFromNode(configured) && configured.stateSyncEnodes.length === 0)
+  // A replica that starts without a master never fetches missing state.
+  const needsMaster = wantsBackfill(configured) || configured.stateMode !== 'from-replicas'
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
   const poll = (): CachedGossip['chain'] | 'unknown' => {
     const rejection = member.rejection()

@@ -52,6 +52,7 @@ const FIELDS = {
   rejoinFeedHead: 31,
   rejoinCommon: 32,
   hasStatePeer: 33,
+  awaitsState: 34,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -120,6 +121,9 @@ export interface SharedStatus {
   /** How much of the base snapshot is available locally, or undefined if there is none. */
   baseProgress(): DownloadProgress | undefined
   setBaseProgress(progress: DownloadProgress | undefined): void
+  /** The replica lacks the full state, although it can get it. */
+  awaitsState(): boolean
+  setAwaitsState(awaits: boolean): void
   /** The state sync thread has opened the synced state, so other threads may open it too. */
   isSyncedStateOpen(): boolean
   setSyncedStateOpen(): void
@@ -288,6 +292,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
       set('basePermille', permille + 1)
     },
+    awaitsState: () => get('awaitsState') === 1,
+    setAwaitsState: (awaits) => set('awaitsState', Number(awaits)),
     isSyncedStateOpen: () => get('syncedStateOpen') === 1,
     setSyncedStateOpen: () => set('syncedStateOpen', 1),
     hasStatePeer: () => get('hasStatePeer') === 1,

@@ -12,7 +12,10 @@ import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 
-function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = true, fails = false } = {}) {
+function edge(
+  items: readonly ResponseItem[] = [],
+  { batch = false, isReady = true, fails = false, awaitsState = false } = {},
+) {
   const requested: RequestContext[] = []
   const logged: string[] = []
   const handle = createReplicaHttpHandler({
@@ -28,6 +31,7 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
     },
     log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },
     notReadyReason: () => (isReady ? undefined : 'the disk is full'),
+    awaitsState: () => awaitsState,
     metrics: () => 'drover_up 1\n',
   })
   const request = (request: Partial<HttpRequest> = {}) =>
@@ -55,6 +59,19 @@ test('a response reports its block in its headers', async () => {
   assert.equal(headers['x-block-hash'], HASH)
   assert.equal(headers['x-verified-number'], '5')
   assert.equal(headers['content-type'], 'application/json')
+})
+
+test('/ready waits for the full state only if the query asks for it', async () => {
+  for (const [query, replica, status] of [
+    ['', { awaitsState: true }, 200],
+    ['?state=full', { awaitsState: true }, 503],
+    ['?state=full', { isReady: false }, 503],
+    ['?state=full', {}, 200],
+    ['?state=ful', {}, 400],
+  ] as const) {
+    const response = await edge([], replica).request({ method: 'GET', target: `/ready${query}` })
+    assert.equal(response.status, status, `${query} ${JSON.stringify(replica)}`)
+  }
 })
 
 test('responses at the same block each report their own verified number', () => {

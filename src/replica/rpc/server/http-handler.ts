@@ -12,6 +12,7 @@ import {
   type ResponseRenderer,
   createResponseRenderer,
   json,
+  text,
   type Endpoints,
   type RpcHttpResponse,
   type PublicCondition,
@@ -30,6 +31,8 @@ export interface ReplicaHttpDeps {
   readonly deadlineOf?: (waitedMs?: number) => number
   /** Returns why the replica is not ready, or undefined if it is. */
   readonly notReadyReason: () => string | undefined
+  /** Returns true while `/ready?state=full` must fail. */
+  readonly awaitsState?: () => boolean
   readonly condition?: PublicCondition
   readonly countRetry?: RetryCounter
   /** Renders the metrics in Prometheus text format. */
@@ -43,6 +46,7 @@ export function createReplicaHttpHandler({
   callerKeyOf,
   deadlineOf,
   notReadyReason,
+  awaitsState,
   condition,
   countRetry,
   metrics,
@@ -57,7 +61,13 @@ export function createReplicaHttpHandler({
   const endpoints: Endpoints<HttpRequest> = {
     post: (request, minBlock) =>
       post(request, contextOf(request, minBlock), { rpcHandler, log, renderResponse }),
-    ready: () => readyResponse(notReadyReason(), condition?.()),
+    ready({ target }) {
+      const state = /[?&]state=([^&]*)/.exec(target)?.[1]
+      if (state !== undefined && state !== 'full') return text(400, 'state must be full')
+      const incomplete =
+        state && awaitsState?.() ? 'this replica does not have the full state yet' : undefined
+      return readyResponse(notReadyReason() ?? incomplete, condition?.())
+    },
     metrics,
   }
   return (request) => handleHttp(request, undefined, endpoints)

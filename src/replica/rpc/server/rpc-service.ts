@@ -124,6 +124,7 @@ export async function startRpcService(
       condition: sharedStatus.shownCondition,
       countRetry,
       notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
+      awaitsState: sharedStatus.awaitsState,
       metrics: deps.renderMetrics,
     }),
     sockets: sockets.deps,
