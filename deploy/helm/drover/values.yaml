@@ -8,6 +8,9 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# Allows an upgrade that interrupts the service. Pass it with --set for that one upgrade.
+allowDowntime: false
+
 # An existing Secret whose key `secret` is the cluster secret.
 existingSecret: drover
 # An existing Secret with tls.crt, tls.key and ca.crt, as cert-manager writes them. It enables mutual TLS between the pods.
@@ -55,6 +58,7 @@ master:
     limits: { memory: 2Gi }
   persistence: { size: 10Gi, storageClass: "" }
 
+# The complete replicas.
 replica:
   # Set this to null if an autoscaler of your own, such as KEDA, owns the number. An upgrade then leaves it alone.
   count: 2
@@ -70,6 +74,18 @@ replica:
   # A second volume for the replica's snapshot, which may be slower. With a `dataSource`, a new pod serves from a clone at once:
   # { size: 300Gi, storageClass: gp3, dataSource: { apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: drover-base } }
   basePersistence: {}
+
+# Replicas without a volume, which start in seconds and fetch state from the complete ones.
+onDemand:
+  # As for `replica`, null leaves the number to an autoscaler of your own.
+  count: 0
+  autoscaling:
+    enabled: false
+    minReplicas: 1
+    maxReplicas: 20
+    targetCPUUtilizationPercentage: 60
+  resources:
+    requests: { cpu: "2", memory: 2Gi }
 
 gateway:
   count: 3

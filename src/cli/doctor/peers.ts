@@ -141,7 +141,9 @@ export function judgeGreeting(
       text: `this is release ${ownBuild()}`,
       remedy: 'finish the upgrade (docs/operations/upgrade.md)',
     },
-    fileDigest !== undefined &&
+    // Without machines, an orchestrator may give each role a file of its own.
+    id !== undefined &&
+      fileDigest !== undefined &&
       fileDigest !== digestOfFile(file.path) && {
         text: 'its cluster file differs from this one',
         remedy: 'copy the current file to every machine, and send SIGHUP to drover run',

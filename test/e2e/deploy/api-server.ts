@@ -1,4 +1,4 @@
-/** A Kubernetes control plane without nodes: a real API server, and the controllers that turn a chart into pods. */
+/** A Kubernetes control plane: a real API server, and the controllers that turn a chart into pods. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
@@ -11,6 +11,8 @@ import { waitFor } from '#test/support/wait.ts'
 
 const START_MS = 180_000
 const OUTPUT_BYTES_MAX = 16 * 1024 * 1024
+const CONTROLLERS = `statefulset deployment replicaset horizontalpodautoscaling disruption serviceaccount garbagecollector
+  endpointslice persistentvolume-binder pvc-protection`
 
 export type ControlPlane = Awaited<ReturnType<typeof startControlPlane>>
 
@@ -46,6 +48,7 @@ export async function startControlPlane(dir: string, etcdUrls: readonly string[]
       return (await promisify(execFile)(join(KUBERNETES, 'bin', program), args, options)).stdout
     }
   const plane = {
+    kubeconfig,
     kubectl: runner('kubectl'),
     helm: runner('helm'),
     async [Symbol.asyncDispose]() {
@@ -59,6 +62,9 @@ export async function startControlPlane(dir: string, etcdUrls: readonly string[]
     'advertise-address': '127.0.0.1',
     'endpoint-reconciler-type': 'none',
     'secure-port': port,
+    'disable-admission-plugins': 'TaintNodesByCondition',
+    'kubelet-preferred-address-types': 'InternalIP',
+    'service-cluster-ip-range': '10.96.0.0/16',
     'cert-dir': dir,
     'token-auth-file': tokens,
     'service-account-issuer': 'drover',
@@ -70,7 +76,7 @@ export async function startControlPlane(dir: string, etcdUrls: readonly string[]
   )
   start('kube-controller-manager', {
     kubeconfig,
-    controllers: 'statefulset,disruption,serviceaccount',
+    controllers: CONTROLLERS.split(/\s+/).join(),
     'leader-elect': false,
     'secure-port': 0,
   })

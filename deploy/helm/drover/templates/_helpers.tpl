@@ -54,6 +54,15 @@ gateway: { internal: 8610, metrics: 8611 }
     {{- end }}
   {{- end }}
 {{- end }}
+{{- range $path := list "feed.embedded" "control.members" "control.standalone" }}
+  {{- $keys := splitList "." $path }}
+  {{- if dig (first $keys) (last $keys) nil $config }}
+    {{- fail (printf "config.%s is not supported: the chart needs Kafka and etcd" $path) }}
+  {{- end }}
+{{- end }}
+{{- if or (not .Values.replica.persistence) (eq (dig "replica" "state" "" $config) "on-demand") (ne (dig "replica" "serve" "all" $config) "all") }}
+  {{- fail "the pods under `replica` keep the full state, so they need replica.persistence, `serve: all` and a source of state. For replicas without a volume, set onDemand.count" }}
+{{- end }}
 {{- if not (dig "feed" "kafka" nil $config) }}
   {{- fail "set config.feed.kafka to the addresses of your Kafka brokers" }}
 {{- end }}
@@ -78,6 +87,31 @@ gateway: { internal: 8610, metrics: 8611 }
   {{- $_ := set $own "tls" (dict "cert" "/run/secrets/tls/tls.crt" "key" "/run/secrets/tls/tls.key" "ca" "/run/secrets/tls/ca.crt") }}
 {{- end }}
 {{- mergeOverwrite $config $own | toYaml }}
+{{- end }}
+
+{{/* The part of the cluster file that a role reads, so that no other change restarts it. Takes the root context and the role. */}}
+{{- define "drover.roleConfig" -}}
+{{- $all := include "drover.config" .root | fromYaml }}
+{{- $config := omit $all "master" "replica" "gateway" "dashboard" "control" "snapshots" }}
+{{- $genesis := pick ($all.master | default dict) "genesis" }}
+{{- $snapshots := $all.snapshots | default dict }}
+{{- $storage := pick $snapshots "url" "s3Endpoint" }}
+{{- $creating := omit $snapshots "trim" "retentionTime" }}
+{{- $sections := dict
+  "check" $all
+  "gateway" (pick $all "gateway" "control")
+  "master" (dict "master" $all.master "snapshots" $storage)
+  "replica" (dict "master" $genesis "replica" $all.replica "snapshots" (ternary $storage $creating .root.Values.snapshots.dedicated))
+  "snapshot" (dict "master" $genesis "replica" $all.replica "snapshots" $creating)
+  "on-demand" (dict "master" $genesis "replica" (omit $all.replica "state" "stateSyncEnode" "syncDutyCycle" "trie" "snapshots" "s3Endpoint" "baseDatadir" "stateHistory" "blockHistory"))
+  "retain" (dict "replica" (pick $all.replica "vhosts" "minFreeDisk" "mapSize") "snapshots" $snapshots)
+}}
+{{- range $name, $section := get $sections .role }}
+  {{- with $section }}
+    {{- $_ := set $config $name . }}
+  {{- end }}
+{{- end }}
+{{- toYaml $config }}
 {{- end }}
 
 {{/* The fields that all containers share, ending with the list of mounts. Takes the root context. */}}
@@ -113,88 +147,119 @@ volumeMounts:
   {{- end }}
 {{- end }}
 
+{{/* A pod template. Takes the root context, the role, the role's values and its `containers` as text. */}}
+{{- define "drover.pod" -}}
+metadata:
+  labels: {{- include "drover.selector" . | nindent 4 }}
+  annotations:
+    {{- /* Unlike a ConfigMap, this belongs to a revision, so a pod that restarts during a rollout keeps its file. */}}
+    drover/config: | {{- include "drover.roleConfig" . | trim | nindent 6 }}
+    {{- with .values.podAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  # Service links would define variables such as DROVER_PORT, which Drover reads as options.
+  enableServiceLinks: false
+  # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
+  shareProcessNamespace: true
+  terminationGracePeriodSeconds: 60
+  automountServiceAccountToken: false
+  {{- with .root.Values.serviceAccountName }}
+  serviceAccountName: {{ . }}
+  {{- end }}
+  {{- with .root.Values.image.pullSecrets }}
+  imagePullSecrets: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 1000
+    fsGroup: 1000
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: { type: RuntimeDefault }
+  {{- with pick .values "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+  {{- if not (hasKey .values "topologySpreadConstraints") }}
+  topologySpreadConstraints:
+    {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+    - maxSkew: 1
+      topologyKey: {{ $key }}
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector:
+        matchLabels: {{- include "drover.selector" $ | nindent 10 }}
+    {{- end }}
+  {{- end }}
+  containers: {{- .containers | nindent 4 }}
+  volumes:
+    - name: config
+      downwardAPI:
+        items: [{ path: drover.yaml, fieldRef: { fieldPath: "metadata.annotations['drover/config']" } }]
+    - name: secret
+      secret:
+        secretName: {{ .root.Values.existingSecret | quote }}
+        defaultMode: 0440
+        items: [{ key: secret, path: secret }]
+    {{- with .root.Values.existingTlsSecret }}
+    - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
+    {{- end }}
+    - { name: tmp, emptyDir: {} }
+    {{- if not .values.persistence }}
+    - { name: data, emptyDir: {} }
+    {{- end }}
+    {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
+
 {{/*
-A StatefulSet, because a process must keep its id across restarts.
-Takes the root context, the role, the role's values, its `containers` as text, and the `count` unless an autoscaler owns it.
+Prints the number of pods, or nothing if the field must be left to an autoscaler. Takes the root context, the role, its values
+and the `kind` of the workload.
+
+Kubernetes resets the number to one when its last owner stops applying it. So Helm repeats the current number until an
+autoscaler has taken the field over. Without server-side apply, it must always do so.
 */}}
+{{- define "drover.count" -}}
+{{- $scaling := .values.autoscaling | default dict }}
+{{- if and (not $scaling.enabled) (not (kindIs "invalid" .values.count)) }}
+  {{- int .values.count }}
+{{- else }}
+  {{- with lookup "apps/v1" .kind .root.Release.Namespace (printf "%s-%s" (include "drover.name" .root) .role) }}
+    {{- $isReleased := false }}
+    {{- range .metadata.managedFields }}
+      {{- if and (eq .manager "helm") (eq .operation "Apply") }}
+        {{- $isReleased = not (hasKey (get .fieldsV1 "f:spec") "f:replicas") }}
+      {{- end }}
+    {{- end }}
+    {{- if not $isReleased }}
+      {{- /* A HorizontalPodAutoscaler ignores a workload without pods. */}}
+      {{- max .spec.replicas (ternary $scaling.minReplicas 0 (not (not $scaling.enabled))) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A StatefulSet, for a process that keeps its id across restarts. Takes what `drover.pod` takes. */}}
 {{- define "drover.statefulSet" -}}
+{{- $pod := include "drover.pod" . }}
+{{- $count := include "drover.count" (merge (dict "kind" "StatefulSet") .) }}
+{{- $annotations := dict "drover/pod" (sha256sum $pod) "drover/volumes" (list (.values.persistence | default dict) (.values.basePersistence | default dict) | toJson) }}
+{{- include "drover.checkStatefulSet" (merge (dict "count" $count "annotations" $annotations) .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{- include "drover.metadata" . | nindent 2 }}
+metadata:
+  {{- include "drover.metadata" . | nindent 2 }}
+  annotations: {{- toYaml $annotations | nindent 4 }}
 spec:
   serviceName: {{ include "drover.name" .root }}-{{ .role }}
-  {{- if not (kindIs "invalid" .count) }}
-  replicas: {{ int .count }}
+  {{- with $count }}
+  replicas: {{ . }}
   {{- end }}
   podManagementPolicy: Parallel
+  # Gives the other members and kube-proxy time to find a new pod before the next one stops.
+  minReadySeconds: 5
   selector:
     matchLabels: {{- include "drover.selector" . | nindent 6 }}
-  template:
-    metadata:
-      labels: {{- include "drover.selector" . | nindent 8 }}
-      annotations:
-        {{- /* A pod restarts only for the sections that it reads, so that no other change interrupts a snapshot. */}}
-        {{- $config := include "drover.config" .root | fromYaml }}
-        {{- if ne .role "gateway" }}
-          {{- $config = omit $config "gateway" "control" }}
-        {{- end }}
-        {{- if ne .role "master" }}
-          {{- $_ := set $config "master" (pick ($config.master | default dict) "genesis") }}
-        {{- end }}
-        checksum/config: {{ toYaml $config | sha256sum }}
-        {{- with .values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-    spec:
-      # Service links would define variables such as DROVER_PORT, which Drover reads as options.
-      enableServiceLinks: false
-      # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
-      shareProcessNamespace: true
-      terminationGracePeriodSeconds: 60
-      automountServiceAccountToken: false
-      {{- with .root.Values.serviceAccountName }}
-      serviceAccountName: {{ . }}
-      {{- end }}
-      {{- with .root.Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      {{- with pick .values "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
-      {{- toYaml . | nindent 6 }}
-      {{- end }}
-      {{- if not (hasKey .values "topologySpreadConstraints") }}
-      topologySpreadConstraints:
-        {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-        - maxSkew: 1
-          topologyKey: {{ $key }}
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "drover.selector" $ | nindent 14 }}
-        {{- end }}
-      {{- end }}
-      containers: {{- .containers | nindent 8 }}
-      volumes:
-        - { name: config, configMap: { name: {{ include "drover.name" .root }} } }
-        - name: secret
-          secret:
-            secretName: {{ .root.Values.existingSecret | quote }}
-            defaultMode: 0440
-            items: [{ key: secret, path: secret }]
-        {{- with .root.Values.existingTlsSecret }}
-        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
-        {{- end }}
-        - { name: tmp, emptyDir: {} }
-        {{- if not .values.persistence }}
-        - { name: data, emptyDir: {} }
-        {{- end }}
-        {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+  template: {{- $pod | nindent 4 }}
   {{- if or .values.persistence .values.basePersistence }}
   volumeClaimTemplates:
     {{- range $name, $claim := dict "data" .values.persistence "base" .values.basePersistence }}
@@ -214,10 +279,21 @@ spec:
   {{- end }}
 {{- end }}
 
-{{/* The containers of a master, replica or gateway. Takes the root context, the role, its values, its ports and `servesNobody`. */}}
+{{/* The containers of a member. Takes the root context, the role and its values. */}}
 {{- define "drover.memberContainers" -}}
-- name: {{ .role }}
-  args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"{{ if .servesNobody }}, --serve=none{{ end }}]
+{{- $command := ternary .role "replica" (has .role (list "master" "gateway")) }}
+{{- $ports := get (include "drover.ports" .root | fromYaml) $command -}}
+- name: {{ $command }}
+  args:
+    - {{ $command }}
+    - --advertise=$(POD_IP)
+    {{- /* The name of a Deployment's pod may be too long for an id. Drover then derives one from it. */}}
+    {{- if or (ne .role "on-demand") (le (len (include "drover.name" .root)) 21) }}
+    - --id=$(POD_NAME)
+    {{- end }}
+    {{- with get (dict "snapshot" "--serve=none" "on-demand" "--state=on-demand") .role }}
+    - {{ . }}
+    {{- end }}
   {{- include "drover.container" .root | nindent 2 }}
     {{- if .values.basePersistence }}
     - { name: base, mountPath: /var/lib/drover-base }
@@ -226,22 +302,27 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   ports:
-    - { name: internal, containerPort: {{ int .ports.internal }} }
-    - { name: metrics, containerPort: {{ int .ports.metrics }} }
+    - { name: internal, containerPort: {{ int $ports.internal }} }
+    - { name: metrics, containerPort: {{ int $ports.metrics }} }
     {{- if eq .role "gateway" }}
     - { name: rpc, containerPort: {{ include "drover.rpcPort" .root }} }
     {{- end }}
   # A replica may restore a snapshot or wait for a master before it listens.
   startupProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 10800 }
   livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
-  # Two failures take less time than a gateway's drain delay.
-  readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2 }
-  {{- if eq .role "replica" }}
+  readinessProbe:
+    {{- /* Only rollouts and evictions depend on a replica's readiness, because gateways find it by gossip. */}}
+    httpGet: { path: {{ ternary "/ready?state=full" "/ready" (eq .role "replica") | quote }}, port: metrics }
+    # Two failures take less time than a gateway's drain delay.
+    periodSeconds: 2
+    timeoutSeconds: 2
+    failureThreshold: 2
+  {{- if eq $command "replica" }}
   lifecycle:
     preStop: { exec: { command: [drover, drain] } }
   {{- end }}
   resources: {{- toYaml .values.resources | nindent 4 }}
-{{- if and (eq .role "replica") .root.Values.config.snapshots (or .servesNobody (not .root.Values.snapshots.dedicated)) }}
+{{- if and .root.Values.config.snapshots (eq .role (ternary "snapshot" "replica" .root.Values.snapshots.dedicated)) }}
 # Whichever replica finds that a snapshot is due takes it.
 - name: snapshot
   args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "24h" }}", --metrics-host=0.0.0.0, --metrics-port=8557]

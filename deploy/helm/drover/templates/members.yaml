@@ -1,9 +1,6 @@
 {{- range $role, $ports := include "drover.ports" . | fromYaml }}
 {{- $values := get $.Values $role }}
-{{- $member := dict "root" $ "role" $role "values" $values "ports" $ports }}
-{{- if not (dig "autoscaling" "enabled" false $values) }}
-  {{- $_ := set $member "count" $values.count }}
-{{- end }}
+{{- $member := dict "root" $ "role" $role "values" $values }}
 {{- $_ := set $member "containers" (include "drover.memberContainers" $member) }}
 ---
 {{ include "drover.statefulSet" $member }}
@@ -24,9 +21,16 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {{- include "drover.metadata" $member | nindent 2 }}
 spec:
+  {{- if and (eq $role "replica") (eq (int $values.count) 1) (not $values.autoscaling.enabled) (not $.Values.allowDowntime) }}
+  minAvailable: 1
+  {{- else }}
   maxUnavailable: 1
+  {{- end }}
+  {{- /* A replica that is not ready may still serve, and have the only copy of the state. */}}
+  {{- if ne $role "replica" }}
   # A master whose Ethereum node is down must not keep a Kubernetes node from draining.
   unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels: {{- include "drover.selector" $member | nindent 6 }}
 {{- end }}

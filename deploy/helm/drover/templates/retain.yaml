@@ -1,5 +1,5 @@
 {{- if and .Values.config.snapshots (ne (toString .Values.config.snapshots.trim) "false") }}
-{{- $values := merge (deepCopy .Values.snapshots) (pick .Values.replica "persistence") }}
+{{- $values := merge (dict "count" 1) (deepCopy .Values.snapshots) (pick .Values.replica "persistence") }}
 {{- $containers := include "drover.retainContainer" . }}
-{{ include "drover.statefulSet" (dict "root" . "role" "retain" "values" $values "count" 1 "containers" $containers) }}
+{{ include "drover.statefulSet" (dict "root" . "role" "retain" "values" $values "containers" $containers) }}
 {{- end }}

@@ -10,9 +10,9 @@ spec:
   ports: [{ name: job-metrics, port: 8557, targetPort: job-metrics }]
 {{- if .Values.snapshots.dedicated }}
 {{- $ports := (include "drover.ports" . | fromYaml).replica }}
-{{- $values := merge (omit (deepCopy .Values.snapshots) "resources") .Values.replica }}
-{{- $containers := include "drover.memberContainers" (dict "root" . "role" "replica" "values" $values "ports" $ports "servesNobody" true) }}
-{{- $member := dict "root" . "role" "snapshot" "values" $values "count" 1 "containers" $containers }}
+{{- $values := merge (dict "count" 1) (omit (deepCopy .Values.snapshots) "resources") (omit .Values.replica "autoscaling") }}
+{{- $member := dict "root" . "role" "snapshot" "values" $values }}
+{{- $_ := set $member "containers" (include "drover.memberContainers" $member) }}
 ---
 {{ include "drover.statefulSet" $member }}
 ---
