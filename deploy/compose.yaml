@@ -11,6 +11,8 @@ services:
     # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
     init: true
     restart: always
+    # Without it, Docker may take the SIGHUP of a reload for a stop, and no longer restart the container.
+    stop_signal: SIGTERM
     stop_grace_period: 2m
     # Unlike the default driver, this one rotates its files.
     logging: { driver: local }

@@ -13,7 +13,7 @@
  *   --bsc         also builds BNB Smart Chain's client
  *   --coreth      also builds Avalanche's client, without its consensus engine
  *   --op-revm     also builds the program that runs op-revm for the tests of Karst, which needs Rust
- *   --kubernetes  also installs Kubernetes' control plane, Helm and Compose from conda-forge, which needs micromamba
+ *   --kubernetes  also installs Kubernetes, Helm and Compose with micromamba, and unpacks Debian's Docker and buildah
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
  */
 import { spawnSync } from 'node:child_process'
@@ -63,7 +63,13 @@ const KUBERNETES_PACKAGES = [
   'kubernetes-client=1.34.3',
   'kubernetes-helm=4.2.0',
   'docker-compose=5.5.1',
+  'coredns=1.8.4',
 ]
+/** They are unpacked and not installed, which would start daemons on this machine. */
+const CONTAINER_PACKAGES = 'containerd runc containernetworking-plugins buildah catatonit conntrack docker.io'
+/** With Node and npm, they take the place of the Containerfile's base image. */
+const BASE_IMAGE_PACKAGES =
+  'libc6 libc-bin libgcc-s1 libstdc++6 dash coreutils libselinux1 libpcre2-8-0 libacl1 libattr1 libgmp10'
 /** Its Go module contains the definition of a ServiceMonitor. */
 const PROMETHEUS_OPERATOR = 'github.com/prometheus-operator/prometheus-operator@v0.93.0'
 const KAFKA = '4.3.1'
@@ -239,7 +245,11 @@ function setUpEtcd(dir: string, program: string): void {
 }
 
 function setUpKubernetes(dir: string): void {
-  if (existsSync(join(dir, '.done'))) return console.log('Kubernetes is already installed')
+  const all = [...KUBERNETES_PACKAGES, CONTAINER_PACKAGES, BASE_IMAGE_PACKAGES].join(' ')
+  const done = join(dir, '.done')
+  if (existsSync(done) && readFileSync(done, 'utf8') === all)
+    return console.log('Kubernetes is already installed')
+  rmSync(dir, { recursive: true, force: true })
   const create = [
     'create',
     '--yes',
@@ -264,7 +274,24 @@ function setUpKubernetes(dir: string): void {
     join(dir, 'servicemonitors.yaml'),
     readFileSync(join(goModuleCache(), PROMETHEUS_OPERATOR, definition)),
   )
-  writeFileSync(join(dir, '.done'), `${KUBERNETES_PACKAGES.join(' ')}\n`)
+  const absent = `apt-get install --simulate --no-install-recommends ${CONTAINER_PACKAGES} | awk '/^Inst/ { print $2 }'`
+  if (spawnSync('apt-get', ['--version']).error !== undefined)
+    console.log('this is not Debian, so the tests with containers are skipped')
+  else if (
+    !unpackDebian(join(dir, 'debian'), `${CONTAINER_PACKAGES} $(${absent})`) ||
+    !unpackDebian(join(dir, 'base-image'), BASE_IMAGE_PACKAGES)
+  )
+    return
+  writeFileSync(done, all)
+}
+
+/** Downloads Debian packages, unpacks them into `dir`, and returns whether that succeeded. */
+function unpackDebian(dir: string, packages: string): boolean {
+  mkdirSync(dir)
+  const script = `cd "$DIR"
+    apt-get download -qq -o APT::Sandbox::User=root ${packages}
+    for file in *.deb; do dpkg --extract "$file" . && rm "$file"; done`
+  return run('sh', ['-ec', script], { DIR: dir }, '`sh` is not on the PATH')
 }
 
 /** Builds another chain's client into `dir`, and returns whether it is there. */

@@ -49,6 +49,7 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
       peers: ['--system --platforms --old-geth --s3'],
       commands: [`chaos.ts all ${isFull ? '--full' : `--day ${day}`} --seed ${seed}`],
     },
+    { name: 'containers', peers: ['--system --s3 --kubernetes'], commands: ['containers.ts'] },
     {
       name: 'seeds',
       peers: [],

@@ -22,7 +22,9 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   const storage = [`--root=${dir}/images`, `--runroot=${dir}/run`, '--storage-driver=vfs']
   const buildah = (...words: readonly string[]): string => run('buildah', ...storage, ...words)
   const base = buildah('from', 'scratch')
-  const variables = await fillBase(buildah('mount', base))
+  const root = buildah('mount', base)
+  run('cp', '--archive', `${await debianTree()}/.`, root)
+  const variables = addNode(root)
   buildah('config', ...variables.map((variable) => `--env=${variable}`), base)
   buildah('commit', '--rm', base, 'base')
   buildah('build', CHROOT, '--pull-never', '--build-arg=BASE=localhost/base', '--tag=drover', ROOT)
@@ -60,20 +62,17 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   })
 }
 
-/**
- * Fills the base image, and returns the environment variables that point its npm at this machine's registry.
- */
-async function fillBase(root: string): Promise<string[]> {
+/** Adds Node and npm to a base image, and returns the environment variables that point npm at this machine's registry. */
+export function addNode(root: string): string[] {
   const copy = (from: string, to = from): void =>
     cpSync(from, join(root, to), { recursive: true, dereference: true })
-  run('cp', '--archive', `${await debianTree()}/.`, root)
   copy(process.execPath, '/usr/bin/node')
   copy(join(realpathSync(run('sh', '-c', 'command -v npm')), '..', '..'), '/opt/npm')
   symlinkSync('/opt/npm/bin/npm-cli.js', join(root, 'usr/bin/npm'))
   const authorities = process.env['NODE_EXTRA_CA_CERTS'] ?? ''
   if (authorities !== '') copy(authorities)
   return [
-    'PATH=/usr/bin',
+    'PATH=/usr/bin:/bin',
     `NODE_EXTRA_CA_CERTS=${authorities}`,
     `npm_config_registry=${run('npm', 'config', 'get', 'registry')}`,
   ]
