@@ -143,6 +143,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/attached/retention.e2e.test.ts',
   'test/e2e/geth/attached/self-check.e2e.test.ts',
   'test/e2e/geth/attached/stalls.e2e.test.ts',
+  'test/e2e/geth/attached/state-peers.e2e.test.ts',
   'test/e2e/geth/differential.e2e.test.ts',
   'test/e2e/geth/dishonest/levels.e2e.test.ts',
   'test/e2e/geth/engine-catch-up.e2e.test.ts',

@@ -25,7 +25,7 @@
  *     --history N       blocks before the cluster starts
  *     --finality N      blocks between the node's finalized block and its head
  *     --older N         blocks below the cluster's first head that are asked for too
- *     --subject WHO     attached; state-sync, which also syncs the full state; genesis, for a cluster that reads the whole chain; client, for geth itself
+ *     --subject WHO     attached; state-sync, which also syncs the full state; on-demand, a replica without state whose peer is killed every 25 blocks; genesis, for a cluster that reads the whole chain; client, for geth itself
  *     --client NAME     geth; or reth, which is the binary in DROVER_RETH, or else geth behind the reth profile
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
  *     --kill-every N    blocks between kills of a master or replica, or restarts of the node; 0: none
@@ -85,7 +85,7 @@ const values = readFlags('differential', {
   subject: { type: 'string', default: 'attached' },
   client: { type: 'string', default: 'geth' },
   'reorg-every': { type: 'string', default: '20' },
-  'kill-every': { type: 'string', default: '0' },
+  'kill-every': { type: 'string' },
 })
 
 const requests = integerFlag(values, 'requests', 2_000)
@@ -127,7 +127,7 @@ if (values.attached) {
     older: integerFlag(values, 'older', 0, 0),
     finality: integerFlag(values, 'finality', 32, 0),
     reorgEvery: integerFlag(values, 'reorg-every', 20, 0),
-    killEvery: integerFlag(values, 'kill-every', 0, 0),
+    killEvery: integerFlag(values, 'kill-every', subject === 'on-demand' ? 25 : 0, 0),
   })
   process.exit(code)
 }

@@ -32,7 +32,12 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
     (file) => PARTLY_SKIPPED_FILES.includes(file) || NEEDS_FULL_SIZE.test(readFileSync(file, 'utf8')),
   )
   const requests = `--seed ${seed} --requests ${isFull ? 50_000 : 3_000}`
-  const modes = [...Object.keys(NODES).map((node) => `--node ${node}`), '--from-genesis', '--attached']
+  const modes = [
+    ...Object.keys(NODES).map((node) => `--node ${node}`),
+    '--from-genesis',
+    '--attached',
+    '--attached --subject on-demand',
+  ]
   return [
     {
       name: 'long',

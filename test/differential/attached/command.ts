@@ -10,13 +10,14 @@ import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { createAttachedRunner, type AttachedReport } from './run.ts'
 import { startStandIn } from './fake-cluster.ts'
+import { fetchedKeys, startOnDemand } from './on-demand.ts'
 import { startDisruptions, type DisruptionOptions } from './disruptions.ts'
 
 /**
- * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts
- * at genesis, or the node itself.
+ * The system under test: a cluster attached to the IPC socket, one that also runs state sync, an on-demand
+ * replica with a complete one as its peer, a cluster that starts at genesis, or the node itself.
  */
-export const SUBJECTS = ['attached', 'state-sync', 'genesis', 'client'] as const
+export const SUBJECTS = ['attached', 'state-sync', 'on-demand', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
 export interface AttachedCommand extends DisruptionOptions {
@@ -58,22 +59,32 @@ export async function runAttached(options: AttachedCommand): Promise<number> {
       { rig, url: subject.url, older: options.older, ...(isReth && { deviations: RETH_DEVIATIONS }) },
       (line) => console.log(`${line}\n`),
     )
-    const stopDisruptions = startDisruptions(rig, options, subject.kill, log)
+    const stopDisruptions = startDisruptions(rig, { ...options, victims: subject.victims }, subject.kill, log)
     stops.unshift(stopDisruptions)
     const startedMs = performance.now()
     const report = await judge.run({ requests: options.requests, seed })
     console.log(summary(report, options.requests, performance.now() - startedMs))
-    return report.different > 0 ? 1 : 0
+    const isCovered = (await subject.reportCoverage?.()) ?? true
+    return report.different > 0 || !isCovered ? 1 : 0
   } finally {
     for (const stop of stops) await stop()
   }
+}
+
+interface StartedSubject extends Pick<DisruptionOptions, 'victims'> {
+  readonly url: string
+  stop(): unknown
+  kill?(id: string): Promise<void>
+  /** Prints what the run has exercised, and returns false if it has missed what this subject is for. */
+  reportCoverage?(): Promise<boolean>
 }
 
 async function startSubject(
   subject: Subject,
   rig: AttachedRig,
   log: (line: string) => void,
-): Promise<{ readonly url: string; stop(): unknown; kill?(id: string): Promise<void> }> {
+): Promise<StartedSubject> {
+  if (subject === 'on-demand') return startOnDemandSubject(rig)
   if (subject === 'client') return startStandIn(rig.socket)
   const isGenesis = subject === 'genesis'
   const cluster = await startAttached({
@@ -86,6 +97,25 @@ async function startSubject(
   })
   log(`the first correct response arrived ${(cluster.firstResponseMs / 1_000).toFixed(1)} s after the start`)
   return cluster
+}
+
+async function startOnDemandSubject(rig: AttachedRig): Promise<StartedSubject> {
+  const { replica, ...cluster } = await startOnDemand(rig)
+  const counts = () => Promise.all([fetchedKeys(replica, 'replica'), fetchedKeys(replica, 'node')])
+  const before = await counts()
+  let losses = 0
+  return {
+    ...cluster,
+    victims: ['the peer'],
+    kill: () => (losses++, cluster.kill()),
+    async reportCoverage() {
+      const [fromPeer = 0, fromNode = 0] = (await counts()).map((count, i) => count - (before[i] ?? 0))
+      console.log(
+        `${fromPeer} keys came from the peer, and ${fromNode} from the node in ${losses} losses of it`,
+      )
+      return fromPeer > 0 && (losses === 0 || fromNode > 0)
+    },
+  }
 }
 
 /** Checks the balance of an account that no block has touched, which only the node has at first. */

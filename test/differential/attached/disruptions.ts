@@ -11,6 +11,8 @@ export interface DisruptionOptions {
   readonly reorgEvery: number
   /** The number of blocks between kills or restarts of a process; 0 disables them. */
   readonly killEvery: number
+  /** Whom to kill. By default it is the node, or any member of a dev cluster. */
+  readonly victims?: readonly string[] | undefined
 }
 
 const REORG_DEPTH_MAX = 8
@@ -26,7 +28,7 @@ const ROLES = ['m1', 'r1', 'r2'] as const
  */
 export function startDisruptions(
   { network, client }: AttachedRig,
-  { seed, reorgEvery, killEvery }: DisruptionOptions,
+  { seed, reorgEvery, killEvery, victims }: DisruptionOptions,
   kill: ((id: string) => Promise<void>) | undefined,
   log: (line: string) => void,
 ): () => Promise<void> {
@@ -40,7 +42,7 @@ export function startDisruptions(
       due.reorg = network.chain.length + reorgEvery
     },
     async kill() {
-      const victim = prng.pick(kill === undefined ? ['the node'] : ['the node', ...ROLES])
+      const victim = prng.pick(victims ?? (kill === undefined ? ['the node'] : ['the node', ...ROLES]))
       log(`block ${network.chain.length}: ${victim} is ${victim === 'the node' ? 'restarted' : 'killed'}`)
       await (victim === 'the node' ? client.restart() : kill?.(victim))
       due.kill = network.chain.length + killEvery
