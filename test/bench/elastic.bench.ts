@@ -1,13 +1,49 @@
-/** Measures what it costs to add capacity. Each figure is a ratio from one interleaved run. */
+/**
+ * What it costs to add capacity: how soon an on-demand replica serves, what its calls leave to a complete replica and
+ * to the node, and the CPU time of a snapshot. docs/reference/benchmarks.md describes the method.
+ *
+ *   --only NAME,…  `first_call`, `left` (with `node_calls`) or `snapshot`
+ */
+import { needs } from '#test/support/prerequisites.ts'
+import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
+import { measureFirstCall } from './elastic/first-call.ts'
+import { measurePeerCost } from './elastic/peer-cost.ts'
 import { measureSnapshotCost } from './elastic-snapshot.ts'
+
+const PARTS = ['first_call', 'left', 'snapshot']
 
 export const bench: Bench = {
   name: 'elastic',
-  summary: 'a snapshot after 1 % of the state has changed, against a fully checked one',
-  flags: [],
-  async run({ quick }) {
-    const snapshot = await measureSnapshotCost({ isQuick: quick })
-    return { rows: [{ what: 'snapshot', server: 'replica', ratio: snapshot }], headline: { snapshot } }
+  summary: 'on-demand replicas vs. complete ones, and incremental snapshots vs. fully checked ones',
+  flags: ['only', 'rounds'],
+  async run({ quick: isQuick, flags, log }) {
+    const parts = flags['only']?.split(',') ?? PARTS
+    const unknown = parts.find((part) => !PARTS.includes(part))
+    if (unknown !== undefined)
+      exitWithError('--only', `expected values from ${PARTS.join(', ')}, got ${unknown}`)
+    const plan = { isQuick, rounds: integerFlag(flags, 'rounds', isQuick ? 5 : 9), log }
+    const missing =
+      process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
+    if (missing !== undefined) exitWithError('bench elastic', missing)
+
+    process.env['DROVER_SKIP_SELF_CHECK'] = '*' // its calls would count as requests to the node
+    const start = parts.includes('first_call') ? await measureFirstCall(plan) : undefined
+    const calls = parts.includes('left') ? await measurePeerCost(plan) : undefined
+    if (parts.includes('snapshot')) log('taking snapshots')
+    const snapshot = parts.includes('snapshot') ? await measureSnapshotCost({ isQuick }) : undefined
+    const figures = { first_call: start?.ratio, left: calls?.left, node_calls: calls?.nodeCalls, snapshot }
+    return {
+      rows: [
+        ...(start?.rows ?? []),
+        ...(calls?.rows ?? []),
+        ...(snapshot === undefined
+          ? []
+          : [{ what: 'snapshot', server: 'without the check', ratio: snapshot }]),
+      ],
+      headline: Object.fromEntries(
+        Object.entries(figures).map(([name, value]) => [name, value && Number(value.toPrecision(3))]),
+      ),
+    }
   },
 }

@@ -158,6 +158,13 @@ export class Deployment {
     ])
   }
 
+  /** Adds a replica that copies nothing, and fetches the keys that it lacks from `peer`. */
+  addOnDemandReplica(id: string, peer: Member): Promise<Member> {
+    const sources = ['--masters', this.#link('m1'), '--state-from', this.#link(peer.id)]
+    const flags = ['--state', 'on-demand', ...sources, ...FULL_SPEED, ...NO_CACHE]
+    return this.#start(id, ['replica', ...this.#memberFlags(id), ...flags, '--port'])
+  }
+
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
     if (this.path === 'local')
