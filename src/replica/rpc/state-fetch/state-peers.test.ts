@@ -257,6 +257,11 @@ test('a call that needs too many rounds is forwarded without asking the node, an
   assert.equal(await send(request), await replica().send(request))
 })
 
+test('a replica that has just started at the head serves calls before its first block', async () => {
+  const expected = await replica().send(['eth_call', inputOf('sum', 9), '0x0'])
+  assert.equal(await replica([serve()], []).send(call('sum', 9)), expected)
+})
+
 const altered = (change: Partial<StoreView>): Pick<Store, 'view'> => ({
   view: () => ({ ...complete.view(), ...change }),
 })

@@ -521,8 +521,12 @@ export function requireTrustedState(storeView: StoreView): void {
 }
 
 /** Resolves the block of a restored snapshot or the start block, whose state is available without its body. */
-function startNumber({ storeView, missed }: RpcContext, selector: BlockSelector): number | undefined {
-  if (selector.kind === 'tag' || storeView.historyFrom >= storeView.chainFrom) return undefined
+function startNumber({ storeView, missed, head }: RpcContext, given: BlockSelector): number | undefined {
+  if (storeView.historyFrom >= storeView.chainFrom) return undefined
+  // An on-demand replica starts at the head, and the next block may take a whole slot.
+  const selector: BlockSelector =
+    given.kind === 'tag' && given.tag === 'latest' ? { kind: 'number', number: head.head.number } : given
+  if (selector.kind === 'tag') return undefined
   const number = selector.kind === 'number' ? selector.number : storeView.numberOf(selector.hash)
   const isAvailable = missed !== undefined || number === storeView.baseMarker()?.block.number
   return number === storeView.historyFrom && isAvailable ? number : undefined
