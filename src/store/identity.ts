@@ -52,6 +52,8 @@ export interface FeedCursor {
   readonly finality: Pick<Heads, 'safe' | 'finalized'>
   /** Default: the start block. */
   readonly verified?: BlockRef
+  /** Set if the master had no trusted rules for the start block. */
+  readonly isWithoutRules?: boolean
   /** The store's encoded row of forks that masters have reported. */
   readonly forks?: Uint8Array
   /** All rows of the side-chain table. */

@@ -90,14 +90,15 @@ export function putFeedCursor(tx: WriteTx, cursor: FeedCursor): void {
   for (const { key, value } of side) tx.put('side', key, value)
 }
 
-function putFirstBlock(tx: WriteTx, { header, hashesBelow }: StoreStartBlock): void {
+function putFirstBlock(tx: WriteTx, { header, hashesBelow, joined }: StoreStartBlock): void {
   const count = hashesBelow.length / HASH_BYTES
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
   const retained = readRetained(tx)
   for (let [i, number] = [0, header.number - count]; i < count; i++, number++)
     if (!retained.some(({ from, to }) => from <= number && number <= to))
       putHash(tx, number, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
-  putHeader(sinkInto(tx), header)
+  const annex = joined?.isWithoutRules ? { withoutRules: true, hasUnknownParts: false } : undefined
+  putHeader(sinkInto(tx), header, { annex })
 }
 
 function statusAtStartBlock({ header }: StoreStartBlock): Status {

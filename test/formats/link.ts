@@ -433,7 +433,7 @@ const STATE: Format = {
         { frames: [bytesOf(3)], from: 4, to: 5, rank: 6, claim },
       ]),
       joinPoint: ['joinPoint', {}, { point: bytesOf(1) }],
-      headPoint: ['headPoint', {}, { point: bytesOf(1), verified: blockOf(2) }],
+      headPoint: ['headPoint', {}, { point: bytesOf(1), verified: blockOf(2), isWithoutRules: true }],
       prestate: ['prestate', { rlp: bytesOf(1), senders: [bytesOf(2)], chainConfig: '{}' }, { rows }],
       listObjects: [
         'listObjects',

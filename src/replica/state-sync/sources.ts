@@ -204,9 +204,9 @@ export function createJoinPointFetcher(
 ): FetchJoinPoint {
   const request = async (sendRequest: StateRequester): Promise<JoinPoint> => {
     if (!options.isOnDemand) return decodeJoinPoint((await sendRequest('joinPoint', {})).point)
-    const { point, verified } = await sendRequest('headPoint', {})
+    const { point, ...ofHead } = await sendRequest('headPoint', {})
     const decoded = decodeJoinPoint(point)
-    return { ...decoded, joined: { ...decoded.joined, verified } }
+    return { ...decoded, joined: { ...decoded.joined, ...ofHead } }
   }
   return (from, signal) => {
     const done = new AbortController()

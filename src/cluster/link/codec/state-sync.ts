@@ -94,7 +94,7 @@ const MESSAGES = {
   /** Served by a replica: see store/base-state/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
   /** Served by a replica: the join point at its head, which a reorg may still remove, and its verified head. */
-  headPoint: { request: {}, response: { point: bytes, verified: block } },
+  headPoint: { request: {}, response: { point: bytes, verified: block, isWithoutRules: flag } },
   /**
    * Served by a replica: the state that a block reads (ethereum/evm/stateless/prestate.ts). `rows` is empty if the
    * replica cannot help to cross the gap.

@@ -37,6 +37,7 @@ import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-suppl
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
+import type { FeedCursor } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -114,9 +115,10 @@ function completeStore(applied: readonly Frame[] = frames, disk?: ColdDisk): Sto
 }
 const complete = completeStore()
 
-function partialStore(applied = frames, base = openBaseStore(memoryKeyValue())): Store {
+function partialStore(applied = frames, base = openBaseStore(memoryKeyValue()), joined?: FeedCursor): Store {
   const store = openStore(memoryKeyValue(), { compress: stored, base })
-  store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
+  const start = { header: chain.genesis.header, hashesBelow: new Uint8Array(0), ...(joined && { joined }) }
+  store.initialise(chain.identity, start)
   for (const [i, frame] of applied.entries()) {
     const before = withView(complete, (view) => valuesBefore(frame.delta, view.stateAt(i)))
     store.commit((writer) => writer.apply({ ...frame, before }))
@@ -137,10 +139,10 @@ type Call = readonly [method: string, ...params: unknown[]]
 const call = (name: Contract, n: number): Call => ['eth_call', inputOf(name, n), 'latest']
 
 /** A replica with a compute worker. Without `exchanges` it is complete, and otherwise it has those peers. */
-function replica(exchanges?: Exchange[], applied = frames) {
+function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) {
   dropInstances()
   const base = openBaseStore(memoryKeyValue())
-  const store = exchanges ? partialStore(applied, base) : complete
+  const store = exchanges ? partialStore(applied, base, joined) : complete
   const [sharedStatus, timers] = [readyStatus(), createVirtualClock()]
   const counts = { node: 0, peer: 0, units: 0 }
   const errors: unknown[] = []
@@ -257,9 +259,21 @@ test('a call that needs too many rounds is forwarded without asking the node, an
   assert.equal(await send(request), await replica().send(request))
 })
 
-test('a replica that has just started at the head serves calls before its first block', async () => {
+test('a replica that has just started at the head serves calls before its first block, if it has rules', async () => {
   const expected = await replica().send(['eth_call', inputOf('sum', 9), '0x0'])
   assert.equal(await replica([serve()], []).send(call('sum', 9)), expected)
+  const start = refOf(chain.genesis.header)
+  const machine = encodeFeedProgress({ decidedAt: 0, lastDigest: word(0), machine: new Uint8Array(0) })
+  const joined = {
+    position: 0,
+    machine,
+    finality: { safe: start, finalized: start },
+    side: [],
+  }
+  assert.equal(
+    await replica([serve()], [], { ...joined, isWithoutRules: true }).send(call('sum', 9)),
+    'no_rules',
+  )
 })
 
 const altered = (change: Partial<StoreView>): Pick<Store, 'view'> => ({

@@ -56,5 +56,9 @@ export function noRulesMessage(number: number): string {
 function lacksRules({ storeView, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
   const stored = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
   const isOnItsWay = stored > storeView.heads.head.number && stored <= announcedNumber
-  return isOnItsWay || (!usesNearestRules && storeView.isWithoutRules(stored))
+  // Until a store has a block, it has only what its join point says about the start block.
+  return (
+    isOnItsWay ||
+    (!usesNearestRules && storeView.isWithoutRules(Math.min(stored, storeView.heads.head.number)))
+  )
 }

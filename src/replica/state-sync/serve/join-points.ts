@@ -62,14 +62,19 @@ function hasStayed({ number, hash }: BlockRef, storeView: StoreView): boolean {
 }
 
 /**
- * Returns the encoded join point at the head, with the verified head.
+ * Returns the encoded join point at the head, with the verified head and whether the head has trusted rules.
  * @throws Fault state-sync/not-ready
  */
-export function headPoint(storeView: StoreView): { point: Uint8Array; verified: BlockRef } {
+export function headPoint(storeView: StoreView): {
+  point: Uint8Array
+  verified: BlockRef
+  isWithoutRules: boolean
+} {
   // The frames of a feed that starts at genesis lack the previous values that a store without state needs.
   const point = storeView.hasPartialState && storeView.catchingUpTo === undefined && storeView.joinPoint()
   if (!point) throw notReady('replica has no join point at its head')
-  return { point: encodeJoinPoint(point), verified: storeView.heads.verified }
+  const isWithoutRules = storeView.isWithoutRules(point.header.number)
+  return { point: encodeJoinPoint(point), verified: storeView.heads.verified, isWithoutRules }
 }
 
 /**
