@@ -30,8 +30,8 @@ const CODE_HASH_AT = 40
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 
 /** 2^96 is enough for a balance or an allowance, so that a transfer goes on to its next read. */
-const GUESSED_SLOT = new Uint8Array(SLOT_BYTES).fill(1, 19, 20)
-const GUESSED_ACCOUNT = Uint8Array.of(...new Uint8Array(8), ...GUESSED_SLOT, ...EMPTY_CODE)
+export const GUESSED_SLOT = new Uint8Array(SLOT_BYTES).fill(1, 19, 20)
+export const GUESSED_ACCOUNT = Uint8Array.of(...new Uint8Array(8), ...GUESSED_SLOT, ...EMPTY_CODE)
 
 export class StateCache {
   readonly pageCache: PageCache

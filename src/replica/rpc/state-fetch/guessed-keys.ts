@@ -1,6 +1,6 @@
 /**
  * Discovers the keys that a call lacks, so that one request to a complete replica fetches them all. As with cold pages
- * (base/io/storage/page-cache.ts), the call goes on with a guess: a missing account or slot is absent, and a contract
+ * (base/io/storage/page-cache.ts), the call goes on with a guess: a missing account or slot holds a balance, and a contract
  * whose code is missing has none. It runs again once the keys are stored, until it has guessed nothing.
  *
  * Invariant: the outcome of a run that has guessed is discarded, whether it is a result or an error.
@@ -9,6 +9,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { type PageCache, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
+import { GUESSED_ACCOUNT, GUESSED_SLOT } from '#store/state-cache.ts'
 import type { Store } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { baseBlockOf, blockToFetch, fetchTarget } from './fetch-target.ts'
@@ -69,7 +70,9 @@ export class GuessedKeys {
         const lookup = state.account(who, out)
         if (lookup === Lookup.missing) {
           const address = toHex(who)
-          return guess({ kind: 'account', address }, address) ? Lookup.absent : lookup
+          if (!guess({ kind: 'account', address }, address)) return lookup
+          out.set(GUESSED_ACCOUNT)
+          return Lookup.found
         }
         const hash = out.slice(CODE_HASH_AT, CODE_HASH_AT + EMPTY_CODE.length)
         const lacksCode = lookup === Lookup.found && !equalBytes(hash, EMPTY_CODE) && !state.code(hash)
@@ -81,8 +84,9 @@ export class GuessedKeys {
         const lookup = state.slot(who, key, out)
         if (lookup !== Lookup.missing) return lookup
         const [address, slot] = [toHex(who), toHex(key)]
-        out.fill(0, 0, 32)
-        return guess({ kind: 'slot', address, slot }, `${address}${slot.slice(2)}`) ? Lookup.absent : lookup
+        if (!guess({ kind: 'slot', address, slot }, `${address}${slot.slice(2)}`)) return lookup
+        out.set(GUESSED_SLOT)
+        return Lookup.found
       },
       code(hash) {
         const code = state.code(hash)
