@@ -13,6 +13,8 @@ import { restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore
 import { FIRST_KEY, fractionBelow } from '#store/base-state/entries.ts'
 import { allBlobsOf, chunkName, isChecked, type Manifest, manifestName } from '#store/chunks/manifest.ts'
 import { Prover } from '#store/chunks/state-root.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import { replaceParts } from '#store/parts.ts'
 import { Killed } from '#store/testing/kill-after.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -78,6 +80,23 @@ test('a snapshot without the full check downloads no chunk of the base', async (
   )
 })
 
+test('code that arrives while a snapshot is written does not cause the full check', async () => {
+  const { replica } = await oneReplica()
+  let count = 0
+  const addCode = async (): Promise<void> => {
+    const code = u32(count++)
+    replica.kv.write((tx) => replaceParts(tx, 'code', keccak256(code), code))
+  }
+  assert.ok(!isChecked(await replica.take({ step: addCode })))
+})
+
+/** Takes a snapshot without the full check, and rebases the replica onto it. */
+async function addUnchecked({ take, rebase }: Replica): Promise<void> {
+  const snapshot = await take()
+  assert.ok(!isChecked(snapshot))
+  await rebase(snapshot)
+}
+
 const NEEDS_CHECK: Record<string, (cluster: Cluster, replica: Replica) => Promise<Manifest>> = {
   'the last check is a week old': ({ time }, { take }) => ((time.wallMs += WEEK_MS), take()),
   'the last check is far in the future': ({ time }, { take }) => ((time.wallMs -= 2 * WEEK_MS), take()),
@@ -101,6 +120,18 @@ const NEEDS_CHECK: Record<string, (cluster: Cluster, replica: Replica) => Promis
     await objects.remove(chunkName(first.layers[0]?.[0]?.hash ?? ''))
     return take()
   },
+  'the last checked snapshot has been deleted': async ({ objects, first }, replica) => {
+    await addUnchecked(replica)
+    await objects.remove(manifestName(first.id))
+    return replica.take()
+  },
+  'the last checked snapshot has lost a chunk of its own': async ({ objects, first }, replica) => {
+    await addUnchecked(replica)
+    await objects.remove(chunkName(first.joinPoint.hash))
+    return replica.take()
+  },
+  'the last checked snapshot cannot start a master': (_, { take }) =>
+    take({ checkpointAt: async () => Uint8Array.of(1) }),
   'the new layer is not read back as it was written': ({ repository }, { take }) => {
     const skipping = repository.skipping.bind(repository)
     repository.skipping = (isStored) => {
@@ -178,6 +209,20 @@ test('a failed check withdraws the unchecked snapshots only if they are wrong, a
     )
     assert.deepEqual((await base.list()).found, [recovered, cluster.first])
   }
+})
+
+test('a replica that has failed the check publishes nothing, even after another has passed it', async () => {
+  const cluster = await attachedCluster(1)
+  const [bad, good] = [await cluster.addReplica(), await cluster.addReplica()]
+  cluster.grow()
+  addWrongSlot(bad)
+  cluster.time.wallMs += WEEK_MS
+  await assert.rejects(bad.take(), { code: 'snapshot/unproven' })
+  await bad.rebase(await good.take())
+  await assert.rejects(bad.take(), { code: 'snapshot/unproven' })
+  cluster.time.wallMs += WEEK_MS
+  await good.rebase(await good.take())
+  await addUnchecked(good)
 })
 
 test('a prover that is saved and restored after every row computes the same root', async () => {

@@ -2,23 +2,53 @@
  * The full check of a new snapshot, which recomputes its state root, and the rule for when it may be left out. A layer
  * that is not checked rests on the masters' proofs of its blocks (decision 108).
  */
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { Retry } from '#cluster/snapshot/repository/retry.ts'
 import type { ProgressRecord } from '#cluster/snapshot/repository/unfinished.ts'
 import { verifySnapshot, type VerifyDeps } from '#cluster/snapshot/repository/verify.ts'
-import { type Draft, isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { blobsOf, type Draft, isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import { Prover, type SavedProver } from '#store/chunks/state-root.ts'
 import type { PinnedBlock } from './pinned-block.ts'
 
 const REMEDY = 'rebuild a replica that takes snapshots (docs/operations/snapshots.md#if-the-check-fails)'
+const CHECK_EVERY_MS = 7 * 86_400_000
+/** Holds the time of the last snapshot that failed the check. */
+const FAILED = 'trials/failed'
 
-/** Reports whether a snapshot of the pinned block, in a layer on top of `last`, needs the full check. */
-export function needsCheck(
-  { point, read }: PinnedBlock,
-  last: Manifest,
-  { takenAtMs, checkEveryMs }: { readonly takenAtMs: number; readonly checkEveryMs: number },
-): boolean {
-  // A check from the future was timed by a wrong clock.
-  if (Math.abs(takenAtMs - lastCheckMs(last)) >= checkEveryMs) return true
+interface CheckDeps extends VerifyDeps {
+  readonly retry: Retry
+  readonly record: ProgressRecord
+  /** Set if the new snapshot can start a master. */
+  readonly checkpointAt?: unknown
+}
+
+export interface Existing {
+  /** The snapshots of the same feed, newest first. */
+  readonly earlier: readonly Manifest[]
+  readonly isStored: (blob: Blob) => boolean
+}
+
+/** Reports whether a snapshot of the pinned block, in a layer on top of the first of `earlier`, needs the full check. */
+export async function needsCheck(
+  {
+    pinned: { point, read },
+    takenAtMs,
+    checkEveryMs = CHECK_EVERY_MS,
+  }: { readonly pinned: PinnedBlock; readonly takenAtMs: number; readonly checkEveryMs?: number | undefined },
+  { earlier, isStored }: Existing,
+  { repository, retry, checkpointAt }: CheckDeps,
+): Promise<boolean> {
+  const [[last], checked] = [earlier, earlier.find(isChecked)]
+  // After a withdrawal, replicas and masters must be able to start from the checked one.
+  if (!last || !checked || !blobsOf(checked).every(isStored) || (checkpointAt && !checked.checkpoint))
+    return true
+  // A time far in the future came from a wrong clock.
+  const isRecent = (atMs: number): boolean => Math.abs(takenAtMs - atMs) < checkEveryMs
+  // The store that failed may not have been rebuilt yet.
+  const failed = await retry(() => repository.first.get(FAILED))
+  if (!isRecent(checked.takenAtMs) || (failed && isRecent(Number(fromUtf8(failed))))) return true
   return read((view) => {
     for (let number = last.block.number + 1; number <= point.header.number; number++) {
       const level = view.provenance(number)?.level
@@ -38,19 +68,20 @@ export function needsCheck(
 export async function checkDraft(
   draft: Draft,
   { earlier, saved }: { readonly earlier: readonly Manifest[]; readonly saved?: SavedProver },
-  deps: VerifyDeps & { readonly record: ProgressRecord },
+  deps: CheckDeps,
 ): Promise<void> {
-  const { record, repository } = deps
+  const { record, repository, retry } = deps
   const [prover, [last]] = [new Prover(draft, saved), earlier]
   record.current = () => ({ kind: 'check', draft, prover: prover.save() })
   const failure = await failureOf(verifySnapshot(draft, { ...deps, prover }, last?.blocks)).finally(
     () => (record.current = undefined),
   )
   if (failure === undefined) return
+  await retry(() => repository.first.put(FAILED, utf8(String(draft.takenAtMs))))
   if (!last || isChecked(last) || !(await failureOf(verifySnapshot(last, deps, last.blocks))))
     throw new Fault('snapshot/unproven', `${failure}. The store that it was taken from is wrong: ${REMEDY}`)
   const unchecked = earlier.filter((_, i) => !earlier.slice(0, i + 1).some(isChecked))
-  for (const { id } of unchecked) await repository.withdraw(id)
+  for (const { id } of unchecked) await retry(() => repository.withdraw(id))
   throw new Fault(
     'snapshot/unproven',
     `${failure}. The snapshot of block ${last.block.number} is wrong too, so replicas may serve wrong state. The ${unchecked.length} since the last full check were withdrawn: ${REMEDY}`,

@@ -8,7 +8,7 @@ import { compareBytes, concatBytes, fromHex, type Hex } from '#base/lib/bytes.ts
 import { Fault } from '#base/lib/fault.ts'
 import { type KeyValue, reading, type Row } from '#base/io/storage/key-value.ts'
 import type { Repository } from '#cluster/snapshot/repository/repository.ts'
-import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
+import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
 import { readPacks, decodeRange } from '#store/base-state/synced-state.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import {
@@ -67,11 +67,11 @@ export interface StoreState {
   /** Streams the store's own rows and code. An empty value is a deletion. */
   ownRows(): SortedRows
   /**
-   * Streams the layer that turns the store's base snapshot into this state. It looks up only code and the slots of
-   * cleared accounts there, so a row may repeat the snapshot's value.
+   * Returns a function that streams the layer from the store's base snapshot to this state, with the same rows each
+   * time. Only code and the slots of cleared accounts are looked up there, so a row may repeat the snapshot's value.
    * @throws Fault snapshot/damaged if the replica lacks a chunk
    */
-  changes(base: ChunkReader): SortedRows
+  changes(base: ChunkReader): Promise<() => SortedRows>
 }
 
 /**
@@ -122,8 +122,13 @@ export async function readState(
       )
     },
     ownRows: () => mergeLayers([sortedRows(scratch), codesIn(kv)]),
-    changes: (chunks) =>
-      mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), newCodes(kv, chunks)]),
+    async changes(chunks) {
+      // The replica keeps adding code, and a rebase deletes none.
+      const keys: Uint8Array[] = []
+      for await (const rows of withProgress('listing new code', codesIn(kv), deps.step))
+        for (const { key } of rows) if ((chunks(key) ?? failOnMissingChunk()).length === 0) keys.push(key)
+      return () => mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), codesAt(kv, keys)])
+    },
   }
 }
 
@@ -207,10 +212,11 @@ function* clearedSlots(scratch: Reads, base: ChunkReader): SortedRows {
   }
 }
 
-/** Streams the store's code that the base snapshot lacks. A rebase deletes none. */
-async function* newCodes(kv: Reads, base: ChunkReader): SortedRows {
-  for await (const rows of codesIn(kv))
-    yield rows.filter(({ key }) => (base(key) ?? failOnMissingChunk()).length === 0)
+function* codesAt(kv: Reads, keys: readonly Uint8Array[]): SortedRows {
+  for (const key of keys)
+    yield reading(kv, (tx) => [
+      { key, value: getParts(tx, 'code', key.subarray(0, HASH_BYTES)) as Uint8Array },
+    ])
 }
 
 function failOnMissingChunk(): never {

@@ -28,7 +28,7 @@ import {
 } from '#store/chunks/manifest.ts'
 import { withView, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
-import { checkDraft, needsCheck } from './check.ts'
+import { checkDraft, type Existing, needsCheck } from './check.ts'
 import { writeHistory } from './history.ts'
 import { addLayer, type LayerDeps, verifyLayers, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps, type StoreState } from './read-state.ts'
@@ -42,7 +42,6 @@ const ATTEMPTS_MAX = 20
 const [LONG_ATTEMPTS_MAX, LONG_ATTEMPT_MS] = [5, 600_000]
 const POLL_INTERVAL_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
-const CHECK_EVERY_MS = 7 * 86_400_000
 /** A smaller state is compared and checked in seconds, so by default every snapshot does that. */
 const LARGE_STATE_BYTES = 16 << 20
 /** The Faults that leave an unfinished snapshot worth continuing. After any other, its chunks may be the cause. */
@@ -223,8 +222,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     const writing = { ...deps, repository: target }
     const blocks = await writeBlocks(pinned, { before: before.blocks, start }, writing)
     if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
-    const below = before.layers.length > 0 ? last : undefined
-    const { layers, checkedAtMs } = await writeState(capture, { last: below, isStored }, writing)
+    const below = before.layers.length > 0 ? earlier : []
+    const { layers, checkedAtMs } = await writeState(capture, { earlier: below, isStored }, writing)
     const trie = capture.trie
       ? await writeTrie({ rows: state.rows(), hasPlainKeys: fields.hasPlainKeys }, before.trie, writing)
       : undefined
@@ -257,10 +256,11 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
  * @returns the layers, with the time of the last full check unless they need one now
  */
 async function writeState(
-  { pinned, state, takenAtMs, trie, checkEveryMs }: Capture,
-  { last, isStored }: { readonly last: Manifest | undefined; readonly isStored: (blob: Blob) => boolean },
+  capture: Capture,
+  { earlier, isStored }: Existing,
   deps: RunDeps,
 ): Promise<Pick<Manifest, 'layers' | 'checkedAtMs'>> {
+  const { pinned, state, trie, checkEveryMs } = capture
   const { record, step, log } = deps
   const [{ feed }, { number }] = [pinned.point.identity, pinned.point.header]
   const begun = record.earlier?.kind === 'base' && record.earlier.feed === feed ? record.earlier : undefined
@@ -279,18 +279,18 @@ async function writeState(
     )
     return { layers: changes.length > 0 ? [...base, changes] : base }
   }
+  const [last] = earlier
   const before = last?.layers ?? []
   const isLarge = checkEveryMs !== undefined || bytesOf(before.flat()) >= LARGE_STATE_BYTES
   if (last !== undefined && last.id === state.baseId && isLarge && allBlobsOf(last).every(isStored))
     try {
-      const changes = () => state.changes(deps.chunks(last.id))
+      const changes = await state.changes(deps.chunks(last.id))
       const layers = await addLayer(withProgress('writing the changes', changes(), step), before, {
         ...deps,
         newBase,
       })
       // A trie is derived from the whole state.
-      const isDue =
-        trie || needsCheck(pinned, last, { takenAtMs, checkEveryMs: checkEveryMs ?? CHECK_EVERY_MS })
+      const isDue = trie || (await needsCheck(capture, { earlier, isStored }, deps))
       if (isDue || layers[0] !== before[0]) return { layers }
       await verifyLayers(layers, { before, changes: changes() }, deps)
       return { layers, checkedAtMs: lastCheckMs(last) }

@@ -88,7 +88,7 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
-      if (/^([0-9a-f]{64}|last|unfinished)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
+      if (/^([0-9a-f]{64}|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
   return names
 }
 

@@ -41,14 +41,12 @@ export class ProgressRecord {
   readonly #clock: Pick<Clock, 'nowMs'>
   readonly #interval = new Backoff(SAVE_INTERVAL)
   #dueMs: number
-  #exists: boolean
 
   constructor(
     earlier: Unfinished | undefined,
     { repository, clock }: { readonly repository: Repository; readonly clock: Pick<Clock, 'nowMs'> },
   ) {
     this.earlier = earlier
-    this.#exists = earlier !== undefined
     this.#repository = repository
     this.#clock = clock
     this.#dueMs = clock.nowMs() + this.#interval.nextMs()
@@ -58,14 +56,12 @@ export class ProgressRecord {
     const progress = this.#clock.nowMs() >= this.#dueMs && this.current?.()
     if (!progress) return
     this.#dueMs = this.#clock.nowMs() + this.#interval.nextMs()
-    this.#exists = true
     await collectFault([], this.#repository.first.put(NAME, encodeChecked(JSON.stringify(progress), FORMAT)))
   }
 
   /** Forgets all progress, so that the next prune deletes its chunks unless a snapshot has them. */
   async discard(): Promise<void> {
     this.earlier = this.current = undefined
-    if (this.#exists) await collectFault([], this.#repository.first.remove(NAME))
-    this.#exists = false
+    await collectFault([], this.#repository.first.remove(NAME))
   }
 }
