@@ -104,19 +104,26 @@ export class Balancer {
   }
 
   /** A choice of one takes no turn, or retries and hedges would skew the round-robin. */
-  #choose(holders: readonly Holder[], { lane, suitsOnDemand }: Requirements): Holder {
+  #choose(holders: readonly Holder[], needs: Requirements): Holder {
     if (holders.length === 1) return holders[0] as Holder
     this.#turn = (this.#turn + 1) & 0xfffffff
-    return (this.hasOnDemand && !suitsOnDemand ? completeFirst : soonest)(holders, lane, this.#turn)
+    return this.hasOnDemand && !needs.suitsOnDemand
+      ? completeFirst(holders, needs, this.#turn)
+      : soonest(holders, needs.lane, this.#turn)
   }
 }
 
-/** Picks a holder with the full state, unless it is saturated and another one is not. */
-function completeFirst(holders: readonly Holder[], lane: Lane, turn: number): Holder {
+/** Picks a holder with the full state, unless it is saturated and another one may help. */
+function completeFirst(
+  holders: readonly Holder[],
+  { lane, needsComplete }: Requirements,
+  turn: number,
+): Holder {
   const { complete, fetching } = Object.groupBy(holders, ({ link }) =>
     fetchesState(link) ? 'fetching' : 'complete',
   )
   if (complete === undefined || fetching === undefined) return soonest(holders, lane, turn)
+  if (needsComplete) return soonest(complete, lane, turn)
   const [chosen, other] = [soonest(complete, lane, turn), soonest(fetching, lane, turn)]
   return loadOf(chosen, lane) - loadOf(other, lane) > routingLimits.completeExcessLoadMax.value
     ? other

@@ -60,8 +60,6 @@ test('of the methods that read state or search blocks, only EVM calls suit an on
     'eth_createAccessList',
     'eth_callMany',
     'debug_traceCall',
-    'trace_call',
-    'trace_callMany',
   ])
 })
 
@@ -99,6 +97,19 @@ test('on-demand replicas take the reads for which the complete replica is satura
   await stage.clock.advance(50)
   const count = (await responses).filter(({ json }) => json.result === 'complete').length
   assert.ok(count > 64 && count < 80, `${count} went to the complete replica`)
+})
+
+test('calls for which a replica would ask the node for older blocks stay with a saturated complete replica', async () => {
+  const stage = await open(() => stage.clock.sleep(10).then(() => ({ result: 'complete' })))
+  await using _ = stage
+  const trace = rpc('trace_call', [{ to: ADDRESS }, ['trace'], '0x60'])
+  const others = [rpc('trace_block', ['0x60']), rpc('drover_getLogs', [{}]), [QUOTE, { ...trace, id: 2 }]]
+  for (const body of [trace, ...others]) {
+    const responses = Promise.all(Array.from({ length: 100 }, () => stage.begin(body)))
+    await stage.clock.advance(500)
+    const servers = new Set((await responses).map(({ json }) => [json].flat()[0].result))
+    assert.deepEqual([...servers], ['complete'], JSON.stringify(body))
+  }
 })
 
 for (const [name, disturb] of Object.entries<(stage: Awaited<ReturnType<typeof open>>) => Promise<void>>({

@@ -12,18 +12,25 @@ export interface Requirements {
   readonly lane: 'light' | 'heavy'
   /** Set if a replica without the full state and old blocks serves it well. Otherwise complete replicas come first. */
   readonly suitsOnDemand?: boolean
+  /** Set if such a replica gets it only while no complete one can, however busy those are. */
+  readonly needsComplete?: boolean
 }
+
+/** A replica does not pass these calls on if it lacks their blocks. It asks a node, and takes those blocks for final. */
+const ASKS_NODE = /^(trace_|drover_getLogs$)/
 
 /** The start of the input of a token's `balanceOf`, and how far into a body it is looked for. */
 const BALANCE_OF = { text: '"0x70a08231', bytesMax: 512 }
 
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
-export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy' }
+export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy', needsComplete: true }
 
 export function requirementsOf(method: string): Requirements {
   const info = methodOf(method)
   const lane = info?.costClass === 'light' ? 'light' : 'heavy'
-  return { part: partReadBy(method), lane, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
+  const part = partReadBy(method)
+  if (ASKS_NODE.test(method)) return { part, lane, needsComplete: true }
+  return { part, lane, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
 }
 
 /**
@@ -63,5 +70,6 @@ export function mergeRequirements(a: Requirements, b: Requirements): Requirement
     part: unionOf(a.part, b.part),
     lane,
     suitsOnDemand: a.suitsOnDemand === true && b.suitsOnDemand === true,
+    needsComplete: a.needsComplete === true || b.needsComplete === true,
   }
 }
