@@ -8,8 +8,10 @@
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { Fault } from '#base/lib/fault.ts'
+import { isEnd } from '#store/base-state/entries.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { withView } from '#store/store.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { ApplierDeps } from './applier.ts'
 import type { FollowDeps } from './follow-feed.ts'
 import { requireFeed } from './starting-point.ts'
@@ -33,7 +35,7 @@ interface Deps extends FollowDeps, Pick<ApplierDeps, 'moved'> {
  * stays where it is, provided that it can continue from there.
  *
  * @param isStuck whether the store has failed with one of {@link START_OVER_CODES}
- * @throws Fault state-sync/no-source, feed/foreign, store/*
+ * @throws Fault state-sync/no-source, feed/foreign, store/*, and options/invalid for the store of a complete replica
  */
 export async function joinAtHead(
   { isStuck }: { readonly isStuck: boolean },
@@ -41,6 +43,11 @@ export async function joinAtHead(
   signal: AbortSignal,
 ): Promise<void> {
   const [identity, { first, next }] = [store.identity(), await feed.bounds()]
+  if (identity && withView(store, isOfCompleteReplica))
+    throw new Fault(
+      'options/invalid',
+      '--datadir holds the full state, which --state on-demand would discard: omit one of the two, or delete the directory',
+    )
   if (identity && identity.feed !== (await feed.identity())) return
   const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
   const canContinue = !isStuck && position >= first
@@ -61,4 +68,10 @@ export async function joinAtHead(
   store.commit((writer) => writer.replaceWith(point), 'reserve')
   sharedStatus.incrementForksRevision()
   if (sharedStatus.isReady()) moved([], [{ position: point.joined.position - 1, change: 'cut' }])
+}
+
+function isOfCompleteReplica(storeView: StoreView): boolean {
+  if (!storeView.hasPartialState || storeView.baseMarker() !== undefined) return true
+  const mark = storeView.stateSyncMarker()
+  return mark !== undefined && isEnd(mark.next)
 }
