@@ -120,6 +120,7 @@ async function install({ key }: Chain): Promise<void> {
   values.config.replica.rpcThreads = 1
   for (const role of ['master', 'replica', 'onDemand', 'gateway', 'snapshots'])
     values[role] = { ...values[role], resources: { requests: { cpu: '50m', memory: '128Mi' } } }
+  values.onDemand.resources.requests['ephemeral-storage'] = 0
   values.gateway.count = 2
   writeFileSync('values.yaml', renderYaml(values))
   writeFileSync('policy.yaml', policy)

@@ -84,8 +84,9 @@ onDemand:
     minReplicas: 1
     maxReplicas: 20
     targetCPUUtilizationPercentage: 60
+  # The store is on the disk of the Kubernetes node.
   resources:
-    requests: { cpu: "2", memory: 2Gi }
+    requests: { cpu: "2", memory: 2Gi, ephemeral-storage: 8Gi }
 
 gateway:
   count: 3

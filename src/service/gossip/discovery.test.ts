@@ -11,7 +11,7 @@ import { createProcessMeter } from '#base/telemetry/node/process-meter.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createTestCluster } from '#cluster/gossip/testing/test-cluster.ts'
 import { StateElection } from '#cluster/gossip/tasks/state-election.ts'
-import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { followDirectory, warnOfOtherGateways } from './gateway.ts'
 import { openPort } from '#cluster/net/listen.ts'
 import { bypassOwnAddress, parseAdvertise } from '#service/runtime/addresses.ts'
@@ -102,7 +102,7 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
     ),
     fixture.clock.advance(withinMs),
   ])
-  return joined
+  return { ...joined, status: createSharedStatus(sharedStatus) }
 }
 
 async function replicaWith(options: object) {
@@ -142,12 +142,28 @@ test('joinAsReplica discovers snapshots unless an option selects the source of t
     assert.equal(await snapshotServersWith(decided, 9), undefined)
 })
 
-test('joinAsReplica with --block-history waits for a master beyond the discovery timeout', async () => {
+test('joinAsReplica waits for a master beyond the discovery timeout, if it needs one for blocks or state', async () => {
+  for (const needy of [
+    { history: 'all' },
+    { stateMode: 'on-demand' },
+    { stateMode: 'sync', stateSyncEnodes: ['enode://key@x:30303'] },
+  ]) {
+    await using fixture = await cluster()
+    cutAll(fixture)
+    fixture.clock.after(12_000, () => fixture.network.heal('a:1'))
+    const { options } = await replicaIn(fixture, { feed: 'x:1', ...needy }, 20_000)
+    assert.deepEqual(options.masters, ['a:8641'])
+  }
+})
+
+test('a replica awaits the full state only while a complete replica is alive', async () => {
   await using fixture = await cluster()
-  cutAll(fixture)
-  fixture.clock.after(12_000, () => fixture.network.heal('a:1'))
-  const { options } = await replicaIn(fixture, { feed: 'x:1', history: 'all' }, 15_000)
-  assert.deepEqual(options.masters, ['a:8641'])
+  const { status } = await replicaIn(fixture, {}, 5_000)
+  for (const isComplete of [undefined, true, undefined] as const) {
+    fixture.member.announce({ isComplete })
+    await fixture.clock.advance(3_000)
+    assert.equal(status.awaitsState(), isComplete === true)
+  }
 })
 
 test('of replicas with --state sync, one downloads from the node, and another takes over when it is lost or stalls', async () => {
