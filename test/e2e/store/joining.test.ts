@@ -26,6 +26,11 @@ import type { FollowDeps, FollowOptions } from '#replica/sync/follow/follow-feed
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
+import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
+import { storeBlocks } from '#cluster/snapshot/restore/rebase.ts'
+import { memoryRepository } from '#test/e2e/snapshot/memory-objects.ts'
+import { initialiseOnSnapshot } from '#store/chunks/fill-store.ts'
+import { u32 } from '#store/codec/bytes.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
@@ -268,4 +273,40 @@ test('a replica that cannot read snapshots starts without them, or names them wh
   await startAll('a join point', world.atHead)
   await startAll('a peer that is not ready', noPeer(1))
   await startAll('nothing')
+})
+
+test('a replica that returns after a trim closes its gap from a snapshot, wherever in a chunk the gap ends', async () => {
+  const [CHUNK_BLOCKS, LAST] = [4, 12]
+  using world = await cluster(9)
+  const stores = Array.from({ length: LAST - 1 }, memoryKeyValue)
+  for (const kv of stores) {
+    await world.grow(1)
+    await (await world.replica({}, {}, kv)).kill()
+  }
+  await world.grow(1)
+  const { repository } = memoryRepository()
+  async function* chunkFrom(first: number) {
+    yield Array.from({ length: CHUNK_BLOCKS }, (_, i) => {
+      const frame = withView(world.peer.store, (view) => view.blockFrame(first + i)) ?? assert.fail()
+      return { key: u32(first + i), value: encodeBlockFrame(frame, stored) }
+    })
+  }
+  const runs = await Promise.all([1, 5, 9].map((first) => repository.writeRun(chunkFrom(first), 'none')))
+  const { signal } = new AbortController()
+  for (const kv of stores) {
+    initialiseOnSnapshot(kv, { id: 'a'.repeat(64), compress: stored }, await world.atHead(0, signal))
+    const store = openStore(kv, { compress: stored })
+    assert.notEqual(
+      withView(store, (view) => view.retainedTo()),
+      undefined,
+    )
+    const commit: Parameters<typeof storeBlocks>[1]['commit'] = (change) => store.commit(change) > 0
+    const clock = { nowMs: () => 0, sleep: async () => {} }
+    await storeBlocks({ blocks: runs.flat() }, { store, commit, repository, compress: stored, clock }, signal)
+    assert.equal(
+      withView(store, (view) => view.chainFrom),
+      1,
+    )
+    assertFollows(store, world.blocks)
+  }
 })

@@ -218,7 +218,8 @@ function prependSome(
       const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
       if (frame.block.header.hash !== hash)
         throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
-      writer.prepend(frame)
+      // Retained blocks may rejoin the chain, and the next block to store is then below them.
+      if (writer.prepend(frame) < number) return
       hash = frame.block.header.parentHash
     } while (frames.has(--number) && number >= from && clock.nowMs() < untilMs)
   })
