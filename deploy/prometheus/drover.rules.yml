@@ -370,7 +370,7 @@ groups:
           drover_replica_condition{code="state-sync/stalled"} == 1
           or drover_replica_condition{code="trie/stalled"} == 1
           or drover_replica_condition{code="backfill/stalled"} == 1
-          or drover_replica_condition{code="snapshot/unreadable"} == 1
+          or drover_replica_condition{code="snapshot/unreadable"} == 1 or drover_master_condition{code="snapshot/unreadable"} == 1
           or drover_replica_condition{code="replica/no-join-point"} == 1
           or drover_master_condition{code="master/local-store"} == 1
         for: 300s

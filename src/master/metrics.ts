@@ -26,6 +26,7 @@ export const MASTER_CONDITIONS = [
   'feed/masters-differ',
   'feed/damaged',
   'feed/unreachable',
+  'snapshot/unreadable',
   'feed/truncated',
   'feed/silent',
   'maintenance/overdue',

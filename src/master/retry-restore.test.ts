@@ -9,7 +9,7 @@ import { retryRestore } from './retry-restore.ts'
 
 const full = new Fault('store/disk-low', 'no room')
 
-test('retryRestore waits for disk space with the condition, and for nothing else', async () => {
+test('retryRestore waits for disk space and for readable snapshots with a condition, and for nothing else', async () => {
   const conditions = createMasterConditions({
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
@@ -18,6 +18,8 @@ test('retryRestore waits for disk space with the condition, and for nothing else
   const faults = [
     full,
     new Fault('snapshot/storage', '', {}, { cause: full }),
+    new Fault('snapshot/storage', ''),
+    new Fault('snapshot/damaged', ''),
     new Fault('snapshot/none', ''),
   ]
   const restoring = retryRestore(() => Promise.reject(faults.shift()), deps, new AbortController().signal)
@@ -25,6 +27,8 @@ test('retryRestore waits for disk space with the condition, and for nothing else
   await deps.clock.advance(500)
   assert.deepEqual(deps.conditions.all(), ['store/disk-low'])
   await deps.clock.advance(30_000)
+  assert.deepEqual(deps.conditions.all(), ['snapshot/unreadable'])
+  await deps.clock.advance(10_000)
   await ended
   assert.deepEqual(deps.conditions.all(), [])
 })

@@ -20,20 +20,23 @@ import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { syncsFromNode } from './options.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
+const CONDITIONS = ['state-sync/stalled', 'state-sync/no-source', 'snapshot/unreadable'] as const
 const POLL_INTERVAL_MS = 250
 /** Gossip offers a source at most this often. */
 const SOURCE_INTERVAL_MS = 1_000
 
 export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem'> {
   readonly sharedStatus: SharedStatus
-  readonly condition: LabelledGauge<{ code: ['state-sync/stalled', 'state-sync/no-source'] }>
+  readonly condition: LabelledGauge<{ code: typeof CONDITIONS }>
   /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
   readonly openStore: () => Store
   /**
    * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers
    * for requests from other members.
    */
-  readonly startChunkFetcher?: (onStalled: (reason: string | undefined) => void) => StateHandlers
+  readonly startChunkFetcher?: (
+    onStalled: (reason: string | undefined, outage?: string) => void,
+  ) => StateHandlers
   /** The handlers that serve old blocks. */
   readonly blockHandlers?: StateHandlers
 }
@@ -46,7 +49,7 @@ export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store
  */
 export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scope: Scope): Exchange {
   const { sharedStatus, clock, log } = deps
-  const conditions = createConditions(['state-sync/stalled', 'state-sync/no-source'], {
+  const conditions = createConditions(CONDITIONS, {
     log,
     gauge: deps.condition,
     changed: sharedStatus.setStateSyncConditions,
@@ -59,6 +62,10 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
   const onProblem: StateSyncerDeps['onProblem'] = (problem) => {
     stallReporter('syncer')(problem?.kind === 'stalled' ? problem.reason : undefined)
     conditions.set('state-sync/no-source', problem?.kind === 'no-source', { reason: problem?.reason })
+  }
+  const onChunksStalled = (reason: string | undefined, outage?: string): void => {
+    stallReporter('chunks')(reason)
+    conditions.set('snapshot/unreadable', outage !== undefined, { reason: outage })
   }
   let opened: Store | undefined
   scope.spawn('state sync', async (signal) => {
@@ -92,7 +99,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
   const serve = createStateServer({ view }, deps.copy, {
     hasNoSource: () => conditions.has('state-sync/no-source'),
     rejoinProgress: sharedStatus.rejoinProgress,
-    extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(stallReporter('chunks')) },
+    extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(onChunksStalled) },
   })
   return async (request) => {
     if (scope.signal.aborted) throw notReady('replica is shutting down')

@@ -13,7 +13,7 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
 import { anySignal } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -81,6 +81,11 @@ export async function runStateSyncer(
     while (isIdle()) {
       progress.showChunks(deps.fetched?.())
       failover.succeeded()
+      try {
+        if (deps.fetched?.() !== undefined) updateJoinPoint()
+      } catch (error) {
+        if (faultCode(error) !== 'store/disk-low') throw error // the applier reports that
+      }
       await waitForTick(clock, COMPLETE_POLL_INTERVAL_MS, signal)
     }
     const version = deps.version?.()

@@ -130,10 +130,14 @@ test('joinAsReplica discovers snapshots unless an option selects the source of t
   }
   const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
   assert.deepEqual([await snapshotServersWith({}), await snapshotServersWith(withGenesis)], [[], undefined])
-  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'gossip'], stateMode: 'from-node' }])
+  for (const open of [
+    {},
+    withGenesis,
+    { snapshots: ['s3://b'] },
+    { snapshots: ['s3://b', 'gossip'], stateMode: 'from-node' },
+  ])
     assert.deepEqual(await snapshotServersWith(open, 9), ['b:8556'])
   for (const decided of [
-    { snapshots: ['s3://b'] },
     { stateFrom: ['x:2'] },
     { horizon: { kind: 'all' } },
     { serve: 'index' },

@@ -106,7 +106,7 @@ export function createMasterMember(
     ): () => DiscoveredPeers {
       const { stateFrom, snapshots, masters } = store
       const findsState = stateFrom.length === 0 && syncsFromReplicas(store)
-      const findsSnapshots = findsState && !syncsFromNode(store) && snapshots.length === 0
+      const findsSnapshots = snapshots.length > 0 || (findsState && !syncsFromNode(store))
       let slot: readonly string[] = []
       if (findsState && !syncsFromNode(store))
         storeScope.spawn('hold a state server slot', async (signal) => {

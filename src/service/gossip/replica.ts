@@ -187,8 +187,8 @@ export async function joinAsReplica(
 }
 
 /**
- * Decides whether to discover snapshots through gossip. Unless `--snapshots gossip` requests it, a replica
- * does not if an option selects the source of its state, or if it would not use a whole snapshot.
+ * Decides whether to discover snapshots through gossip, which is also the fallback for `--snapshots`. Without that
+ * option, a replica does not if another one selects the source of its state, or if it would not use a whole snapshot.
  */
 async function shouldDiscoverSnapshots(
   configured: ConfiguredOptions,
@@ -196,7 +196,8 @@ async function shouldDiscoverSnapshots(
   runtime: Runtime,
 ): Promise<boolean> {
   const { snapshots, stateFrom, stateMode, horizon } = configured
-  const isRequested = snapshots.includes(GOSSIP_LOCATION)
+  const isRequested =
+    snapshots.includes(GOSSIP_LOCATION) || (snapshots.length > 0 && configured.genesisPath === undefined)
   const isUnspecified = snapshots.length + stateFrom.length === 0 && stateMode === 'from-replicas'
   if (!isRequested && (!isUnspecified || horizon.kind === 'all' || configured.serve === 'index')) return false
   await waitForMembers({ member, untilMs }, runtime)

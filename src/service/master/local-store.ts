@@ -44,7 +44,7 @@ const HEADROOM = 0.25
 /** How often the store's threads are told about other members and about free memory. */
 const REFRESH_INTERVAL_MS = 1_000
 /** The conditions of a replica that keep its state from being copied or proven. */
-const OBSTACLES = /^(state-sync|trie|store)\//
+const OBSTACLES = /^(state-sync|snapshot|trie|store)\//
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
 

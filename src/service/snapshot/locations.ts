@@ -21,6 +21,7 @@ import { createRandom } from '#base/io/node/random/random.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { type BaseOptions, GOSSIP_LOCATION, type RepositoryOptions } from '#cluster/snapshot/options.ts'
+import { failingFast } from '#cluster/snapshot/repository/fail-fast.ts'
 import { peerObjects } from '#cluster/snapshot/repository/peer.ts'
 import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { type Retry, withChunkRetries } from '#cluster/snapshot/repository/retry.ts'
@@ -44,6 +45,8 @@ export type LocationSettings = RepositoryOptions &
   TlsSettings & {
     /** Lets a long job outlast an outage of S3, if it has no other location to fall back on. */
     readonly retry?: Retry
+    /** Set for a member of the cluster, which turns to other sources instead of waiting for S3. */
+    readonly failsFast?: boolean
   }
 type Owner = { readonly dataPath: string }
 
@@ -71,7 +74,8 @@ export async function openLocation(
   if (kind === 'peer') return openPeer(location, settings, signal)
   const { retry, snapshots, s3Endpoint } = settings
   const bucket = (await import('#cluster/snapshot/storage/s3.ts')).openS3(location, s3Endpoint, signal)
-  return retry && snapshots.length === 1 ? withChunkRetries(bucket, retry) : bucket
+  if (retry && snapshots.length === 1) return withChunkRetries(bucket, retry)
+  return settings.failsFast ? failingFast(bucket, createClock()) : bucket
 }
 
 /** Opens a `peer:ADDRESS` location, which reads objects from another replica over its link. */

@@ -4,6 +4,7 @@ import { Fault } from '#base/lib/fault.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
 import { createDisk } from '#base/io/node/disk/disk.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
+import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
@@ -26,7 +27,8 @@ import { openRepository, type LocationSettings } from './locations.ts'
 type Settings = MasterOptions & LocationSettings
 
 /**
- * Restores a master's feed checkpoint from a snapshot, if it needs one to join the feed.
+ * Restores a master's feed checkpoint from a snapshot, if it needs one to join the feed. If none can be read, it
+ * reads an untrimmed feed from its start instead.
  *
  * @throws Fault snapshot/*
  */
@@ -39,14 +41,19 @@ export async function restoreMaster(
   const feed = await openFeed()
   feedScope.defer(() => feed.close())
   const disk = createDisk(options.dataPath, floorOf('metadata'))
-  const repository = await openRepository(options, scope.signal)
+  const repository = await openRepository({ ...options, failsFast: true }, scope.signal)
   const newest = await readCheckpoint(disk)
   const isOwn = newest?.identity === (await feed.identity())
   const saved = newest && isOwn ? await commonCheckpoint(newest, { folder: disk, feed }) : newest
   const restore = async ({ checkpoint }: Manifest): Promise<void> =>
     disk.replace(CHECKPOINT_FILE, await repository.get(checkpoint as Blob))
   const cursor = saved && { feed: saved.identity, position: saved.position + 1 }
-  await restoreIfNeeded({ cursor, restore, needs: 'checkpoint' }, { feed, repository, log })
+  try {
+    await restoreIfNeeded({ cursor, restore, needs: 'checkpoint' }, { feed, repository, log })
+  } catch (error) {
+    if (!isSnapshotUnreadable(error) || (await feed.bounds()).first > 0) throw error
+    log.warn('starting without a snapshot', { reason: error.message })
+  }
 }
 
 /**

@@ -1,6 +1,6 @@
 /**
  * Opens the snapshot locations of a replica. Unlike a command, a replica waits for a download slot at busy
- * peers, and can discover peers through gossip.
+ * peers, and falls back to the peers that gossip finds.
  */
 import { Fault } from '#base/lib/fault.ts'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'
@@ -34,9 +34,11 @@ export async function openReplicaRepository(
   { found, clock, log }: LocationDeps,
   signal: AbortSignal,
 ): Promise<Repository> {
-  const [random, own] = [createRandom(), { ...settings, callerName: `${processName()} ${settings.id}` }]
+  const random = createRandom()
+  const own = { ...settings, callerName: `${processName()} ${settings.id}`, failsFast: true }
+  const fallback = found?.().snapshots === undefined ? [] : [GOSSIP_LOCATION]
   const configured = await Promise.all(
-    (defaultsToGossip(settings, found) ? [GOSSIP_LOCATION] : settings.snapshots).map(async (location) =>
+    [...new Set([...settings.snapshots, ...fallback])].map(async (location) =>
       location === GOSSIP_LOCATION ? undefined : openLocation(location, own, signal),
     ),
   )
@@ -44,7 +46,7 @@ export async function openReplicaRepository(
   let members = new Map<string, ObjectStore>()
   const currentMembers = (): ObjectStore[] => {
     members = new Map(found?.().snapshots?.map((link) => [link, members.get(link) ?? open(link)]))
-    return members.size > 0 ? [...members.values()] : [NO_MEMBER]
+    return members.size > 0 || configured.length > 1 ? [...members.values()] : [NO_MEMBER]
   }
   let loggedMs = Number.NEGATIVE_INFINITY
   const pause = async (pauses: number): Promise<boolean> => {

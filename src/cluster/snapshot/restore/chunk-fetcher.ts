@@ -7,6 +7,7 @@ import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { isDiskShortage } from '#base/io/storage/disk-floor.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { removeUnusedChunks } from '#cluster/snapshot/repository/prune.ts'
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
@@ -34,8 +35,8 @@ export interface ChunkFetcherDeps {
    */
   readonly wanted: Set<string>
   readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
-  /** Called with the reason when chunks cannot be fetched, and with undefined when they can. */
-  readonly onStalled: (reason: string | undefined) => void
+  /** Called with the reason why chunks cannot be fetched, and with that of an outage of the storage, if there is one. */
+  readonly onStalled: (reason: string | undefined, outage?: string) => void
   readonly clock: Clock
   readonly log: Logger
 }
@@ -84,7 +85,10 @@ export async function runChunkFetcher(
       if (faults.length === 0) nextCheckMs = clock.nowMs() + backoff.nextMs()
     }
     signal.throwIfAborted()
-    deps.onStalled(faults.find(({ code }) => code !== 'snapshot/aborted')?.message)
+    const outage = faults.find((fault) => fault.code === 'snapshot/storage' && !isDiskShortage(fault))
+    const stall = faults.find(({ code }) => code !== 'snapshot/aborted')
+    // A store that lacks no chunk only has to wait for a newer snapshot.
+    deps.onStalled(outage && id === completeId ? undefined : stall?.message, outage?.message)
     await (faults.length === 0 ? waitForTick(clock, POLL_INTERVAL_MS, signal) : clock.sleep(RETRY_MS, signal))
   }
 }

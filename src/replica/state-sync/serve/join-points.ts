@@ -13,16 +13,16 @@ import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts
 import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { StoreView } from '#store/store-view.ts'
-import type { Store } from '#store/store.ts'
-import { notReady, withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { type Store, withView } from '#store/store.ts'
+import { notReady } from '#replica/state-sync/store-reads.ts'
 
 /** The pause after a join point doubles, so that it is short while a cluster is being set up and replicas join. */
 export const JOIN_POINT_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
 const OFFERED = utf8('join point')
 
 /**
- * Creates the function that updates the join point, to be called periodically once state sync is complete.
- * That function throws Fault state-sync/not-ready or store/*.
+ * Creates the function that updates the join point, to be called periodically once state sync is complete, or
+ * while the store is based on a snapshot. That function throws Fault store/*.
  */
 export function createJoinPointUpdater(
   interval: typeof JOIN_POINT_INTERVAL,
@@ -36,8 +36,9 @@ export function createJoinPointUpdater(
   const backoff = new Backoff(interval)
   let dueMs = clock.nowMs()
   return () =>
-    withSyncedState(store, (storeView, mark) => {
-      if (clock.nowMs() < dueMs) return
+    withView(store, (storeView) => {
+      if (clock.nowMs() < dueMs || storeView.catchingUpTo !== undefined) return
+      const mark = storeView.stateSyncMarker()
       const point = candidate
       if (point === undefined || !hasStayed(point.header, storeView)) {
         candidate = storeView.joinPoint()
@@ -46,7 +47,7 @@ export function createJoinPointUpdater(
       if (point.header.number > storeView.heads.finalized.number) return
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))
-        putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
+        if (mark !== undefined) putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
       }, 'reserve')
       candidate = undefined
       dueMs = clock.nowMs() + backoff.nextMs()

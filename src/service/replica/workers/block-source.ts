@@ -57,7 +57,10 @@ export async function startBlockExchange(
     scope.defer(() => backfillPort.close())
     const readers: BlockReader[] = [peers]
     if (stored.length > 0) {
-      const repository = await openRepository({ ...options, snapshots: stored }, scope.signal)
+      const repository = await openRepository(
+        { ...options, snapshots: stored, failsFast: true },
+        scope.signal,
+      )
       const chainId = (): string => String(deps.openStore().identity()?.chainId)
       readers.unshift(new SnapshotBlocks({ ...deps, repository, chainId }))
     }

@@ -1,0 +1,41 @@
+/** A circuit breaker for remote snapshot storage, for members that have other sources to fall back on. */
+import type { Clock } from '#base/io/clock.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { Fault } from '#base/lib/fault.ts'
+
+/** The time in which the storage must list its manifests. A request itself may take minutes to fail. */
+const PROBE_TIMEOUT_MS = 10_000
+/** How long the last sign of the storage's health, good or bad, is relied on. */
+const KNOWN_MS = 10_000
+
+/** Wraps an object store so that reads fail within seconds while it is down or silent, with Fault snapshot/storage. */
+export function failingFast(objects: ObjectStore, clock: Pick<Clock, 'nowMs' | 'after'>): ObjectStore {
+  const { address } = objects
+  let health: Promise<unknown> = Promise.resolve()
+  let knownUntilMs = Number.NEGATIVE_INFINITY
+  const probe = async (): Promise<void> => {
+    knownUntilMs = Number.POSITIVE_INFINITY
+    const { promise: timeout, reject } = Promise.withResolvers<never>()
+    const timer = clock.after(PROBE_TIMEOUT_MS, () =>
+      reject(new Fault('snapshot/storage', `cannot access ${address}: it does not respond`, { address })),
+    )
+    await Promise.race([objects.list('manifests'), timeout]).finally(() => {
+      timer.cancel()
+      knownUntilMs = clock.nowMs() + KNOWN_MS
+    })
+  }
+  const send = async <T>(request: () => Promise<T>): Promise<T> => {
+    if (clock.nowMs() >= knownUntilMs) health = probe()
+    await health
+    const result = await request()
+    // A download that fills the link could make a probe time out.
+    health = Promise.resolve()
+    knownUntilMs = clock.nowMs() + KNOWN_MS
+    return result
+  }
+  return {
+    ...objects,
+    list: (folder) => send(() => objects.list(folder)),
+    get: (name) => send(() => objects.get(name)),
+  }
+}
