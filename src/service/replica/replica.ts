@@ -129,7 +129,9 @@ export async function runReplica({
     const connect = (address: string) => connectToMasters(replica, runtime, () => [address])
     const missingState = startMissingStateFetcher(replica, runtime, { currentMasters: masters, status })
     // A replica with a trie checks all of its state, so it takes keys only with a node's proofs.
-    if (missingState !== undefined && !replica.trie) watchStatePeers(missingState.setPeers)
+    // A call waits for a peer only on a compute thread.
+    const usesPeers = !replica.trie && replica.computeThreads !== 0
+    if (missingState !== undefined && usesPeers) watchStatePeers(missingState.setPeers)
     const threads = await startReplicaThreads(
       {
         replica,

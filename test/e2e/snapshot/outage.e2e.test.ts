@@ -62,7 +62,7 @@ test('members join and return', { ...needs('geth', 's3'), timeout: scaled(600_00
           '--snapshots=s3://none',
           '--rpc-threads=1',
         ],
-        ...[`--base-datadir=${path('unused')}`, `--state-from=${r1.link}`, ...SMALL],
+        ...[`--base-datadir=${path('unused')}`, `--state-from=${r1.link}`, '--min-free-disk=0'],
       )
       part.after(() => replica.kill('SIGKILL'))
       await replica.start()
