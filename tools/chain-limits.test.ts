@@ -19,7 +19,7 @@ const ON_CHAIN_DATA = {
   'WebSocket response or `traceChain` notification': 'response-texts:BUFFERED_BYTES_MAX',
   'witness, block or receipts that a master reads': 'client-limits:RESPONSE_BYTES_MAX',
   'frame on the feed': 'transport:MESSAGE_BYTES_MAX segment:RECORD_BYTES_MAX',
-  'state that a replica fetches for a trace': 'fetchedResponseBytesMax stateFetchesMax',
+  'state that a replica fetches for a trace': 'fetchedResponseBytesMax stateFetchesMax peerFetchBytesMax',
   'logs of one block': 'logPageBytesMax filterChangesBytesMax',
   'state changes of one block': 'statePageKeysMax stateBacklogBytesMax',
   '`drover_getBlockDelta`': 'deltaKeysMax',
@@ -57,12 +57,13 @@ const OTHERS = {
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
     host:EMPTY filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX
     diff-states:CACHE_BYTES_MAX code-cache:BYTES_MAX subscriptions:CACHE_CHARACTERS_MAX
-    evm:CODE_CACHE_BYTES`,
+    evm:CODE_CACHE_BYTES onDemandWindowBytes onDemandStateBytesMax`,
   resources: `diskReserveBytes pruningReserveBytes mapBytesMax memoryReserveBytesMax snapshotHistoryBytesMax
     idle-release:GROWN_BYTES_MIN memory:AMPLE_BYTES disk-floor:LOW_FLOOR_BYTES
     writeback:HEADROOM_BYTES checkpointBytes unsyncedBytesMax`,
   steps: `segmented-log:GROUP_BYTES_MAX trace-output:CHECK_EVERY_BYTES large-responses:CHECK_EVERY_BYTES
-    dump-file:PIECE_BYTES_MAX prepare-range:RANGE_BYTES_MAX build:CLEAR_BYTES_MAX limits:SEGMENT_BYTES_MAX`,
+    dump-file:PIECE_BYTES_MAX prepare-range:RANGE_BYTES_MAX build:CLEAR_BYTES_MAX limits:SEGMENT_BYTES_MAX
+    take:LARGE_STATE_BYTES`,
   cluster: `membersMax controlPutsMax controlRequestBytesMax controlListMax controlListBytesMax
     controlMembersMax controlSizeBytesMax http-request:RESPONSE_LENGTH_MAX gateway:DOCUMENT_BYTES_MAX`,
 }
