@@ -1,8 +1,11 @@
 /** Allocates TCP ports for test processes. */
 import { createServer, type ListenOptions, type Server } from 'node:net'
 
-/** Below the ephemeral port range, so that the port of a killed process stays free until its restart. */
-const PORTS = { from: 10_000, to: 32_000 }
+/**
+ * Below the ephemeral port range, so that the port of a killed process stays free until its restart, and above 10080,
+ * the highest port to which `fetch` refuses to connect (Fetch Standard, "port blocking").
+ */
+const PORTS = { from: 10_081, to: 32_000 }
 
 /** Returns a port that no other test gets while this process runs, even if nothing listens on it yet. */
 export async function freePort(): Promise<number> {
