@@ -67,7 +67,7 @@ export async function runApplier(
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
   let pauseMs = RECONNECT_MS_MIN
-  let isStuck = false
+  let stuckSinceMs: number | undefined
   const waitFor = (obstacle: ReplicaCondition | undefined, reason?: string): void => {
     for (const code of OBSTACLES) conditions.set(code, code === obstacle, { reason })
   }
@@ -95,11 +95,11 @@ export async function runApplier(
       current = await deps.openLog()
       applier &&= await resumeApplier(applier, current, deps)
       if (applier === undefined) {
-        const parts = { feed: current, moved, settings, onRecords, isStuck }
+        const parts = { feed: current, moved, settings, onRecords, stuckSinceMs }
         const started = await startApplier(options, { ...deps, ...parts }, signal)
         applier = started.applier
         forks = started.forks
-        isStuck = false
+        stuckSinceMs = undefined
       }
       sharedStatus.setFeedEnd((await current.bounds()).next)
       waitFor(undefined)
@@ -114,7 +114,7 @@ export async function runApplier(
         deps.log.info('the store cannot continue on the feed: starting over', { code })
         applier?.close()
         applier = undefined
-        isStuck = true
+        stuckSinceMs ??= clock.nowMs()
       } else if (isDamaged) conditions.set('feed/damaged', true, { reason })
       else if (isSnapshotUnreadable(error)) waitFor('snapshot/unreadable', reason)
       else if (code === 'state-sync/no-source') waitFor('replica/no-join-point', reason)

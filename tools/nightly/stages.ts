@@ -36,7 +36,7 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
     ...Object.keys(NODES).map((node) => `--node ${node}`),
     '--from-genesis',
     '--attached',
-    '--attached --subject on-demand',
+    '--attached --subject on-demand --reorg-every 4 --kill-every 5',
   ]
   return [
     {

@@ -113,7 +113,7 @@ async function startOnDemandSubject(rig: AttachedRig): Promise<StartedSubject> {
       console.log(
         `${fromPeer} keys came from the peer, and ${fromNode} from the node in ${losses} losses of it`,
       )
-      return fromPeer > 0 && (losses === 0 || fromNode > 0)
+      return fromPeer > 0 && losses > 0 && fromNode > 0
     },
   }
 }

@@ -18,6 +18,8 @@ import { requireFeed } from './starting-point.ts'
 
 /** A store that is fewer records behind catches up, and so keeps the keys that it has fetched. */
 const RESUME_RECORDS_MAX = 256
+/** How long a store that cannot continue waits for a complete replica, before the process restarts to read the whole feed. */
+export const PEER_WAIT_MS = 300_000
 /** After these faults, the store starts over. The first is a reorg that removes its start block. */
 export const START_OVER_CODES: readonly string[] = [
   'replica/reorg-too-deep',
@@ -34,12 +36,12 @@ interface Deps extends FollowDeps, Pick<ApplierDeps, 'moved'> {
  * Moves the store to the head of a complete replica, unless it is near the feed's end. If none responds, the store
  * stays where it is, provided that it can continue from there.
  *
- * @param isStuck whether the store has failed with one of {@link START_OVER_CODES}
+ * @param stuckSinceMs when the store failed with one of {@link START_OVER_CODES}
  * @throws Fault state-sync/no-source, feed/foreign, store/*, and options/invalid for the store of a complete replica
  */
 export async function joinAtHead(
-  { isStuck }: { readonly isStuck: boolean },
-  { store, feed, fetchJoinPoint, sharedStatus, log, moved, markDamaged }: Deps,
+  { stuckSinceMs }: { readonly stuckSinceMs?: number | undefined },
+  { store, feed, fetchJoinPoint, sharedStatus, clock, log, moved, markDamaged }: Deps,
   signal: AbortSignal,
 ): Promise<void> {
   const [identity, { first, next }] = [store.identity(), await feed.bounds()]
@@ -50,12 +52,13 @@ export async function joinAtHead(
     )
   if (identity && identity.feed !== (await feed.identity())) return
   const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
-  const canContinue = !isStuck && position >= first
+  const canContinue = stuckSinceMs === undefined && position >= first
   if (identity && canContinue && next - position < RESUME_RECORDS_MAX) return
   const point = await fetchJoinPoint(Math.max(first, Math.min(position, next)), signal).catch((error) => {
     if (!(error instanceof Fault)) throw error
     if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
     if (first > 0 || error.detail['tried'] !== 0) throw error
+    if (clock.nowMs() < (stuckSinceMs ?? 0) + PEER_WAIT_MS) throw error
     const reason = 'the store cannot continue on the feed, and no complete replica is known'
     markDamaged?.(reason)
     throw new Fault('store/damaged', `${reason}: the next start rebuilds it`)

@@ -17,8 +17,8 @@ interface StartDeps extends FollowContext, Pick<ApplierDeps, 'moved'> {
   readonly feed: RecordLog
   readonly settings: AnnouncedSettings
   readonly onRecords: () => void
-  /** True if an on-demand replica must start over. */
-  readonly isStuck: boolean
+  /** Set while an on-demand replica must start over. */
+  readonly stuckSinceMs: number | undefined
 }
 
 /** Returns an applier that continues where the catch-up has ended, and the tracker of its fork schedule. */
