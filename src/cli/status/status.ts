@@ -257,6 +257,6 @@ export function renderMasters(masters: readonly MasterPosition[]): string {
 
 /** Formats how long a replica can be down before the feed deletes records that it needs. */
 function retentionText({ feedFirst, feedCoverSeconds }: ReplicaReport): string {
-  if (feedFirst === 0) return 'complete'
+  if (feedFirst === 0) return 'untrimmed'
   return feedCoverSeconds == null ? '–' : durationText(feedCoverSeconds)
 }

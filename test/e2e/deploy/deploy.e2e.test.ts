@@ -135,6 +135,8 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     await assert.rejects(render(), /set config\.feed\.kafka/)
     await assert.rejects(render('--set', 'config.feed.kafka={k:9092}'), /set config\.control\.etcd/)
     await render('--set', 'config.feed.kafka={k:9092},gateway.count=1')
+    const bounds = 'gateway.count=1,onDemand.autoscaling.enabled=true,onDemand.autoscaling.minReplicas=30'
+    await assert.rejects(render('--set', `config.feed.kafka={k:9092},${bounds}`), /above maxReplicas/)
   })
 
   await t.test('refuses an unknown key and a wrong type at every level', async () => {

@@ -1,6 +1,9 @@
 {{- range $role, $values := dict "replica" .Values.replica "on-demand" .Values.onDemand }}
 {{- with $values.autoscaling }}
 {{- if .enabled }}
+{{- if gt (int .minReplicas) (int .maxReplicas) }}
+  {{- fail (printf "the autoscaler of the %s pods has minReplicas above maxReplicas" $role) }}
+{{- end }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

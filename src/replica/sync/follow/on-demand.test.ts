@@ -23,7 +23,11 @@ function startOn(change: Partial<StoreView>, stuckForMs?: number): Promise<void>
     clock: { nowMs: () => stuckForMs },
     fetchJoinPoint: () => Promise.reject(new Fault('state-sync/no-source', 'none is known', { tried: 0 })),
   } as unknown as Parameters<typeof joinAtHead>[1]
-  return joinAtHead({ stuckSinceMs: stuckForMs === undefined ? undefined : 0 }, deps, new AbortController().signal)
+  return joinAtHead(
+    { stuckSinceMs: stuckForMs === undefined ? undefined : 0 },
+    deps,
+    new AbortController().signal,
+  )
 }
 
 const syncedTo = (next: Uint8Array) => ({ stateSyncMarker: () => ({ next }) as StateSyncMarker })
