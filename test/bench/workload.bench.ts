@@ -3,8 +3,8 @@
  * beside geth, and beside reth if DROVER_RETH names a binary.
  * docs/reference/benchmarks.md describes the method.
  *
- *   --only NAME,…  `heads`, `latency`, `mix`, or kinds of requests (workload/requests.ts)
- *   --beside DIR   also measures the replica of another installed checkout
+ *   --only NAME,…  `heads`, `latency`, `mix`, `idle` (with `mix`), or kinds of requests (workload/requests.ts)
+ *   --beside DIR   also measures the replica and gateway of another installed checkout
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
 import { join, resolve } from 'node:path'
@@ -18,9 +18,9 @@ import { measureHeads } from './workload/heads.ts'
 import { isExecuting, LOADS } from './workload/requests.ts'
 import { createRunDir } from './workload/run-dir.ts'
 import { incompatibleFormats } from './workload/other-checkout.ts'
-import { bundleCheckout, measureServing, PAIRS } from './workload/serving.ts'
+import { AFTER_IDLE, bundleCheckout, measureServing, PAIRS } from './workload/serving.ts'
 
-const PARTS = ['heads', ...LOADS, 'latency']
+const PARTS = ['heads', ...LOADS, 'idle', 'latency']
 const PLANS = {
   quick: { warmUpBlocks: 6, nodeCostBlocks: 1, delayBlocks: 3, recentBlocks: 16, scale: 0.5, seconds: 0.6 },
   full: { warmUpBlocks: 12, nodeCostBlocks: 4, delayBlocks: 10, recentBlocks: 32, scale: 2, seconds: 2 },
@@ -65,7 +65,14 @@ export const bench: Bench = {
     const latencySeconds = parts.includes('latency') ? plan.seconds : undefined
     const serving =
       loads.length > 0 || latencySeconds !== undefined
-        ? await measureServing(witness, bed, { ...plan, loads, latencySeconds, beside, runDir })
+        ? await measureServing(witness, bed, {
+            ...plan,
+            loads,
+            measuresIdle: parts.includes('idle'),
+            latencySeconds,
+            beside,
+            runDir,
+          })
         : []
 
     const ratioAt = (server: string, what: string) =>
@@ -75,7 +82,12 @@ export const bench: Bench = {
       rows: [...serving, ...(heads?.rows ?? [])],
       more: { leaves: bed.leaves, geth: gethVersionOf(GETH) ?? 'unknown' },
       headline: {
-        mix: rounded(ratioAt('replica', 'mix')),
+        mix: rounded(ratioAt(PAIRS.cached, 'mix')),
+        calls: rounded(ratioAt(PAIRS.cached, 'calls')),
+        trace_transaction: rounded(ratioAt(PAIRS.cached, 'eachTransaction')),
+        trace_block: rounded(ratioAt(PAIRS.cached, 'fiveIndexers')),
+        after_idle: rounded(ratioAt(PAIRS.cached, AFTER_IDLE.what)),
+        mix_replica: rounded(ratioAt('replica', 'mix')),
         mix_cached: rounded(ratioAt(PAIRS.cached, 'mix')),
         mix_reth: rounded(ratioAt('reth', 'mix')),
         receipt: rounded(ratioAt(PAIRS.cached, 'receipt')),

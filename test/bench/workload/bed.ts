@@ -34,8 +34,8 @@ import type { World } from './world.ts'
 const RECIPE_VERSION = 1
 
 const SIZES = {
-  quick: { holders: 50_000, fullBlocks: 64 },
-  full: { holders: 750_000, fullBlocks: 128 },
+  quick: { holders: 50_000, fullBlocks: 224 },
+  full: { holders: 750_000, fullBlocks: 288 },
 }
 
 export interface Bed extends World {

@@ -27,13 +27,15 @@ export interface CpuPlan {
   readonly connections: number
   /** Draws the request bodies of a round. */
   draw(): readonly string[]
-  afterWarmUp?(): Promise<void>
+  /** Runs before each measured round. */
+  beforeRound?(): Promise<void>
 }
 
 export interface CpuResult {
   /** Its ratio is to geth. */
   readonly row: BenchRow & { readonly ratio: number }
-  /** The peak memory of the receiving process in each round. */
+  /** For each round, the CPU time of a request, and the peak memory of the last process. */
+  readonly us: readonly number[]
   readonly peaksMb: readonly number[]
 }
 
@@ -52,7 +54,7 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
   const figures = servers.map(({ server }) => ({ server, us: [] as number[], peaksMb: [] as number[] }))
   let turnsTaken = 0
   for (let round = 0; round < plan.warmUpRounds + plan.rounds; round++) {
-    if (round === plan.warmUpRounds) await plan.afterWarmUp?.()
+    if (round >= plan.warmUpRounds) await plan.beforeRound?.()
     const bodies = plan.draw()
     const totals = servers.map(() => ({ cpuMs: 0, peakMb: 0 }))
     for (const some of Map.groupBy(bodies, (_, i) => i % plan.turnsPerRound).values()) {
@@ -78,6 +80,7 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
   }
   return figures.map(({ server, us, peaksMb }) => ({
     row: { what: plan.what, server, us: Math.round(median(us)), ...ratioOf(us, figures[0]?.us ?? []) },
+    us,
     peaksMb,
   }))
 }
@@ -85,7 +88,7 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
 /** Sends the requests to one server, and measures its processes until they are idle. */
 export async function runTurn(server: Server, bodies: readonly string[], connections: number): Promise<Turn> {
   const { pids } = server
-  using memory = watchMemory(pids[0])
+  using memory = watchMemory(pids.at(-1) as number)
   const cpuMs = startCpuMeter(pids)
   const responses = await sendAll(server, bodies, connections)
   // A collection that the requests began is part of their cost.

@@ -25,8 +25,9 @@ export interface Targets extends World {
   readonly pools: readonly Hex[]
   /** The numbers of the newest full blocks. */
   readonly blocks: readonly number[]
-  /** The hashes of their transactions. */
+  /** The hashes of their transactions, and of those of the last one. */
   readonly transactions: readonly Hex[]
+  readonly newest?: readonly Hex[]
 }
 
 type Request = readonly [method: string, ...params: unknown[]]
@@ -41,6 +42,8 @@ interface Kind<T = Targets> {
 
 const TRANSFER = toEventSelector('Transfer(address,address,uint256)')
 const SWAP = toEventSelector('Swap(address,address,int256,int256,uint160,uint128,int24)')
+
+const CALL_TRACER = { tracer: 'callTracer' }
 
 const CALLS = {
   balanceOf: { count: 800, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
@@ -89,13 +92,9 @@ const EXECUTING = {
   traceTransaction: {
     count: 10,
     share: 6,
-    draw: (prng, { transactions }) => [
-      'debug_traceTransaction',
-      prng.pick(transactions),
-      { tracer: 'callTracer' },
-    ],
+    draw: (prng, { transactions }) => ['debug_traceTransaction', prng.pick(transactions), CALL_TRACER],
   },
-  callTracer: { count: 2, share: 2, draw: ofBlock('debug_traceBlockByNumber', { tracer: 'callTracer' }) },
+  callTracer: { count: 2, share: 2, draw: ofBlock('debug_traceBlockByNumber', CALL_TRACER) },
   prestateTracer: {
     count: 1,
     share: 0,
@@ -149,9 +148,23 @@ const READING = {
 
 const KINDS = { ...EXECUTING, ...READING }
 
-/** A kind of request, or the mix of all. */
-export type Load = keyof typeof KINDS | 'mix'
-export const LOADS = ['mix', ...Object.keys(KINDS)] as readonly Load[]
+interface Source {
+  readonly prng: Prng
+  readonly targets: Targets
+}
+
+/** The mix, its `eth_call`s alone, and two ways in which indexers trace the newest block. */
+const COMPOSED = {
+  mix: (scale, from) => drawMix(Object.values<Kind>(KINDS), scale, from),
+  calls: (scale, from) => drawCalls(scale, from).map(call),
+  eachTransaction: (_, { targets }) =>
+    (targets.newest ?? []).map((hash) => ['debug_traceTransaction', hash, CALL_TRACER]),
+  fiveIndexers: (_, { targets }) =>
+    times(5, () => ['debug_traceBlockByNumber', quantity(targets.blocks.at(-1) as number), CALL_TRACER]),
+} satisfies Record<string, (scale: number, from: Source) => Request[]>
+
+export type Load = keyof typeof KINDS | keyof typeof COMPOSED
+export const LOADS = [...Object.keys(COMPOSED), ...Object.keys(KINDS)] as readonly Load[]
 
 export function isExecuting(load: Load): boolean {
   return load in EXECUTING
@@ -167,17 +180,10 @@ export function needsHistory(load: Load): boolean {
  *
  * @param scale the length of the round. The mix has a multiple of 1,000 requests.
  */
-export function drawRequests(
-  load: Load,
-  scale: number,
-  from: { readonly prng: Prng; readonly targets: Targets },
-): string[] {
-  const { prng, targets } = from
-  const requests =
-    load === 'mix'
-      ? drawMix(Object.values<Kind>(KINDS), scale, from)
-      : times(Math.ceil(KINDS[load].count * scale), () => KINDS[load].draw(prng, targets))
-  return requests.map(bodyOf)
+export function drawRequests(load: Load, scale: number, from: Source): string[] {
+  if (load in COMPOSED) return COMPOSED[load as keyof typeof COMPOSED](scale, from).map(bodyOf)
+  const { count, draw } = KINDS[load as keyof typeof KINDS]
+  return times(Math.ceil(count * scale), () => bodyOf(draw(from.prng, from.targets)))
 }
 
 /** Draws the `eth_call`s among `scale` thousand requests of the mix, in random order. */

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { cpSync, rmSync, symlinkSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
@@ -20,20 +21,27 @@ import { startReth } from './reth.ts'
 import { ratioOf } from './rounds.ts'
 
 /** The names of a replica with its gateway, without result caches and with the default ones. */
-export const PAIRS = { uncached: 'replica + gateway', cached: 'replica + gateway, cached' }
+export const PAIRS = { uncached: 'replica + gateway', cached: 'replica + gateway, cached', beside: 'beside' }
 export const MIX = { connections: 8, turnsPerRound: 4 }
 const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
+/** The trace of a block's transactions is requested one by one, and so are those of indexers that poll. */
+const ONE_BY_ONE = { connections: 1, turnsPerRound: 1 }
+const CALLERS: Partial<Record<Load, typeof MIX>> = {
+  mix: MIX,
+  calls: MIX,
+  eachTransaction: ONE_BY_ONE,
+  fiveIndexers: ONE_BY_ONE,
+}
+export const AFTER_IDLE = { what: 'mix after two idle minutes ÷ before', ms: 120_000, scale: 3 }
 /** V8 compiles for this long: 20,000 requests of the mix. */
 const PROCESS_WARM_UP_ROUNDS = 20
-/** The first new heads make V8 discard much of that code, so they must not be left to the measurement. */
-const ROUNDS_WITH_BLOCK = [1, 2]
-const WARM_UP_ROUNDS = 2
 const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
 export interface ServingPlan {
   readonly loads: readonly Load[]
   /** The length of a turn of the latency measurement, or undefined to skip it. */
   readonly latencySeconds: number | undefined
+  readonly measuresIdle: boolean
   readonly rounds: number
   /** The length of a round (`drawRequests`). */
   readonly scale: number
@@ -63,12 +71,18 @@ export async function measureServing(
     startServers(deployment, 'replica', { history }),
     startServers(deployment, 'behind', { history }),
     startServers(deployment, 'cached', { history, cache: true }),
-    beside === undefined ? undefined : startServers(deployment, 'beside', { history, project: beside }),
+    beside === undefined
+      ? undefined
+      : startServers(deployment, 'beside', { history, cache: true, project: beside }),
   ])
   await deployment.checkFeed(deployment.blocks)
   const geth: Server = { server: 'geth', url: deployment.node.http, pids: [deployment.node.pid as number] }
   const replicas = [replicaOf(own), ...(other === undefined ? [] : [replicaOf(other)])]
-  const drovers = [...replicas, pairOf(behind, PAIRS.uncached), pairOf(cached, PAIRS.cached)]
+  const defaults = [
+    pairOf(cached, PAIRS.cached),
+    ...(other === undefined ? [] : [pairOf(other, PAIRS.beside)]),
+  ]
+  const drovers = [replicaOf(own), pairOf(behind, PAIRS.uncached), ...defaults]
   if (RETH === undefined) log('leaving out reth, because DROVER_RETH is not set')
   await using reth =
     RETH === undefined
@@ -77,7 +91,7 @@ export async function measureServing(
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
   const forwardedCalls = () =>
     metricOf(deployment.masters[0] as Member, 'drover_master_forwarded_calls_total')
-  /** Ends a warm-up with a new head, because a gateway would otherwise reuse its responses. */
+  /** Each round has a new head, so that a cache pays for every block. */
   const nextBlock = async (): Promise<void> => {
     const block = await deployment.importNext()
     await Promise.all([deployment.announce(), reth?.follow(block)])
@@ -90,24 +104,39 @@ export async function measureServing(
   await warmUp(drovers, loads.includes('mix') ? ['mix'] : loads, { from, nextBlock })
 
   const rows: BenchRow[] = []
-  for (const load of loads) {
-    const { connections, turnsPerRound } = load === 'mix' ? MIX : SINGLE_KIND
-    const results = await measureCpu([geth, ...(reth ? [reth] : []), ...drovers], {
+  const measure = (servers: readonly Server[], load: Load, { scale = plan.scale, isCold = false } = {}) => {
+    const { connections, turnsPerRound } = CALLERS[load] ?? SINGLE_KIND
+    return measureCpu([geth, ...servers], {
       what: load,
-      rounds,
-      warmUpRounds: WARM_UP_ROUNDS,
-      afterWarmUp: nextBlock,
+      rounds: isCold ? 1 : rounds,
+      warmUpRounds: isCold ? 0 : 1,
+      beforeRound: nextBlock,
       connections,
-      turnsPerRound: turnsPerRound * Math.ceil(plan.scale),
-      draw: () => drawRequests(load, plan.scale, from),
+      turnsPerRound: turnsPerRound * Math.ceil(scale),
+      draw: () => drawRequests(load, scale, from),
     })
+  }
+  for (const load of loads) {
+    const results = await measure([...(reth ? [reth] : []), ...drovers], load)
     log(
       `${load}: ${results
         .slice(1)
         .map(({ row }) => `${row.server} ${row.ratio.toFixed(2)}`)
         .join('; ')}`,
     )
-    rows.push(...results.map(({ row }) => row), ...(load === 'mix' ? memoryRows(results) : []))
+    rows.push(...results.map(({ row }) => row), ...besideRows(load, results))
+    if (load !== 'mix' || !plan.measuresIdle) continue
+    // Both sides are ratios to geth, which cancels changes in the machine's speed.
+    const before = await measure(defaults, load, { scale: AFTER_IDLE.scale, isCold: true })
+    await sleep(AFTER_IDLE.ms)
+    const after = await measure(defaults, load, { scale: AFTER_IDLE.scale, isCold: true })
+    for (const [i, { row }] of after.entries())
+      if (i > 0)
+        rows.push({
+          what: AFTER_IDLE.what,
+          server: row['server'],
+          ratio: row.ratio / (before[i] as CpuResult).row.ratio,
+        })
   }
   if (plan.latencySeconds !== undefined) {
     log('latency beside heavy callers')
@@ -126,7 +155,7 @@ export async function warmUp(
   { from, nextBlock }: { readonly from: Parameters<typeof drawRequests>[2]; nextBlock(): Promise<void> },
 ): Promise<void> {
   for (let round = 0; round < PROCESS_WARM_UP_ROUNDS; round++) {
-    if (ROUNDS_WITH_BLOCK.includes(round)) await nextBlock()
+    await nextBlock()
     const bodies = loads.flatMap((load) => drawRequests(load, 1, from))
     await Promise.all(servers.map((server) => sendAll(server, bodies, MIX.connections)))
   }
@@ -177,20 +206,21 @@ export async function targetsOf(
 ): Promise<Targets> {
   const recent = blocks.slice(-count)
   const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
-  const transactions = (fetched as { transactions: Hex[] }[]).flatMap((block) => block.transactions)
-  return { ...bed, blocks: recent.map(({ number }) => number), transactions }
+  const hashes = (fetched as { transactions: Hex[] }[]).map((block) => block.transactions)
+  const numbers = recent.map(({ number }) => number)
+  return { ...bed, blocks: numbers, transactions: hashes.flat(), newest: hashes.at(-1) ?? [] }
 }
 
-function memoryRows(results: readonly CpuResult[]): BenchRow[] {
-  const [own = [], other] = ['replica', 'beside'].map(
-    (name) => results.find(({ row }) => row.server === name)?.peaksMb,
+/** Compares the pair with default settings with that of the other checkout, and adds the memory under the mix. */
+function besideRows(load: Load, results: readonly CpuResult[]): BenchRow[] {
+  const [own, other] = [PAIRS.cached, PAIRS.beside].map((name) =>
+    results.find(({ row }) => row.server === name),
   )
-  const what = 'peak memory under the mix'
-  const row = { what, server: 'replica', MB: median(own) }
-  return other === undefined
-    ? [row]
-    : [
-        { ...row, ...ratioOf(own, other) },
-        { what, server: 'beside', MB: median(other) },
-      ]
+  assert.ok(own)
+  const server = PAIRS.cached
+  const memory = { what: "replica's peak memory under the mix", server, MB: median(own.peaksMb) }
+  return [
+    ...(other ? [{ what: `${load} ÷ beside`, server, ...ratioOf(own.us, other.us) }] : []),
+    ...(load === 'mix' ? [{ ...memory, ...(other && ratioOf(own.peaksMb, other.peaksMb)) }] : []),
+  ]
 }

@@ -28,6 +28,7 @@ const TARGETS: Targets = {
   pools: many(8, (i) => addressOf(`pool ${i}`)),
   blocks: many(16, (i) => 500 + i),
   transactions: many(3_000, (i) => addressOf(`transaction ${i}`)),
+  newest: [],
 }
 
 test('calls are encoded as viem encodes them', () => {
@@ -65,7 +66,7 @@ test('calls are encoded as viem encodes them', () => {
 })
 
 test('drawRequests draws new arguments for each round, and the same ones for the same seed', () => {
-  for (const load of LOADS) {
+  for (const load of LOADS.filter((load) => !['eachTransaction', 'fiveIndexers'].includes(load))) {
     const from = () => ({ prng: createPrng(load), targets: TARGETS })
     const continued = from()
     const first = drawRequests(load, 1, continued)
