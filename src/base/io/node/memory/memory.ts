@@ -92,19 +92,25 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  *
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
+ *
+ * It also postpones the collection with which V8 shrinks an idle heap, from 8 s to half an hour. That discards
+ * optimized code, and the requests after a pause would cost a quarter more while it is compiled again.
  */
 export function reduceGcFrequency(memory: ProcessMemory): void {
-  // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
-  if (hasAmpleMemory(memory)) setFlagsFromString('--heap-growing-percent=200')
+  if (!hasAmpleMemory(memory)) return
+  // V8 reads these numbers after each collection, so they may change while V8 runs. Most flags may not.
+  setFlagsFromString('--heap-growing-percent=200')
+  setFlagsFromString('--gc-memory-reducer-start-delay-ms=1800000')
 }
 
 /**
  * Tunes V8 for a small heap, in a process with many connections. Their objects are long-lived, so V8 would
- * grow the young generation to 128 MB and let a large old generation triple before collecting. V8 reads both
+ * grow the young generation to 128 MB and let a large old generation triple before collecting. V8 reads these
  * flags on each use.
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
+  setFlagsFromString('--gc-memory-reducer-start-delay-ms=8000')
   limitHeapGrowth()
 }
 
