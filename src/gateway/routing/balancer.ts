@@ -107,10 +107,30 @@ export class Balancer {
   #choose(holders: readonly Holder[], needs: Requirements): Holder {
     if (holders.length === 1) return holders[0] as Holder
     this.#turn = (this.#turn + 1) & 0xfffffff
-    return this.hasOnDemand && !needs.suitsOnDemand
-      ? completeFirst(holders, needs, this.#turn)
-      : soonest(holders, needs.lane, this.#turn)
+    const chosen =
+      this.hasOnDemand && !needs.suitsOnDemand
+        ? completeFirst(holders, needs, this.#turn)
+        : soonest(holders, needs.lane, this.#turn)
+    return needs.usesTraceCache ? tracingFirst(holders, chosen, this.#turn) : chosen
   }
+}
+
+/**
+ * Picks the nearest complete replica with the lowest name, unless it is much busier than `other`. A gateway does not
+ * know the block of a transaction, but with this rule all gateways of a zone fill the same trace cache.
+ */
+function tracingFirst(holders: readonly Holder[], other: Holder, turn: number): Holder {
+  const complete = holders.filter(({ link }) => !fetchesState(link))
+  if (complete.length === 0) return other
+  const [near] = splitByZone(complete)
+  const [name] = near.map(({ link }) => link.member.name).sort()
+  const chosen = ofTwo(
+    near.filter(({ link }) => link.member.name === name),
+    'heavy',
+    turn,
+  )
+  const excess = loadOf(chosen, 'heavy') - loadOf(other, 'heavy')
+  return excess > routingLimits.tracingExcessLoadMax.value ? other : chosen
 }
 
 /** Picks a holder with the full state, unless it is saturated and another one may help. */

@@ -22,6 +22,12 @@ export const routingLimits = {
     what: "load of a complete replica's RPC thread beyond that of an on-demand replica's",
     over: 'the on-demand replica also receives reads that it serves less well',
   },
+  tracingExcessLoadMax: {
+    value: 8,
+    unit: 'requests',
+    what: "load of the replica that gets the traces of recent blocks beyond another one's",
+    over: 'the other replica also traces them',
+  },
   completeWaitMaxMs: {
     value: 3_000,
     unit: 'ms',

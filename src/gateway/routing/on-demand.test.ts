@@ -186,3 +186,29 @@ test('an unknown cursor is rejected at once after an on-demand replica was kille
   const { json, ms } = await stage.post(rpc('drover_getLogs', [{}, 'removed']))
   assert.deepEqual([json.error.message, ms < 100], ['unknown cursor', true])
 })
+
+test('traces of recent blocks go to one replica until it is much busier, and those of old blocks to all', async () => {
+  const burst = { left: 0, ...Promise.withResolvers<void>() }
+  const hold = (): Promise<void> => (--burst.left === 0 && burst.resolve(), burst.promise)
+  const replicas = ['r2', 'r1', 'r3'].map((name) => ({
+    name,
+    at: headAt(1_000),
+    respond: async () => (burst.left > 0 && (await hold()), { result: name }),
+  }))
+  await using stage = await openHarness({ replicas })
+  let id = 0
+  const send = async (method: string, first: string): Promise<string> =>
+    (await stage.post(rpc(method, [first, { timeout: `${++id}m` }]))).json.result
+  const servers = async (method: string, first: string): Promise<string[]> => {
+    const names = new Set<string>()
+    for (let i = 0; i < 6; i++) names.add(await send(method, first))
+    return [...names].toSorted()
+  }
+  assert.deepEqual(await servers('debug_traceBlockByNumber', 'latest'), ['r1'])
+  assert.deepEqual(await servers('debug_traceBlockByNumber', '0x3e0'), ['r1'])
+  assert.deepEqual(await servers('debug_traceTransaction', `0x${'0'.repeat(64)}`), ['r1'])
+  assert.deepEqual(await servers('debug_traceBlockByNumber', '0x300'), ['r1', 'r2', 'r3'])
+  burst.left = 30
+  const names = Array.from({ length: burst.left }, () => send('debug_traceBlockByNumber', 'latest'))
+  assert.deepEqual([...new Set(await Promise.all(names))].toSorted(), ['r1', 'r2', 'r3'])
+})

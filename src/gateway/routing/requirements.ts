@@ -5,6 +5,7 @@
 import { type NeededPart, unionOf } from '#ethereum/chain/part.ts'
 import { partReadBy } from '#ethereum/rpc/methods/need.ts'
 import { hasTrait, type MethodInfo, methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 
 export interface Requirements {
   readonly part: NeededPart
@@ -14,13 +15,19 @@ export interface Requirements {
   readonly suitsOnDemand?: boolean
   /** Set if such a replica gets it only while no complete one can, however busy those are. */
   readonly needsComplete?: boolean
+  /** Set if a replica's trace cache may serve it. All gateways then prefer the same replica. */
+  readonly usesTraceCache?: boolean
 }
 
 /** A replica does not pass these calls on if it lacks their blocks. It asks a node, and takes those blocks for final. */
 const ASKS_NODE = /^(trace_|drover_getLogs$)/
 
-/** The start of the input of a token's `balanceOf`, and how far into a body it is looked for. */
-const BALANCE_OF = { text: '"0x70a08231', bytesMax: 512 }
+const TRACES_MINED = /^(debug_trace(Transaction|BlockBy)|trace_(?!call))/
+
+/** How far into a body the gateway looks for a hint about its first call. */
+const HINT_BYTES_MAX = 512
+const BALANCE_OF = '"0x70a08231'
+const BLOCK_NUMBER = /(?:"params": ?\[|"fromBlock": ?)"(0x[\da-f]{1,13})"/i
 
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
 export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy', needsComplete: true }
@@ -29,8 +36,9 @@ export function requirementsOf(method: string): Requirements {
   const info = methodOf(method)
   const lane = info?.costClass === 'light' ? 'light' : 'heavy'
   const part = partReadBy(method)
-  if (ASKS_NODE.test(method)) return { part, lane, needsComplete: true }
-  return { part, lane, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
+  const usesTraceCache = TRACES_MINED.test(method)
+  if (ASKS_NODE.test(method)) return { part, lane, usesTraceCache, needsComplete: true }
+  return { part, lane, usesTraceCache, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
 }
 
 /**
@@ -45,7 +53,16 @@ function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean 
 
 /** Returns true if a body starts with a call of `balanceOf`, which reads a different key for each holder. */
 export function readsTokenBalance(body: Uint8Array): boolean {
-  return String.fromCharCode(...body.subarray(0, BALANCE_OF.bytesMax)).includes(BALANCE_OF.text)
+  return startOf(body).includes(BALANCE_OF)
+}
+
+/** Returns true if a body starts with a call for a block whose trace no replica caches, as a backfill sends. */
+export function tracesOldBlock(body: Uint8Array, headNumber: number): boolean {
+  return Number(BLOCK_NUMBER.exec(startOf(body))?.[1]) <= headNumber - rpcLimits.cachedTraceBlocksMax.value
+}
+
+function startOf(body: Uint8Array): string {
+  return String.fromCharCode(...body.subarray(0, HINT_BYTES_MAX))
 }
 
 /**
@@ -71,5 +88,6 @@ export function mergeRequirements(a: Requirements, b: Requirements): Requirement
     lane,
     suitsOnDemand: a.suitsOnDemand === true && b.suitsOnDemand === true,
     needsComplete: a.needsComplete === true || b.needsComplete === true,
+    usesTraceCache: a.usesTraceCache === true || b.usesTraceCache === true,
   }
 }

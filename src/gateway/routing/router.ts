@@ -20,7 +20,7 @@ import { feedOf } from './links.ts'
 import { highestKnown, isWithin } from './members.ts'
 import { isPoison, type Source, type View } from './plan.ts'
 import { type ReplicaDeps, type ReplicaResponse, ReplicaSources, type Silence } from './replica-sources.ts'
-import { BLOCK_READS, readsTokenBalance, type Requirements } from './requirements.ts'
+import { BLOCK_READS, readsTokenBalance, type Requirements, tracesOldBlock } from './requirements.ts'
 import {
   answerOf,
   type CallLimits,
@@ -100,10 +100,7 @@ export class Router {
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, options.minBlock, caller.burst)
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
-    const isBalance = balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
-    const holder = isDirect
-      ? balancer.pick(isBalance ? { ...needs, suitsOnDemand: false } : needs)
-      : undefined
+    const holder = isDirect ? balancer.pick(this.#refine(needs, body, head)) : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
@@ -117,6 +114,13 @@ export class Router {
           from: attempt.holder.link,
         }
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
+  }
+
+  /** Refines requirements by the parameters at the start of the body. */
+  #refine(needs: Requirements, body: Uint8Array, { head }: HeadContext): Requirements {
+    if (needs.usesTraceCache && tracesOldBlock(body, head.number)) return { ...needs, usesTraceCache: false }
+    const isBalance = this.#replicas.balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
+    return isBalance ? { ...needs, suitsOnDemand: false } : needs
   }
 
   /**

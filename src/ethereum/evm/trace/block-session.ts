@@ -3,7 +3,6 @@
  * calls run first, then each transaction in order, optionally with a watcher.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
-import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -27,8 +26,6 @@ export interface Replay {
   readonly view: StateView
   /** If set, `view` is instead the state before this transaction, and the replay starts there. */
   readonly startIndex?: number
-  /** The number of logs before `startIndex`. */
-  readonly logsBefore?: number
   readonly pace: Pace
 }
 
@@ -53,29 +50,21 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 }
 
 /**
- * Replays the transactions before `index` and returns the resulting state with their changes and the number of
- * their logs, or a failure if state is missing. An invalid transaction is skipped, and sets `hasInvalid`.
+ * Replays the transactions before `index` and returns the resulting state with the number of
+ * their logs, or a failure if state is missing. An invalid transaction is skipped.
  *
  * @param index `end` replays all, followed by the system calls that collect requests (EIP-7685)
  */
 export function stateBeforeTransaction(
   replay: Replay,
   index: number | 'end',
-):
-  | {
-      readonly view: StateView
-      readonly changes: StateChanges
-      readonly logs: number
-      readonly hasInvalid: boolean
-    }
-  | Failure {
+): { readonly view: StateView; readonly logs: number } | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
   let failure = begin(evm, { ...replay, view })
   let isComplete = false
   let logs = 0
-  let hasInvalid = false
   try {
     const next = inOrder(evm, replay)
     const count = index === 'end' ? replay.block.transactions.length : index
@@ -83,7 +72,6 @@ export function stateBeforeTransaction(
       pace()
       const outcome = next()
       if ('logs' in outcome) logs += outcome.logs.length
-      hasInvalid ||= outcome.kind === 'invalid'
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
     if (index === 'end' && failure === undefined && isActive(rules, 'prague')) {
@@ -96,9 +84,8 @@ export function stateBeforeTransaction(
     if (!isComplete) evm.abandon()
   }
   const state = new StagedState(view)
-  const changes = changesFrom(evm.finish(), view, rules)
-  state.apply(changes)
-  return { view: state, changes, logs, hasInvalid }
+  state.apply(changesFrom(evm.finish(), view, rules))
+  return { view: state, logs }
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */

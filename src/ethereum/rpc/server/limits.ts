@@ -74,6 +74,12 @@ export const rpcLimits = {
     what: 'return data and logs of one eth_simulateV1 or eth_callMany',
     over: 'rejected with -32003',
   },
+  cachedTraceBlocksMax: {
+    value: 128,
+    unit: 'blocks',
+    what: 'age of a block whose trace a replica caches, so that a backfill does not evict the new ones',
+    over: 'the block is traced for each request, and cached only for requests for its transactions',
+  },
   traceTimeoutMs: {
     value: 5_000, // as in geth
     unit: 'ms',

@@ -64,6 +64,8 @@ import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
+import type { RevisionOf } from '#replica/rpc/view/revision.ts'
+import { mayUseTraceCache, tracedBlocksOf } from '#replica/rpc/methods/traced-blocks.ts'
 import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
 
 /** A batch yields to the event loop after this time slice. */
@@ -149,6 +151,7 @@ export interface ExecutionDeps extends BatchDeps {
   readonly methods: Methods
   readonly metrics: CallMetrics
   readonly cacheAt: (storeView: StoreView) => ResultCache
+  readonly revisionOf: RevisionOf
   readonly currentSettings: CurrentSettings
   readonly options: RpcContext['options']
   readonly sliced: SlicedCalls
@@ -390,9 +393,9 @@ export class BatchExecution implements RpcContext {
   }
 
   #run(call: Call, place: Place, given: Trials): SlicedOutcome | SlicedCall {
-    const { sliced, methods, log, offload, metrics } = this.#deps
+    const { sliced, methods, log, offload, metrics, revisionOf } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
-    if (place === 'compute') return OFFLOAD
+    if (place === 'compute' && !mayUseTraceCache(call, this)) return OFFLOAD
     if (this.#length > this.settings.batchResponseBytesMax) return failure(call, TOO_LARGE)
     if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
     const isExhausted = given.discarded > 0 && !this.storeView.pageCache.isWorthRepeating(given)
@@ -401,6 +404,11 @@ export class BatchExecution implements RpcContext {
     if (isExhausted && offload !== undefined && !this.storeView.isSideChain) return OFFLOAD
     const trials = isExhausted ? undefined : given
     if (place === 'slices') return sliced.start(call, this, { request: this.#request, trials })
+    if (place === 'compute')
+      return runTrial(trials, this, () => {
+        const traces = tracedBlocksOf(call, this, revisionOf(this.storeView))
+        return traces ? Object.assign(new OffloadRequired(), { traces }) : OFFLOAD
+      })
     this.#checkedMs = this.#nowMs
     this.#longestStepMs = 0
     return runTrial(trials, this, () => runCall(call, this, methods, log))
@@ -452,7 +460,8 @@ export class BatchExecution implements RpcContext {
   ): BatchOutcome | undefined {
     const { metrics, pausedScans } = this.#deps
     if (outcome instanceof HeadUnavailable) return NOT_HELD
-    if (outcome instanceof OffloadRequired) return this.#markForOffload(at, call)
+    if (outcome instanceof OffloadRequired)
+      return this.#markForOffload(at, { ...call, traces: outcome.traces })
     if (outcome instanceof BlockNotYetServed) {
       if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
       return this.#set(at, retryLater(call, notYetServed(outcome.number)).item)
@@ -551,7 +560,8 @@ export class BatchExecution implements RpcContext {
     const { offload, clock, metrics, sliced, sharedStatus, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
-    if (clock.nowMs() >= untilMs) return undefined // the call keeps its timeout error
+    const startMs = clock.nowMs()
+    if (startMs >= untilMs) return undefined // the call keeps its timeout error
     if (this.#length > this.settings.batchResponseBytesMax)
       return this.#set(at, failure(call, TOO_LARGE).item)
     // Batches are interleaved on the compute workers, so their results accumulate concurrently.
@@ -575,6 +585,7 @@ export class BatchExecution implements RpcContext {
       metrics.count(call.method, 0, rejected.errorCode)
       return this.#set(at, rejected.item)
     }
+    if (outcome.isCached) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, undefined)
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, callerKey), outcome.slices)
     const { item } = outcome
     const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge

@@ -45,6 +45,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     views,
     offload: deps.offload && inTurns(deps.offload, deps.clock),
     methods,
+    revisionOf,
     sliced: new SlicedCalls({ ...deps, views, methods, revisionOf }),
     pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),

@@ -9,14 +9,17 @@ import { utf8 } from '#base/lib/bytes.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
+import type { BlockTracing, Spans, TracedBlocks } from '#replica/rpc/view/trace-cache.ts'
 import type { Spool } from '#base/io/storage/spools.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. `resumed` continues a paused scan. */
 export type HeavyCall = Call & {
-  readonly paging?: Paging
+  readonly paging?: Paging | undefined
   readonly resumed?: object
   /** The state fetches of its earlier turns. */
   readonly fetches?: number | undefined
+  /** The cached traces that may serve it. */
+  readonly traces?: TracedBlocks | undefined
 }
 
 /** The outcome of an offloaded call. */
@@ -35,6 +38,8 @@ export type OffloadOutcome =
       readonly slices?: number
       /** See `FetchAccount`. */
       readonly fetches?: number
+      /** Set if the item comes from the trace cache, so that no worker has counted the call. */
+      readonly isCached?: true
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
@@ -105,12 +110,18 @@ export interface ComputeJob {
   readonly timeoutMs?: number | undefined
   /** Present if missing state can be fetched for the call. */
   readonly supplied?: SuppliedState | undefined
+  /** Present if the output is for the trace cache. An `isInternal` call runs before the caller's own. */
+  readonly fill?: Pick<BlockTracing, 'of'> & { readonly isInternal: boolean }
+  /** See `RpcContext`. */
+  readonly cachedTraces?: ReadonlyMap<number, Uint8Array>
 }
 export interface ComputeJobResult {
   readonly job: number
   readonly outcome: Extract<OffloadOutcome, { kind: 'responded' | 'tooLow' | 'notHeld' }>
   /** Missing state to fetch before a rerun. The outcome is used only if that fails. */
   readonly need?: StateNeed
+  /** Present if the output is for the trace cache. */
+  readonly spans?: Spans | undefined
 }
 
 /**

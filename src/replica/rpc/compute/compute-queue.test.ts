@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
+import { resultParts } from '#ethereum/rpc/server/errors.ts'
 import { silent } from '#base/io/logger.ts'
 import type { Mailbox } from '#base/io/mailbox.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -14,6 +16,8 @@ import {
   type ComputeJobResult,
   type ComputeJob,
   createCancelFlag,
+  type HeavyCall,
+  type OffloadOutcome,
 } from './compute-messages.ts'
 import {
   createComputeQueue,
@@ -50,7 +54,7 @@ function world(extraMax = 0) {
   const requested: PromiseWithResolvers<void>[] = []
   const run = () => requested[requested.push(Promise.withResolvers()) - 1]?.promise as Promise<void>
   const queue = createComputeQueue(
-    { callTimeMaxMs: CALL_TIME_MS },
+    { callTimeMaxMs: CALL_TIME_MS, cacheBytes: 1e6, responseBytesMax: 1e6 },
     { clock, log: silent, meter, extraWorkers: { max: extraMax, run } },
   )
   const rpcThread = () => {
@@ -68,6 +72,13 @@ function world(extraMax = 0) {
       killed: 0,
       ids: () => orders.map((order) => order.call.idText),
       remove: () => {},
+      /** Finishes the most recent job with the trace of a block that has the transactions 1 and 2. */
+      finishBlock(padding = '') {
+        const { job } = orders.at(-1) as ComputeJob
+        const item = { kind: 'encoded', parts: resultParts('0', utf8(`[1,2${padding}]`)) } as const
+        theirs.post({ job, outcome: { kind: 'responded', item }, spans: [1, 2, 3, 4] })
+      },
+      methods: () => orders.map((order) => order.call.method),
       /** Finishes the most recent job. */
       finish(json = 'done') {
         const { job } = orders.at(-1) as ComputeJob
@@ -325,4 +336,85 @@ test('a trace past the EVM timeout is stopped for another caller only if no furt
   requested[0]?.reject(new Error('out of memory'))
   await clock.advance(10 * GROW_AFTER_MS)
   assert.deepEqual([one.cancelled.is(job), requested.length], [true, 1])
+})
+
+/** A trace of block 1, or of its transaction at `index`. */
+function trace(index?: number, key = 'a'): HeavyCall {
+  const use = index === undefined ? 'block' : 'transaction'
+  const tracing = { method: 'block', options: [] }
+  return { ...call(0, use), traces: { blocks: [{ number: 1, key }], tracing, use, index } }
+}
+
+async function resultsOf(outcomes: readonly Promise<OffloadOutcome>[]): Promise<string[]> {
+  return (await Promise.all(outcomes)).map((outcome) => {
+    if (outcome.kind !== 'responded') return outcome.kind
+    const { item } = outcome
+    return item.kind === 'encoded'
+      ? fromUtf8(joinParts(item.parts.slice(1, 2)))
+      : (item as { json: string }).json
+  })
+}
+
+test('concurrent traces of a block and its transactions share one run, on any number of threads', async () => {
+  const { rpcThread, worker } = world()
+  const [first, second] = [worker(), worker()]
+  const outcomes = [undefined, undefined, 0, 1].map((index) =>
+    rpcThread().offload(trace(index), HEAD, neverAborted),
+  )
+  second.finishBlock()
+  outcomes.push(rpcThread().offload(trace(1), HEAD, neverAborted))
+  assert.deepEqual(await resultsOf(outcomes), ['[1,2]', '[1,2]', '1', '2', '2'])
+  assert.deepEqual([first.methods(), second.methods()], [[], ['block']])
+})
+
+test('the first trace of a transaction runs alone, and the second traces its block', async () => {
+  const { rpcThread, worker } = world()
+  const [{ offload }, one] = [rpcThread(), worker()]
+  const outcomes = [0, 1, 0].map((index) => offload(trace(index), HEAD, neverAborted))
+  one.finish('alone')
+  one.finishBlock()
+  assert.deepEqual(await resultsOf(outcomes), ['alone', '2', '1'])
+  assert.deepEqual(one.methods(), ['transaction', 'block'])
+})
+
+const FAILED_FILLS: Record<string, (one: ReturnType<ReturnType<typeof world>['worker']>) => void> = {
+  fails: (one) => one.finish('an error'),
+  'is too large': (one) => one.finishBlock(' '.repeat(1e6)),
+}
+for (const [what, end] of Object.entries(FAILED_FILLS))
+  test(`if the trace of their block ${what}, transactions are traced one by one`, async () => {
+    const { rpcThread, worker } = world()
+    const [{ offload }, one] = [rpcThread(), worker()]
+    const outcomes = [0, 1, 0].map((index) => offload(trace(index), HEAD, neverAborted))
+    one.finish('own')
+    end(one)
+    one.finish('own')
+    one.finish('own')
+    assert.deepEqual(await resultsOf(outcomes), ['own', 'own', 'own'])
+    assert.deepEqual(one.methods(), ['transaction', 'block', 'transaction', 'transaction'])
+  })
+
+test("a trace does not wait for another caller's that is still queued, cancelled or slow", async () => {
+  const { clock, rpcThread, worker } = world()
+  const [{ offload }, one] = [rpcThread(), worker()]
+  const as = (callerKey: number, { signal } = neverAborted) => ({ signal, callerKey, timeoutMs: 4_000 })
+  for (const key of ['x', 'y', 'z', 'a']) void offload(trace(undefined, key), HEAD, as(1))
+  const cancelled = new AbortController()
+  void offload(trace(), HEAD, as(2, cancelled))
+  one.finishBlock()
+  one.finishBlock()
+  assert.equal(one.orders.at(-1)?.callerKey, 2)
+
+  const other = worker()
+  other.finishBlock()
+  cancelled.abort()
+  one.finish('aborted')
+  assert.deepEqual([one.orders.at(-1)?.callerKey, one.orders.at(-1)?.fill?.isInternal], [1, false])
+
+  const follower = offload(trace(), HEAD, as(3))
+  await clock.advance(1_999)
+  assert.equal(other.orders.length, 1)
+  await clock.advance(1)
+  other.finish('own')
+  assert.deepEqual(await resultsOf([follower]), ['own'])
 })

@@ -10,6 +10,9 @@
  * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
  * the request's deadline, but is stopped as soon as another caller or method needs its worker.
  *
+ * A trace that the trace cache has needs no worker, and one whose block is being traced waits for that run. It does
+ * not wait for a call that is only queued, because that may be behind another caller's backlog.
+ *
  * The pool has one permanent worker. Extra ones are started while all are busy, and stop when they are not needed.
  */
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -39,6 +42,12 @@ import type {
   StateSupplier,
 } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import {
+  type Fill,
+  TraceCache,
+  type TraceCacheOptions,
+  type TraceStep,
+} from '#replica/rpc/view/trace-cache.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
 import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { NODE_LOST } from '#ethereum/rpc/node-load/workload.ts'
@@ -58,8 +67,9 @@ export const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
 export const GROW_AFTER_MS = 100
 /** The pool grows by this many workers at a time, or doubles. A short burst is then over before it has started dozens. */
 const GROWTH_MIN = 2
-/** An extra worker stops after it has been idle for this long. It is also the pause after one has failed to start. */
-export const IDLE_MS_MAX = 60_000
+/** An extra worker stops after it has been idle for this long. A new one needs thousands of calls to compile its code. */
+export const IDLE_MS_MAX = 30 * 60_000
+const PAUSE_AFTER_FAILED_START_MS = 60_000
 
 export interface ComputeQueue {
   /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
@@ -97,8 +107,15 @@ interface Job {
   supply?: StateSupplier | undefined
   supplied?: SuppliedState
   account?: FetchAccount
+  /** Undefined if the job does not, or no longer, use the trace cache. */
+  traces: HeavyCall['traces']
+  /** What the job does, or waits to do, with the trace cache. */
+  step?: TraceStep | undefined
+  filledTo?: number
   timer: Timer | undefined
 }
+
+type ComputeQueueOptions = TraceCacheOptions & { readonly callTimeMaxMs: number }
 
 export interface ComputeQueueDeps {
   readonly clock: Clock
@@ -120,20 +137,20 @@ export interface ComputeQueueDeps {
  * Creates an empty compute queue. A worker is killed if a call overruns `callTimeMaxMs` by more than a grace
  * period.
  */
-export function createComputeQueue(
-  options: { readonly callTimeMaxMs: number },
-  deps: ComputeQueueDeps,
-): ComputeQueue {
+export function createComputeQueue(options: ComputeQueueOptions, deps: ComputeQueueDeps): ComputeQueue {
   return new Scheduler(options, deps)
 }
 
 class Scheduler implements ComputeQueue {
   /** For each caller during whose fetch a node has gone away, the deadline of that request. */
   readonly #lostUntilMs = new Map<CallerKey, number>()
-  readonly #options: { readonly callTimeMaxMs: number }
+  readonly #options: ComputeQueueOptions
   readonly #deps: ComputeQueueDeps
   readonly #metrics: ReturnType<typeof declareMetrics>
   readonly #waiting = new WaitingJobs<Job>()
+  readonly #traces: TraceCache
+  /** The jobs that wait for another one to trace their block. */
+  readonly #followers = new Set<Job>()
   /** Counts each caller's jobs that are waiting or fetching state. */
   readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
   readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
@@ -141,17 +158,20 @@ class Scheduler implements ComputeQueue {
   readonly #lastRunsMs = new Map<string, readonly [number, number]>()
   readonly #running = new Map<ComputeWorkerHandle, Job>()
   readonly #fetching = new Map<Job, AbortController>()
-  /** In the order in which they became idle. An extra worker has the timer that stops it. */
+  /** In the order in which they started. */
+  readonly #workers = new Set<ComputeWorkerHandle>()
+  /** An extra worker has the timer that stops it. */
   readonly #idle = new Map<ComputeWorkerHandle, Timer | undefined>()
   /** The extra workers that have not exited, and those of them that are still starting. */
   readonly #extra = { count: 0, starting: 0, pausedUntilMs: 0 }
   #growTimer: Timer | undefined
   #lastJob = 0
 
-  constructor(options: { readonly callTimeMaxMs: number }, deps: ComputeQueueDeps) {
+  constructor(options: ComputeQueueOptions, deps: ComputeQueueDeps) {
     this.#options = options
     this.#deps = deps
     this.#metrics = declareMetrics(deps.meter)
+    this.#traces = new TraceCache(options, deps.meter)
   }
 
   addRpcThread(rpcThread: ChannelMailbox): () => void {
@@ -177,6 +197,7 @@ class Scheduler implements ComputeQueue {
         untilMs,
         runs: 0,
         startedMs: 0,
+        traces: call.resumed === undefined ? call.traces : undefined,
         timer: undefined,
       }
       jobs.set(id, job)
@@ -199,28 +220,38 @@ class Scheduler implements ComputeQueue {
   }
 
   addWorker(worker: ComputeWorkerHandle): () => void {
-    worker.box.onMessage(({ job: number, outcome, need }) => {
+    worker.box.onMessage(({ job: number, outcome, need, spans }) => {
       const job = this.#running.get(worker)
       if (job?.number !== number) return
       this.#running.delete(worker)
       this.#setIdle(worker)
       const runMs = this.#deps.clock.nowMs() - job.startedMs
       this.#lastRunsMs.set(job.call.method, [runMs, this.#lastRunsMs.get(job.call.method)?.[0] ?? runMs])
-      if (need === undefined || worker.cancelled.is(number)) this.#end(job, outcome)
+      const [fill, isCancelled] = [fillOf(job), worker.cancelled.is(number)]
+      if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
+      if (fill?.call && !isCancelled) this.#requeue(job)
+      else if (fill?.call) this.#end(job, { kind: 'failed' })
+      else if (need === undefined || isCancelled) this.#end(job, outcome)
       else void this.#fetchAndRequeue(job, need, outcome)
+      this.#wakeFollowers(fill)
       this.#dispatch()
     })
     if (worker.stop !== undefined) this.#extra.starting--
+    this.#workers.add(worker)
     this.#setIdle(worker)
     this.#dispatch()
     return () => {
+      this.#workers.delete(worker)
       const job = this.#running.get(worker)
       this.#running.delete(worker)
       this.#clearIdle(worker)
       if (job === undefined) return this.#dispatch()
       job.timer?.cancel()
+      const fill = fillOf(job)
+      if (fill) this.#traces.finish(fill)
       if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) this.#enqueue(job)
       else this.#end(job, { kind: 'failed' })
+      this.#wakeFollowers(fill)
       this.#dispatch()
     }
   }
@@ -267,7 +298,7 @@ class Scheduler implements ComputeQueue {
     } catch (error) {
       log.warn('cannot start another compute thread', { error: messageOf(error) })
       this.#extra.starting--
-      this.#extra.pausedUntilMs = clock.nowMs() + IDLE_MS_MAX
+      this.#extra.pausedUntilMs = clock.nowMs() + PAUSE_AFTER_FAILED_START_MS
     }
     this.#extra.count--
     this.#dispatch()
@@ -287,7 +318,7 @@ class Scheduler implements ComputeQueue {
 
   /** Returns false if the job was not waiting. */
   #dequeue(job: Job): boolean {
-    if (!this.#waiting.remove(job)) return false
+    if (!this.#waiting.remove(job) && !this.#followers.delete(job)) return false
     job.timer?.cancel()
     this.#quota.release(job.callerKey, job.bytes)
     this.#metrics.queued.set(this.#waiting.size)
@@ -296,6 +327,7 @@ class Scheduler implements ComputeQueue {
 
   #enqueue(job: Job): void {
     const { clock } = this.#deps
+    if (this.#shareTrace(job)) return
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#waiting.add(job)
     if (Number.isFinite(job.untilMs))
@@ -306,26 +338,60 @@ class Scheduler implements ComputeQueue {
     this.#dispatch()
   }
 
+  /** Queues a job again after a run that does not count as an attempt. */
+  #requeue(job: Job): void {
+    job.timer?.cancel()
+    job.runs--
+    this.#enqueue(job)
+  }
+
+  /** Returns true if the job needs no worker, because the trace cache has served it or is being filled for it. */
+  #shareTrace(job: Job): boolean {
+    const { clock } = this.#deps
+    const step = (job.step = job.traces && this.#traces.plan(job.call, job.traces, job.filledTo))
+    if (step?.kind === 'respond') this.#end(job, { kind: 'responded', item: step.item, isCached: true })
+    if (step?.kind !== 'fill') return step?.kind === 'respond'
+    if (![...this.#running.values()].some((other) => fillOf(other)?.key === step.key)) return false
+    this.#quota.forceAcquire(job.callerKey, job.bytes)
+    this.#followers.add(job)
+    // The output may turn out too large to share, so the job keeps half of its time for a run of its own.
+    if (Number.isFinite(job.untilMs))
+      job.timer = clock.after(Math.max(0, job.untilMs - clock.nowMs()) / 2, () => {
+        this.#dequeue(job)
+        job.traces = undefined
+        this.#enqueue(job)
+      })
+    return true
+  }
+
+  #wakeFollowers(fill: Fill | undefined): void {
+    for (const job of fill ? [...this.#followers] : [])
+      if (fillOf(job)?.key === fill?.key && this.#dequeue(job)) this.#enqueue(job)
+  }
+
   /**
    * Dequeues the job whose turn it is. Under sustained overload a caller's oldest call is always about to time
    * out, and running such calls would complete none. So one that is unlikely to finish yields to a later one.
    */
   #takeNext(): Job | undefined {
-    const [line, nowMs] = [this.#waiting.nextTurn(), this.#deps.clock.nowMs()]
-    for (const job of line ?? []) {
-      const isDoomed = job.untilMs - nowMs < 2 * Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
-      const yields = isDoomed && line?.size !== 1
-      this.#dequeue(job)
-      if (!yields) return job
-      this.#end(job, { kind: 'late' })
-    }
+    const nowMs = this.#deps.clock.nowMs()
+    for (let line = this.#waiting.nextTurn(); line !== undefined; line = this.#waiting.nextTurn())
+      for (const job of line) {
+        const isDoomed = job.untilMs - nowMs < 2 * Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
+        const yields = isDoomed && line.size !== 1
+        this.#dequeue(job)
+        if (this.#shareTrace(job)) continue
+        if (!yields) return job
+        this.#end(job, { kind: 'late' })
+      }
     return undefined
   }
 
   #dispatch(): void {
     const { clock, supply } = this.#deps
-    // The worker that became idle last has the warmest caches, and the others can then stop.
-    for (const worker of [...this.#idle.keys()].reverse()) {
+    // The oldest worker has compiled the most code and has the warmest caches, and the others can then stop.
+    for (const worker of this.#workers) {
+      if (!this.#idle.has(worker)) continue
       const job = this.#takeNext()
       if (job === undefined) break
       this.#clearIdle(worker)
@@ -341,6 +407,7 @@ class Scheduler implements ComputeQueue {
         callerKey: job.callerKey,
         timeoutMs,
         supplied,
+        ...this.#startTrace(job),
       })
     }
     this.#growIfBusy()
@@ -351,6 +418,20 @@ class Scheduler implements ComputeQueue {
     this.#metrics.threads.set(this.#idle.size, IDLE)
   }
 
+  /** Returns the fields in which a job for the trace cache differs from others. */
+  #startTrace(job: Job): Partial<ComputeJob> | undefined {
+    const { traces, step } = job
+    if (traces === undefined || step === undefined) return undefined
+    const cachedTraces = this.#traces.start(traces, step)
+    if (step.kind !== 'fill') return { cachedTraces }
+    job.filledTo = step.number
+    const fill = { of: traces.tracing.of, isInternal: step.call !== undefined }
+    if (step.call === undefined) return { fill }
+    // If this fails, the caller's own call still has half of its time. Nothing is spooled or fetched for it.
+    const timeoutMs = Math.min(this.#options.callTimeMaxMs, (job.untilMs - job.startedMs) / 2)
+    return { fill, call: { ...step.call, paging: undefined }, timeoutMs, supplied: undefined }
+  }
+
   /** Returns the time that the job may run, if that is longer than the EVM timeout. */
   #startTimer(worker: ComputeWorkerHandle, job: Job): number | undefined {
     const { callTimeMaxMs } = this.#options
@@ -358,6 +439,7 @@ class Scheduler implements ComputeQueue {
     job.isPreemptible = false
     if (
       !MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) ||
+      fillOf(job)?.call !== undefined ||
       !Number.isFinite(leftMs) ||
       leftMs <= callTimeMaxMs
     ) {
@@ -404,8 +486,8 @@ class Scheduler implements ComputeQueue {
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
     job.supplied = supplied
-    job.runs--
-    this.#enqueue(job)
+    job.traces = undefined
+    this.#requeue(job)
   }
 
   /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
@@ -447,6 +529,10 @@ class Scheduler implements ComputeQueue {
     // A running job stops by itself once it sees its number in the flag.
     for (const [worker, running] of this.#running) if (running === job) worker.cancelled.set(job.number)
   }
+}
+
+function fillOf({ step }: Job): Fill | undefined {
+  return step?.kind === 'fill' ? step : undefined
 }
 
 const BUSY = { state: 'busy' } as const

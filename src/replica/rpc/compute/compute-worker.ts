@@ -101,9 +101,11 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     }
   }
 
-  const run = ({ job, call, head, callerKey, supplied, timeoutMs = timeMaxMs }: ComputeJob): void => {
+  const run = (message: ComputeJob): void => {
+    const { job, call, head, callerKey, supplied, timeoutMs = timeMaxMs, cachedTraces } = message
+    const fill = message.fill && { ...message.fill, spans: [] }
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
-      queue.post({ job, outcome }, transfer)
+      queue.post({ job, outcome, spans: fill?.spans }, transfer)
     store ??= deps.openStore()
     const runningMs = createRunningClock(clock)
     const startMs = runningMs()
@@ -140,6 +142,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         spools: deps.spools,
         evidence: deps.evidence,
         hasRoom: deps.hasRoom,
+        fill,
+        cachedTraces,
         callerKey,
         nowMs: runningMs,
         pace() {
@@ -170,7 +174,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         })
       if (attempt.progress !== undefined)
         return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
-      metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
+      if (!fill?.isInternal) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
       const item = encodeIfLong(attempt.item)
       const outcome = {
         kind: 'responded',

@@ -85,6 +85,8 @@ export class SlicedCalls {
   readonly #suspended = new Map<SlicedCall, number>()
   readonly #young = new Set<SlicedCall>()
   readonly #long = new WaitingJobs<SlicedCall>()
+  /** The view of the last call that ended in its first slice. The next call at that head takes it over. */
+  #spareView: RenewingView | undefined
   #turns = 0
   /** Set while a turn is scheduled. */
   #scheduledAtMs: number | undefined
@@ -136,10 +138,15 @@ export class SlicedCalls {
     batch: RpcContext,
     { request, trials }: Pick<Start, 'request' | 'trials'>,
   ): SlicedOutcome | SlicedCall {
-    const view = openRenewingView(batch.head.head, this.#renewal, batch.storeView)
+    const { storeView, head } = batch
+    const view = this.#spareView?.isSameAs(storeView, head.head)
+      ? this.#spareView
+      : openRenewingView(head.head, this.#renewal, storeView)
     const sliced = new SlicedCall({ call, batch, request, view, trials }, this.#deps)
     const sliceMs = this.#room.isAvailable(request.callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
-    return this.#runSlice(sliced, sliceMs) ?? sliced
+    const outcome = this.#runSlice(sliced, sliceMs)
+    this.#spareView = outcome && view
+    return outcome ?? sliced
   }
 
   /** Abandons a call if it is still suspended. Its outcome is then a timeout. */

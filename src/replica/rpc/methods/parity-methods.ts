@@ -135,17 +135,14 @@ export function parityMethods() {
         const number = source.findBlock(where)
         if (number === undefined) return null
         if (number === 0) return []
-        const replay = source.replay(number)
+        const [replay, of] = [source.replay(number), context.fill?.of ?? 'block']
         return writeTrace(context, (output) => {
           const around = (i: number, trace: () => void): void => {
             if (i > 0) output.out.text(',')
             trace()
           }
           output.out.text('[')
-          replay.trace(
-            { tracer: (deps) => createReplayTracer({ format, types, of: 'block' }, deps), around },
-            output,
-          )
+          replay.trace({ tracer: (deps) => createReplayTracer({ format, types, of }, deps), around }, output)
           output.out.text(']')
         })
       })
@@ -349,7 +346,8 @@ function withSourceOf(context: RpcContext, number: number, trace: (source: Trace
   }
 }
 
-function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
+/** Resolves the range of a filter. */
+export function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
   const { from, to } = (context.settings.traceFormat === 'geth' ? gethRange : rethRange)(context, filter)
   return { next: from, last: to, matched: 0 }
 }

@@ -44,7 +44,7 @@ import { type RpcContext, ForwardRequired, NO_CLIENT, prunedHistory } from '#rep
 import { HASH, NUMBER } from './block.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 
-const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
+export const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
 const CALL_CONFIG = optional<TraceCallConfig>(withKnownTracer(traceCallConfig), {})
 const RLP = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
 const AT = optional<BlockSelector>(blockSelector, LATEST)

@@ -25,17 +25,20 @@ import { TRACE_TYPES } from '#ethereum/rpc/decode/trace-filter.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer
 
+/** The parsers of the configurations that consist of booleans. */
+const FLAGS = {
+  callTracer: (config) => flags(config, 'callTracerConfig', ['onlyTopCall', 'withLog']),
+  flatCallTracer: (config) =>
+    flags(config, 'flatCallTracerConfig', ['convertParityErrors', 'includePrecompiles']),
+  prestateTracer: (config) =>
+    flags(config, 'PrestateTracerConfig', ['diffMode', 'disableCode', 'disableStorage', 'includeEmpty']),
+} satisfies Record<string, (config: unknown) => object>
+
 const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
-  callTracer: (config, deps) =>
-    createCallTracer(flags(config, 'callTracerConfig', ['onlyTopCall', 'withLog']), deps),
-  flatCallTracer: (config, deps) =>
-    createFlatCallTracer(
-      flags(config, 'flatCallTracerConfig', ['convertParityErrors', 'includePrecompiles']),
-      deps,
-    ),
+  callTracer: (config, deps) => createCallTracer(FLAGS.callTracer(config), deps),
+  flatCallTracer: (config, deps) => createFlatCallTracer(FLAGS.flatCallTracer(config), deps),
   prestateTracer: (config, deps) => {
-    const names = ['diffMode', 'disableCode', 'disableStorage', 'includeEmpty'] as const
-    const read = flags(config, 'PrestateTracerConfig', names)
+    const read = FLAGS.prestateTracer(config)
     if (read.diffMode === true && read.includeEmpty === true)
       throw failed('server', 'cannot use diffMode with includeEmpty')
     return createPrestateTracer(read, deps)
@@ -67,6 +70,17 @@ export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, 
   return tracer === undefined
     ? createStructLogger(options, deps)
     : createNamed(tracer, tracerConfig ?? {}, deps)
+}
+
+/**
+ * Returns a text that is equal only for tracers with the same output.
+ *
+ * @throws RpcFailure if the configuration is invalid
+ */
+export function tracerKey(name: string, config: unknown): string {
+  if (!Object.hasOwn(FLAGS, name)) return name + JSON.stringify(config)
+  const read = Object.entries(FLAGS[name as keyof typeof FLAGS](config))
+  return [name, ...read.flatMap(([flag, isSet]) => (isSet ? flag : [])).sort()].join()
 }
 
 function createNamed(name: string, config: unknown, deps: TracerDeps): Tracer {

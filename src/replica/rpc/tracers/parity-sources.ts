@@ -12,7 +12,7 @@ import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
 import type { ReplayedBlock } from '#ethereum/evm/trace/block-session.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { fromUtf8, toHex } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { BlockSelector } from '#ethereum/rpc/decode/params.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -125,7 +125,10 @@ function storeSource(context: RpcContext): TraceSource {
       if (storeView.hasPartialState || storeView.chainFrom > 0) throw prunedHistory(context)
       return undefined
     },
-    readyTraces: () => undefined,
+    readyTraces(number) {
+      const cached = context.cachedTraces?.get(number)
+      return cached && (JSON.parse(fromUtf8(cached)) as FlatTrace[])
+    },
     replay(number, index) {
       // A backfilled block (`--block-history`) is stored without its parent's state.
       if (storeView.hasPartialState && number <= storeView.headersFrom) throw prunedHistory(context)

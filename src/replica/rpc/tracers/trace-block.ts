@@ -24,7 +24,7 @@ export interface TracedRange {
 }
 
 /** The subset of `RpcContext` that a trace needs. */
-export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace'> & {
+export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace' | 'fill'> & {
   readonly storeView: Pick<RpcContext['storeView'], 'hasPartialState'>
 }
 
@@ -47,7 +47,7 @@ export function traceTransactions(
   const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
   const failure = replayBlock({ ...replay, pace }, (next) => {
-    let logsBefore = replay.logsBefore ?? 0
+    let logsBefore = 0
     const run = (watcher?: RunWatcher): TracedResult => {
       pace()
       const outcome = next(watcher)
@@ -60,9 +60,11 @@ export function traceTransactions(
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
           const traced = { gas, spec, chain, logsBefore, location: { header, hash, index: i } }
+          context.fill?.spans.push(out.length)
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))
+          context.fill?.spans.push(out.length)
           budget.endTransaction()
         })
     }

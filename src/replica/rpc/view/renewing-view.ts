@@ -29,6 +29,8 @@ export interface RenewingView {
    * @throws HeadUnavailable
    */
   renew(): void
+  /** Returns true if it reads from this view at this head, as a new one that borrows the view would. */
+  isSameAs(borrowed: StoreView, head: BlockRef): boolean
 }
 
 export interface RenewalDeps {
@@ -78,6 +80,7 @@ export function openRenewingView(
     },
     release,
     renew,
+    isSameAs: (other, at) => other === borrowed && other === underlying.current && at.hash === head.hash,
   }
 }
 
@@ -95,6 +98,7 @@ interface Underlying {
   /** Reads in progress that call `pace`. Their transaction must stay open. */
   activeReads: number
   readonly head: BlockRef
+  headState?: StateView
 }
 
 /**
@@ -147,7 +151,10 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     joinPoint: () => underlying.current.joinPoint(),
     machine: () => underlying.current.machine(),
     nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
-    stateAt: (number) => stateAt(underlying, number),
+    stateAt: (number) =>
+      number === underlying.head.number
+        ? (underlying.headState ??= stateAt(underlying, number))
+        : stateAt(underlying, number),
     isInGap: (number) => underlying.current.isInGap(number),
     provenance: (number) => underlying.current.provenance(number),
     seeksAt: (number) => underlying.current.seeksAt(number),

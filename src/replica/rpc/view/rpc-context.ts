@@ -34,6 +34,7 @@ import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import type { RoomCheck } from '#base/io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { BlockTracing, Spans, TracedBlocks } from './trace-cache.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
@@ -125,6 +126,8 @@ export class BlockNotYetServed extends Error {
 /** Thrown on an RPC thread by a call that is about to start work which is long and cannot be suspended. */
 export class OffloadRequired extends Error {
   override name = 'OffloadRequired'
+  /** The cached traces that may serve the call. */
+  traces: TracedBlocks | undefined
 }
 
 /**
@@ -226,6 +229,10 @@ export interface RpcContext {
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
   readonly hasRoom?: RoomCheck | undefined
+  /** Present if the call traces a block for the trace cache. */
+  readonly fill?: (Pick<BlockTracing, 'of'> & { readonly spans: Spans }) | undefined
+  /** The JSON of the flat traces that the call would otherwise replay, by block number. */
+  readonly cachedTraces?: ReadonlyMap<number, Uint8Array> | undefined
   readonly callerKey?: CallerKey
   readonly cache: ResultCache
   readonly settings: RpcSettings

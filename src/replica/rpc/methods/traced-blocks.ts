@@ -1,0 +1,134 @@
+/** Finds the blocks whose cached traces can serve a call, at the call's head. See view/trace-cache.ts. */
+import { hash32, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { durationMs, type TraceConfig } from '#ethereum/rpc/decode/trace-config.ts'
+import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { HASH, NUMBER } from './block.ts'
+import { startFilter } from './parity-methods.ts'
+import { CONFIG } from './trace.ts'
+import { tracerKey } from '#replica/rpc/tracers/create-tracer.ts'
+import { findStored } from '#replica/rpc/tracers/parity-sources.ts'
+import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
+import { type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
+import type { BlockTracing, TracedBlocks } from '#replica/rpc/view/trace-cache.ts'
+
+/** A longer `trace_filter` is not an indexer's poll. */
+const FILTER_BLOCKS_MAX = 16
+const KEY_LENGTH_MAX = 1_024
+
+/** Which part of which blocks a call asks for. `tracer` is equal for all calls that have the same output. */
+interface Wanted extends Pick<TracedBlocks, 'use' | 'index'> {
+  readonly tracing: (BlockTracing & { readonly tracer: string }) | undefined
+  readonly number: number | undefined
+  readonly count?: number
+}
+
+type Resolver = (params: readonly unknown[], context: RpcContext) => Wanted
+
+const FLAT = { method: 'trace_block', options: [], tracer: 'trace_block' }
+
+const RESOLVERS: Readonly<Record<string, Resolver>> = {
+  debug_traceBlockByNumber: (params, context) => debugBlock(params, context, NUMBER),
+  debug_traceBlockByHash: (params, context) => debugBlock(params, context, HASH),
+  debug_traceTransaction(params, context) {
+    const [hash, config] = readParams(params, required(hash32), CONFIG)
+    return { ...locate(context, hash), use: 'transaction', tracing: debugTracing(config, params) }
+  },
+  trace_block(params, context) {
+    const [where] = decoders(context).trace_block(params)
+    return { number: findStored(context, where), use: 'block', tracing: FLAT }
+  },
+  trace_transaction(params, context) {
+    const [hash] = decoders(context).trace_transaction(params)
+    return { ...locate(context, hash), use: 'list', tracing: FLAT }
+  },
+  trace_get(params, context) {
+    const [hash] = decoders(context).trace_get(params)
+    return { ...locate(context, hash), use: 'input', tracing: FLAT }
+  },
+  trace_filter(params, context) {
+    const { next, last } = startFilter(context, decoders(context).trace_filter(params))
+    return { number: next, count: last - next + 1, use: 'input', tracing: FLAT }
+  },
+  trace_replayBlockTransactions(params, context) {
+    const [where, types] = decoders(context).trace_replayBlockTransactions(params)
+    return { number: findStored(context, where), use: 'block', tracing: replayTracing(types, 'block') }
+  },
+  trace_replayTransaction(params, context) {
+    const [hash, types] = decoders(context).trace_replayTransaction(params)
+    // In reth's format, the result for a transaction differs from its entry in the result for its block.
+    const of = context.settings.traceFormat === 'reth' ? 'transaction' : 'block'
+    return { ...locate(context, hash), use: 'transaction', tracing: replayTracing(types, of) }
+  },
+}
+
+/** Returns false if `tracedBlocksOf` would find nothing, without reading the store. */
+export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext): boolean {
+  return (
+    Object.hasOwn(RESOLVERS, call.method) &&
+    !call.notification &&
+    options.cacheBytes > 0 &&
+    storeView.holds === 'all'
+  )
+}
+
+/**
+ * Returns undefined if the call has to run by itself.
+ *
+ * @param revision see `RevisionOf`
+ */
+export function tracedBlocksOf(call: Call, context: RpcContext, revision: string): TracedBlocks | undefined {
+  const { storeView, head, settings } = context
+  try {
+    const wanted = (RESOLVERS[call.method] as Resolver)(call.params as unknown[], context)
+    const { number: first = 0, count = 1, index, use, tracing } = wanted
+    const isOld = index === undefined && first <= head.head.number - rpcLimits.cachedTraceBlocksMax.value
+    const isInRange = first > 0 && count <= FILTER_BLOCKS_MAX && first + count - 1 <= head.head.number
+    if (isOld || !isInRange || tracing === undefined || tracing.tracer.length > KEY_LENGTH_MAX)
+      return undefined
+    const prefix = [revision, storeView.identity()?.feed, settings.traceFormat, tracing.tracer].join()
+    const blocks = Array.from({ length: count }, (_, i) => {
+      const number = first + i
+      // A cached trace is served only while a replay could be.
+      requireRules(context, number)
+      viewAt(context, { kind: 'number', number: number - 1 })
+      return { number, key: `${prefix},${storeView.hashAt(number)}` }
+    })
+    return { blocks, tracing, use, index }
+  } catch {
+    return undefined // the call's handler meets the same error, and decides what it means
+  }
+}
+
+function debugBlock(params: readonly unknown[], context: RpcContext, block: typeof NUMBER): Wanted {
+  const [where, config] = readParams(params, block, CONFIG)
+  return { number: numberOf(context, where), use: 'block', tracing: debugTracing(config, params) }
+}
+
+/** The output of the struct logger is too large to keep, and a short timeout is a request to fail. */
+function debugTracing(config: TraceConfig, [, given]: readonly unknown[]): Wanted['tracing'] {
+  const { tracer, tracerConfig, timeout } = config
+  if (tracer === undefined || (timeout !== undefined && durationMs(timeout) < rpcLimits.traceTimeoutMs.value))
+    return undefined
+  return {
+    method: 'debug_traceBlockByNumber',
+    options: [given],
+    tracer: tracerKey(tracer, tracerConfig ?? {}),
+  }
+}
+
+function replayTracing(given: readonly string[], of: 'block' | 'transaction'): Wanted['tracing'] {
+  const types = [...new Set(given)].sort()
+  return { method: 'trace_replayBlockTransactions', options: [types], of, tracer: `replay ${of} ${types}` }
+}
+
+function locate({ storeView }: RpcContext, hash: Uint8Array): Pick<Wanted, 'number' | 'index'> {
+  const { number, index } = storeView.transaction(hash) ?? {}
+  return { number, index }
+}
+
+function decoders({ settings }: RpcContext) {
+  return TRACE_PARAMS[settings.traceFormat]
+}

@@ -1,0 +1,153 @@
+/**
+ * The trace cache: keeps the output of a tracer for a whole block, with the position of each transaction's part. A
+ * replica has one, in its compute queue, which asks it what each trace call should do next.
+ *
+ * A request for a block *fills* the cache as it runs. The first request for only a part of a block runs by itself,
+ * because it may be the only one. The second one traces the whole block. If that fails, or its output is too large,
+ * all requests for that block run by themselves, and meet their own errors.
+ *
+ * A key contains the block's hash, so a reorg invalidates nothing.
+ */
+import { LRUCache } from 'lru-cache'
+import type { Meter } from '#base/io/meter.ts'
+import { concatBytes, utf8 } from '#base/lib/bytes.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { resultParts } from '#ethereum/rpc/server/errors.ts'
+import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
+
+/** The number of blocks for which the cache remembers an earlier request or a failure. */
+const MARKS_MAX = 256
+const [OPEN, CLOSE, COMMA] = [utf8('['), utf8(']'), 0x2c]
+
+/** The call that traces a whole block. Its parameters are the block's number and `options`. */
+export interface BlockTracing {
+  readonly method: string
+  readonly options: readonly unknown[]
+  /** Overrides the form of the results of `trace_replayBlockTransactions`. */
+  readonly of?: 'block' | 'transaction' | undefined
+}
+
+/** The cached traces that can serve a call. */
+export interface TracedBlocks {
+  readonly blocks: readonly { readonly number: number; readonly key: string }[]
+  readonly tracing: BlockTracing
+  /**
+   * The result is the block's output, one transaction's part of it, or that part in brackets. With `input`, the call
+   * still runs, and reads the lists of traces instead of replaying their blocks.
+   */
+  readonly use: 'block' | 'transaction' | 'list' | 'input'
+  /** The position of the transaction, if the call has one. */
+  readonly index?: number | undefined
+}
+
+/** Where the trace of each transaction starts and ends in the output, in bytes: two numbers for each. */
+export type Spans = number[]
+
+export interface Fill {
+  readonly kind: 'fill'
+  readonly key: string
+  readonly number: number
+  /** Runs before the caller's own call. Undefined if that call traces the block itself. */
+  readonly call: Call | undefined
+}
+
+export type TraceStep =
+  | { readonly kind: 'respond'; readonly item: ResponseItem }
+  | Fill
+  | { readonly kind: 'run' }
+
+export interface TraceCacheOptions {
+  readonly cacheBytes: number
+  readonly responseBytesMax: number
+}
+
+interface Entry {
+  readonly bytes: Uint8Array
+  readonly spans: Uint32Array
+}
+
+export class TraceCache {
+  readonly #entries: LRUCache<string, Entry>
+  readonly #marks = new LRUCache<string, 'requested' | 'failed'>({ max: MARKS_MAX })
+  readonly #entryBytesMax: number
+  readonly #metrics: ReturnType<typeof declareMetrics>
+
+  constructor({ cacheBytes, responseBytesMax }: TraceCacheOptions, meter: Meter) {
+    this.#entries = new LRUCache({ maxSize: Math.max(1, Math.floor(cacheBytes)) })
+    this.#entryBytesMax = Math.min(cacheBytes / 4, responseBytesMax)
+    this.#metrics = declareMetrics(meter)
+  }
+
+  /**
+   * Decides what a call does next.
+   *
+   * @param filledTo the last block that the call has traced for the cache. It traces none twice, even after an eviction.
+   */
+  plan(call: Call, { blocks, tracing, use, index }: TracedBlocks, filledTo = 0): TraceStep {
+    for (const { number, key } of blocks) {
+      const entry = this.#entries.get(key)
+      if (entry !== undefined && use !== 'input') {
+        if (filledTo === 0) this.#metrics.lookups.add(1, HIT)
+        const result = use === 'list' ? listOf(entry, index) : partOf(entry, index).slice()
+        return { kind: 'respond', item: { kind: 'encoded', parts: resultParts(call.idText, result) } }
+      }
+      const mark = this.#marks.get(key)
+      if (entry !== undefined || mark === 'failed' || number <= filledTo) continue
+      if (use === 'block') return { kind: 'fill', key, number, call: undefined }
+      const whole = { ...call, method: tracing.method, params: [quantityText(number), ...tracing.options] }
+      if (mark === 'requested') return { kind: 'fill', key, number, call: whole }
+    }
+    return { kind: 'run' }
+  }
+
+  /** Records that a call gets a worker. Returns the cached lists of traces that it can read, by block number. */
+  start({ blocks, use, index }: TracedBlocks, step: TraceStep): ReadonlyMap<number, Uint8Array> {
+    const lists = new Map<number, Uint8Array>()
+    for (const { number, key } of blocks) {
+      if (step.kind === 'fill' && step.key !== key) continue
+      const entry = this.#entries.peek(key)
+      if (entry !== undefined && use === 'input') lists.set(number, listOf(entry, index))
+      else if (!this.#marks.has(key)) this.#marks.set(key, 'requested')
+      this.#metrics.lookups.add(1, entry === undefined ? MISS : HIT)
+    }
+    return lists
+  }
+
+  /** Keeps a copy of the output of a fill. Without spans, the block is marked as failed. */
+  finish({ key }: Fill, item?: ResponseItem, spans?: Spans): void {
+    const output = item?.kind === 'encoded' ? item.parts[1] : undefined
+    if (spans === undefined || !(output instanceof Uint8Array) || output.length > this.#entryBytesMax)
+      return void this.#marks.set(key, 'failed')
+    const entry = { bytes: output.slice(), spans: Uint32Array.from(spans) }
+    this.#entries.set(key, entry, { size: ENTRY_BYTES + key.length + output.length + entry.spans.byteLength })
+    this.#marks.delete(key)
+    this.#metrics.size.set(this.#entries.calculatedSize)
+  }
+}
+
+function partOf({ bytes, spans }: Entry, index: number | undefined): Uint8Array {
+  return index === undefined ? bytes : bytes.subarray(spans[2 * index], spans[2 * index + 1])
+}
+
+/** In a flat list of traces, a transaction's part begins with the comma that follows its predecessor's. */
+function listOf(entry: Entry, index: number | undefined): Uint8Array {
+  const part = partOf(entry, index)
+  return index === undefined ? part : concatBytes(OPEN, part.subarray(part[0] === COMMA ? 1 : 0), CLOSE)
+}
+
+/** Overhead of one entry. */
+const ENTRY_BYTES = 500
+const HIT = { outcome: 'hit' } as const
+const MISS = { outcome: 'miss' } as const
+
+function declareMetrics(meter: Meter) {
+  return {
+    lookups: meter.counter(
+      'drover_replica_trace_cache_lookups_total',
+      'Trace cache lookups, one for each block that a call traces, by outcome. A miss replays the block or a part of it.',
+      { outcome: ['hit', 'miss'] },
+    ),
+    size: meter.gauge('drover_replica_trace_cache_size_bytes', 'Trace cache size.'),
+  }
+}
