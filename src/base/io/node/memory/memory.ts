@@ -93,14 +93,14 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
  *
- * It also postpones the collection with which V8 shrinks an idle heap, from 8 s to half an hour. That discards
- * optimized code, and the requests after a pause would cost a quarter more while it is compiled again.
+ * It also makes the collections of an idle heap ordinary ones. By default they discard optimized code, and the
+ * requests after a pause would cost a quarter more while it is compiled again.
  */
 export function reduceGcFrequency(memory: ProcessMemory): void {
   if (!hasAmpleMemory(memory)) return
-  // V8 reads these numbers after each collection, so they may change while V8 runs. Most flags may not.
+  // V8 reads these flags at each collection, so they may change while V8 runs. Most flags may not.
   setFlagsFromString('--heap-growing-percent=200')
-  setFlagsFromString('--gc-memory-reducer-start-delay-ms=1800000')
+  setFlagsFromString('--no-memory-reducer-favors-memory')
 }
 
 /**
@@ -110,7 +110,7 @@ export function reduceGcFrequency(memory: ProcessMemory): void {
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
-  setFlagsFromString('--gc-memory-reducer-start-delay-ms=8000')
+  setFlagsFromString('--memory-reducer-favors-memory')
   limitHeapGrowth()
 }
 
