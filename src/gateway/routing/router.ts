@@ -94,13 +94,17 @@ export class Router {
   }
 
   /** Serves a body of reads at a single head whose number is at least `minBlock`. */
-  async route(body: Uint8Array, options: RouteOptions): Promise<RouteResult> {
+  async route(body: Uint8Array, given: RouteOptions): Promise<RouteResult> {
     const { balancer, attempts, clock } = this.#replicas
-    const { needs = BLOCK_READS, caller, untilMs } = options
     const arrivedMs = clock.nowMs()
-    const head = this.#deps.head.bind(arrivedMs, options.minBlock, caller.burst)
+    const head = this.#deps.head.bind(arrivedMs, given.minBlock, given.caller.burst)
+    const options = spreadIfBackfill(given, body, head)
+    const { needs = BLOCK_READS, caller, untilMs } = options
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
-    const holder = isDirect ? balancer.pick(this.#refine(needs, body, head)) : undefined
+    const isBalance = balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
+    const holder = isDirect
+      ? balancer.pick(isBalance ? { ...needs, suitsOnDemand: false } : needs)
+      : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
@@ -114,13 +118,6 @@ export class Router {
           from: attempt.holder.link,
         }
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
-  }
-
-  /** Refines requirements by the parameters at the start of the body. */
-  #refine(needs: Requirements, body: Uint8Array, { head }: HeadContext): Requirements {
-    if (needs.usesTraceCache && tracesOldBlock(body, head.number)) return { ...needs, usesTraceCache: false }
-    const isBalance = this.#replicas.balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
-    return isBalance ? { ...needs, suitsOnDemand: false } : needs
   }
 
   /**
@@ -297,4 +294,15 @@ function readsState(body: Uint8Array): boolean {
 
 function isRetry(item: ResponseItem): item is RetryItem {
   return item.kind === 'retry'
+}
+
+/** The trace of an old block is not cached, so any replica serves it equally well. */
+function spreadIfBackfill(
+  options: RouteOptions,
+  body: Uint8Array,
+  at: HeadContext | undefined,
+): RouteOptions {
+  const { needs } = options
+  const isOld = needs?.usesTraceCache && at !== undefined && tracesOldBlock(body, at.head.number)
+  return isOld ? { ...options, needs: { ...needs, usesTraceCache: false } } : options
 }

@@ -26,6 +26,7 @@ import {
   JOB_BYTES_MIN,
   OVERRUN_MAX_MS,
 } from './compute-queue.ts'
+import { RETRY_AFTER_MS } from '#replica/rpc/view/trace-cache.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const CALL_TIME_MS = 5_000
@@ -361,10 +362,20 @@ test('concurrent traces of a block and its transactions share one run, on any nu
   const outcomes = [undefined, undefined, 0, 1].map((index) =>
     rpcThread().offload(trace(index), HEAD, neverAborted),
   )
-  second.finishBlock()
+  first.finishBlock()
   outcomes.push(rpcThread().offload(trace(1), HEAD, neverAborted))
   assert.deepEqual(await resultsOf(outcomes), ['[1,2]', '[1,2]', '1', '2', '2'])
-  assert.deepEqual([first.methods(), second.methods()], [[], ['block']])
+  assert.deepEqual([first.methods(), second.methods()], [['block'], []])
+})
+
+test('a burst of hits copies a bounded number of bytes, and the other calls wait for a worker', async () => {
+  const { clock, rpcThread, worker } = world()
+  const [{ offload }, one] = [rpcThread(), worker()]
+  let served = 0
+  for (let i = 0; i < 1_000; i++) void offload(trace(), HEAD, new AbortController()).then(() => served++)
+  one.finishBlock(' '.repeat(200_000))
+  await clock.advance(1_000)
+  assert.ok(served > 300 && served < 400, `${served} were served`)
 })
 
 test('the first trace of a transaction runs alone, and the second traces its block', async () => {
@@ -382,8 +393,8 @@ const FAILED_FILLS: Record<string, (one: ReturnType<ReturnType<typeof world>['wo
   'is too large': (one) => one.finishBlock(' '.repeat(1e6)),
 }
 for (const [what, end] of Object.entries(FAILED_FILLS))
-  test(`if the trace of their block ${what}, transactions are traced one by one`, async () => {
-    const { rpcThread, worker } = world()
+  test(`if the trace of their block ${what}, transactions are traced one by one for a while`, async () => {
+    const { clock, rpcThread, worker } = world()
     const [{ offload }, one] = [rpcThread(), worker()]
     const outcomes = [0, 1, 0].map((index) => offload(trace(index), HEAD, neverAborted))
     one.finish('own')
@@ -392,6 +403,9 @@ for (const [what, end] of Object.entries(FAILED_FILLS))
     one.finish('own')
     assert.deepEqual(await resultsOf(outcomes), ['own', 'own', 'own'])
     assert.deepEqual(one.methods(), ['transaction', 'block', 'transaction', 'transaction'])
+    await clock.advance(RETRY_AFTER_MS)
+    void offload(trace(0), HEAD, neverAborted)
+    assert.equal(one.methods().at(-1), 'block')
   })
 
 test("a trace does not wait for another caller's that is still queued, cancelled or slow", async () => {

@@ -107,10 +107,11 @@ interface Job {
   supply?: StateSupplier | undefined
   supplied?: SuppliedState
   account?: FetchAccount
-  /** Undefined if the job does not, or no longer, use the trace cache. */
-  traces: HeavyCall['traces']
+  /** Until then the job may fill the trace cache, or wait for that. The other half of its time is for its own run. */
+  readonly fillsUntilMs: number
   /** What the job does, or waits to do, with the trace cache. */
   step?: TraceStep | undefined
+  /** See `TraceCache.plan`. */
   filledTo?: number
   timer: Timer | undefined
 }
@@ -171,7 +172,7 @@ class Scheduler implements ComputeQueue {
     this.#options = options
     this.#deps = deps
     this.#metrics = declareMetrics(deps.meter)
-    this.#traces = new TraceCache(options, deps.meter)
+    this.#traces = new TraceCache(options, deps)
   }
 
   addRpcThread(rpcThread: ChannelMailbox): () => void {
@@ -185,7 +186,8 @@ class Scheduler implements ComputeQueue {
         return settle({ kind: 'full' })
       }
       const number = (this.#lastJob = (this.#lastJob + 1) % JOBS)
-      const untilMs = this.#deps.clock.nowMs() + request.timeoutMs
+      const nowMs = this.#deps.clock.nowMs()
+      const untilMs = nowMs + request.timeoutMs
       const job = {
         number,
         call,
@@ -197,7 +199,7 @@ class Scheduler implements ComputeQueue {
         untilMs,
         runs: 0,
         startedMs: 0,
-        traces: call.resumed === undefined ? call.traces : undefined,
+        fillsUntilMs: call.resumed === undefined ? nowMs + request.timeoutMs / 2 : 0,
         timer: undefined,
       }
       jobs.set(id, job)
@@ -226,8 +228,9 @@ class Scheduler implements ComputeQueue {
       this.#running.delete(worker)
       this.#setIdle(worker)
       const runMs = this.#deps.clock.nowMs() - job.startedMs
-      this.#lastRunsMs.set(job.call.method, [runMs, this.#lastRunsMs.get(job.call.method)?.[0] ?? runMs])
       const [fill, isCancelled] = [fillOf(job), worker.cancelled.is(number)]
+      const { method } = fill?.call ?? job.call
+      this.#lastRunsMs.set(method, [runMs, this.#lastRunsMs.get(method)?.[0] ?? runMs])
       if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
       if (fill?.call && !isCancelled) this.#requeue(job)
       else if (fill?.call) this.#end(job, { kind: 'failed' })
@@ -327,7 +330,7 @@ class Scheduler implements ComputeQueue {
 
   #enqueue(job: Job): void {
     const { clock } = this.#deps
-    if (this.#shareTrace(job)) return
+    if (this.#shareTrace(job)) return this.#dispatch()
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#waiting.add(job)
     if (Number.isFinite(job.untilMs))
@@ -348,20 +351,25 @@ class Scheduler implements ComputeQueue {
   /** Returns true if the job needs no worker, because the trace cache has served it or is being filled for it. */
   #shareTrace(job: Job): boolean {
     const { clock } = this.#deps
-    const step = (job.step = job.traces && this.#traces.plan(job.call, job.traces, job.filledTo))
+    const { call, fillsUntilMs } = job
+    if (clock.nowMs() >= fillsUntilMs) job.filledTo = Infinity
+    const step = (job.step = call.traces && this.#traces.plan(call, call.traces, job.filledTo))
     if (step?.kind === 'respond') this.#end(job, { kind: 'responded', item: step.item, isCached: true })
     if (step?.kind !== 'fill') return step?.kind === 'respond'
     if (![...this.#running.values()].some((other) => fillOf(other)?.key === step.key)) return false
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#followers.add(job)
-    // The output may turn out too large to share, so the job keeps half of its time for a run of its own.
-    if (Number.isFinite(job.untilMs))
-      job.timer = clock.after(Math.max(0, job.untilMs - clock.nowMs()) / 2, () => {
-        this.#dequeue(job)
-        job.traces = undefined
-        this.#enqueue(job)
-      })
+    // The output may turn out too large to share, and the job then needs time for a run of its own.
+    job.timer = clock.after(this.#fillTimeMs(job), () => {
+      this.#dequeue(job)
+      job.filledTo = Infinity
+      this.#enqueue(job)
+    })
     return true
+  }
+
+  #fillTimeMs({ fillsUntilMs }: Job): number {
+    return Math.min(this.#options.callTimeMaxMs, fillsUntilMs - this.#deps.clock.nowMs())
   }
 
   #wakeFollowers(fill: Fill | undefined): void {
@@ -420,15 +428,15 @@ class Scheduler implements ComputeQueue {
 
   /** Returns the fields in which a job for the trace cache differs from others. */
   #startTrace(job: Job): Partial<ComputeJob> | undefined {
-    const { traces, step } = job
+    const [{ traces }, { step }] = [job.call, job]
     if (traces === undefined || step === undefined) return undefined
     const cachedTraces = this.#traces.start(traces, step)
     if (step.kind !== 'fill') return { cachedTraces }
     job.filledTo = step.number
     const fill = { of: traces.tracing.of, isInternal: step.call !== undefined }
     if (step.call === undefined) return { fill }
-    // If this fails, the caller's own call still has half of its time. Nothing is spooled or fetched for it.
-    const timeoutMs = Math.min(this.#options.callTimeMaxMs, (job.untilMs - job.startedMs) / 2)
+    // Nothing is spooled or fetched for a call that the caller has not sent.
+    const timeoutMs = this.#fillTimeMs(job)
     return { fill, call: { ...step.call, paging: undefined }, timeoutMs, supplied: undefined }
   }
 
@@ -486,7 +494,7 @@ class Scheduler implements ComputeQueue {
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
     job.supplied = supplied
-    job.traces = undefined
+    job.filledTo = Infinity
     this.#requeue(job)
   }
 

@@ -80,7 +80,12 @@ export function openRenewingView(
     },
     release,
     renew,
-    isSameAs: (other, at) => other === borrowed && other === underlying.current && at.hash === head.hash,
+    isSameAs: (other, at) =>
+      other === borrowed &&
+      other === underlying.current &&
+      at.hash === head.hash &&
+      clock.nowMs() < untilMs &&
+      revisionOf(other) === revision,
   }
 }
 

@@ -4,11 +4,12 @@
  *
  * A request for a block *fills* the cache as it runs. The first request for only a part of a block runs by itself,
  * because it may be the only one. The second one traces the whole block. If that fails, or its output is too large,
- * all requests for that block run by themselves, and meet their own errors.
+ * the requests for that block run by themselves for a while, and meet their own errors.
  *
  * A key contains the block's hash, so a reorg invalidates nothing.
  */
 import { LRUCache } from 'lru-cache'
+import type { Clock } from '#base/io/clock.ts'
 import type { Meter } from '#base/io/meter.ts'
 import { concatBytes, utf8 } from '#base/lib/bytes.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -18,6 +19,13 @@ import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 
 /** The number of blocks for which the cache remembers an earlier request or a failure. */
 const MARKS_MAX = 256
+/** A failure may be due to the load or to one caller's deadline, so the block is tried again after this time. */
+export const RETRY_AFTER_MS = 10_000
+/**
+ * Each response is a copy, and a burst of hits would fill the memory with them. Above 256 MB a second, calls with
+ * long responses wait for a worker like any other.
+ */
+const COPIES = { bytesPerMs: 256_000, burstMs: 250, freeBytesMax: 64 * 1024 }
 const [OPEN, CLOSE, COMMA] = [utf8('['), utf8(']'), 0x2c]
 
 /** The call that traces a whole block. Its parameters are the block's number and `options`. */
@@ -69,11 +77,18 @@ interface Entry {
 
 export class TraceCache {
   readonly #entries: LRUCache<string, Entry>
-  readonly #marks = new LRUCache<string, 'requested' | 'failed'>({ max: MARKS_MAX })
+  /** The blocks that have been requested, each with the time from which it may be filled. */
+  readonly #marks = new LRUCache<string, number>({ max: MARKS_MAX })
+  readonly #clock: Clock
   readonly #entryBytesMax: number
   readonly #metrics: ReturnType<typeof declareMetrics>
+  #copiedUntilMs = 0
 
-  constructor({ cacheBytes, responseBytesMax }: TraceCacheOptions, meter: Meter) {
+  constructor(
+    { cacheBytes, responseBytesMax }: TraceCacheOptions,
+    { clock, meter }: { readonly clock: Clock; readonly meter: Meter },
+  ) {
+    this.#clock = clock
     this.#entries = new LRUCache({ maxSize: Math.max(1, Math.floor(cacheBytes)) })
     this.#entryBytesMax = Math.min(cacheBytes / 4, responseBytesMax)
     this.#metrics = declareMetrics(meter)
@@ -82,21 +97,22 @@ export class TraceCache {
   /**
    * Decides what a call does next.
    *
-   * @param filledTo the last block that the call has traced for the cache. It traces none twice, even after an eviction.
+   * @param filledTo the call fills no block up to this one, so that it traces none twice
    */
   plan(call: Call, { blocks, tracing, use, index }: TracedBlocks, filledTo = 0): TraceStep {
     for (const { number, key } of blocks) {
       const entry = this.#entries.get(key)
       if (entry !== undefined && use !== 'input') {
+        if (!this.#mayCopy(partOf(entry, index).length)) break
         if (filledTo === 0) this.#metrics.lookups.add(1, HIT)
         const result = use === 'list' ? listOf(entry, index) : partOf(entry, index).slice()
         return { kind: 'respond', item: { kind: 'encoded', parts: resultParts(call.idText, result) } }
       }
-      const mark = this.#marks.get(key)
-      if (entry !== undefined || mark === 'failed' || number <= filledTo) continue
+      const fromMs = this.#marks.get(key)
+      if (entry !== undefined || (fromMs ?? 0) > this.#clock.nowMs() || number <= filledTo) continue
       if (use === 'block') return { kind: 'fill', key, number, call: undefined }
       const whole = { ...call, method: tracing.method, params: [quantityText(number), ...tracing.options] }
-      if (mark === 'requested') return { kind: 'fill', key, number, call: whole }
+      if (fromMs !== undefined) return { kind: 'fill', key, number, call: whole }
     }
     return { kind: 'run' }
   }
@@ -108,21 +124,29 @@ export class TraceCache {
       if (step.kind === 'fill' && step.key !== key) continue
       const entry = this.#entries.peek(key)
       if (entry !== undefined && use === 'input') lists.set(number, listOf(entry, index))
-      else if (!this.#marks.has(key)) this.#marks.set(key, 'requested')
-      this.#metrics.lookups.add(1, entry === undefined ? MISS : HIT)
+      else if (!this.#marks.has(key)) this.#marks.set(key, 0)
+      this.#metrics.lookups.add(1, lists.has(number) ? HIT : MISS)
     }
     return lists
   }
 
-  /** Keeps a copy of the output of a fill. Without spans, the block is marked as failed. */
+  /** Keeps a copy of the output of a fill. Without spans, the fill has failed. */
   finish({ key }: Fill, item?: ResponseItem, spans?: Spans): void {
     const output = item?.kind === 'encoded' ? item.parts[1] : undefined
     if (spans === undefined || !(output instanceof Uint8Array) || output.length > this.#entryBytesMax)
-      return void this.#marks.set(key, 'failed')
+      return void this.#marks.set(key, this.#clock.nowMs() + RETRY_AFTER_MS)
     const entry = { bytes: output.slice(), spans: Uint32Array.from(spans) }
     this.#entries.set(key, entry, { size: ENTRY_BYTES + key.length + output.length + entry.spans.byteLength })
     this.#marks.delete(key)
     this.#metrics.size.set(this.#entries.calculatedSize)
+  }
+
+  #mayCopy(bytes: number): boolean {
+    const nowMs = this.#clock.nowMs()
+    if (bytes <= COPIES.freeBytesMax) return true
+    if (this.#copiedUntilMs > nowMs + COPIES.burstMs) return false
+    this.#copiedUntilMs = Math.max(this.#copiedUntilMs, nowMs) + bytes / COPIES.bytesPerMs
+    return true
   }
 }
 
