@@ -26,7 +26,13 @@ import {
   type Server,
 } from '#gateway/routing/route-loop.ts'
 import type { Routed, Router } from '#gateway/routing/router.ts'
-import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
+import {
+  firstBlockOf,
+  lacksEvidence,
+  mayHaveMore,
+  oldestLogsAmong,
+  storesMore,
+} from '#gateway/routing/stored-data.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -333,8 +339,10 @@ export class CallRoute {
 
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
-    // No replica has more rules for a block than the master had.
-    if (isForLackOfRules(lack?.reason) || this.#isBeyondReplicas || this.#isSuspect) return []
+    if (this.#isBeyondReplicas || this.#isSuspect) return []
+    // No replica has more rules for a block than the master had, but a new one has had fewer calls confirmed.
+    const isUnconfirmed = lack !== undefined && lacksEvidence(lack)
+    if (isForLackOfRules(lack?.reason) && !isUnconfirmed) return []
     // Another replica would fetch state from another node.
     if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
@@ -351,6 +359,7 @@ export class CallRoute {
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
     if (lack === undefined) return [...connected, ...this.#replicas.absent(part)]
+    if (isUnconfirmed) return connected.filter(({ state }) => state === 'ready')
     // Any replica may have a removed block. An unknown hash is no reason to wait for one if the nodes would know it.
     const { named } = read.need
     const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
@@ -35,7 +36,7 @@ async function open(respond: StubHandler = () => ({ result: 'complete' })) {
   return Object.assign(stage, { complete, others, servers })
 }
 
-function passOn(replica: StubReplica, reason: 'missing_state' | 'unknown_block', flags = {}): void {
+function passOn(replica: StubReplica, reason: ForwardReason, flags = {}): void {
   replica.respond = async (body, { head }) => {
     const error =
       reason === 'missing_state' ? retryError('not_synced') : { code: -32000, message: 'unknown cursor' }
@@ -131,6 +132,19 @@ for (const [name, disturb] of Object.entries<(stage: Awaited<ReturnType<typeof o
     await disturb(stage)
     assert.deepEqual(await stage.servers(QUOTE), ['complete'])
   })
+
+test('a portable call that only a new replica lacks the evidence for goes to a complete one, and other refusals to the node', async () => {
+  await using stage = await open()
+  const serversFor = (reason: ForwardReason) => {
+    for (const replica of stage.others) passOn(replica, reason)
+    return stage.servers(QUOTE)
+  }
+  assert.deepEqual(await serversFor('call_unconfirmed'), ['complete'])
+  assert.deepEqual(await serversFor('call_no_profile'), ['complete'])
+  assert.deepEqual(await serversFor('call_opcode'), ['complete', 'node'])
+  passOn(stage.complete, 'call_unconfirmed')
+  assert.deepEqual(await serversFor('call_unconfirmed'), ['node'])
+})
 
 test('missing state is read from the node once the complete replica has been silent for a few seconds', async () => {
   await using stage = await open()

@@ -6,10 +6,13 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { createCallRunner } from '#ethereum/evm/call/call.ts'
 import { overrideState } from '#ethereum/evm/call/overrides.ts'
 import { environmentOf } from '#ethereum/evm/environment.ts'
-import { hexOf } from '#ethereum/evm/portable/assemble.ts'
+import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
+import { programOf } from '#ethereum/evm/portable/probe.ts'
 import { code, returning } from '#ethereum/evm/testing/bytecode.ts'
 import { address, createWorld } from '#ethereum/evm/testing/world.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { alwaysWarm, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -430,4 +433,52 @@ test('a node that refuses the probe, or ignores its overrides, gets all calls, a
     assert.equal(await settled(balanceOf(1)), 'call_no_profile')
     assert.match(masters[0].summary().problem ?? '', problem)
   }
+})
+
+/** Returns a view that calls `onLack` for each account that `lacks` selects, and reports its result. */
+function lacking(
+  view: StateView,
+  lacks: (who: string) => boolean,
+  onLack: (who: string) => Lookup,
+): StateView {
+  return {
+    account: (who, out) => (lacks(toHex(who)) ? onLack(toHex(who)) : view.account(who, out)),
+    slot: (who, slot, out) => view.slot(who, slot, out),
+    code: (hash) => view.code(hash),
+    blockHash: (number, out) => view.blockHash(number, out),
+  }
+}
+
+test('one run on guesses finds all contracts of a Multicall, although the guard stops at the first', async (t) => {
+  const { chain, serve, settled } = await start(t)
+  await settled(balanceOf(1, 9))
+  const [tokens, guessed, pageCache] = [[0, 1, 2, 3, 4].map((i) => at(TOKENS + i)), new Set(), alwaysWarm()]
+  const view = lacking(
+    chain.view,
+    (who) => tokens.includes(who as never),
+    (who) => {
+      guessed.add(who)
+      pageCache.hasGuessedKeys = true
+      return Lookup.absent
+    },
+  )
+  assert.throws(() => serve({ to: at(MULTICALL) }, { view, pageCache }), WOULD_BLOCK)
+  assert.deepEqual([...guessed], tokens)
+})
+
+test('a check that lacks a key of its own moves to a compute thread, and is repeated at once after a guess', async (t) => {
+  const { chain, clock, serve, settled } = await start(t)
+  await settled(balanceOf(1, 9))
+  const call = { to: at(MULTICALL) }
+  const ofDriver = (who: string): boolean => who === programOf(assemble('0')).call.to
+  const pace = (next?: string): void => assert.notEqual(next, 'long', 'offloaded')
+  const missing = lacking(chain.view, ofDriver, () => Lookup.missing)
+  assert.throws(() => serve(call, { view: missing, pace, callerKey: 2 }), /offloaded/)
+
+  const pageCache = alwaysWarm()
+  const view = lacking(chain.view, ofDriver, () => ((pageCache.hasGuessedKeys = true), Lookup.absent))
+  assert.throws(() => serve(call, { view, pageCache }), WOULD_BLOCK)
+  assert.equal(serve(call), 'call_unconfirmed')
+  await clock.advance(500)
+  assert.match(serve(call), /^0x/)
 })

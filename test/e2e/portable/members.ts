@@ -9,6 +9,8 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Fields } from '#base/io/logger.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
+import { alwaysWarm } from '#base/io/storage/page-cache.ts'
+import { unpaced } from '#base/lib/pace.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { complete } from '#base/lib/steps.ts'
@@ -91,19 +93,27 @@ export function startMembers(chain: Chain, clock: Clock) {
       const [own, main] = mailboxPair<ChannelMessage>()
       const evidence = new Evidence(own, { clock, random: { ...createRandom(), unit: () => prng.unit() } })
       confirmer.addThread(main)
-      const storeView = { pageCache: { endIfMissed() {} } }
-      return (json: object, { callerKey = 1, header = chain.header } = {}): Served => {
+      return (
+        json: object,
+        {
+          callerKey = 1,
+          header = chain.header,
+          view = chain.view,
+          pageCache = alwaysWarm(),
+          pace = unpaced,
+        } = {},
+      ): Served => {
         const context = {
           evidence,
           callerKey,
-          storeView,
+          storeView: { pageCache },
           head: { head: chain.header },
           settings: DEFAULT_SETTINGS,
-          pace() {},
+          pace,
         } as unknown as RpcContext
         const request = { json, call: callObject(json, 0), hasOverrides: false }
         try {
-          const { outcome } = complete(portableCall(request, { view: chain.view, header }, context))
+          const { outcome } = complete(portableCall(request, { view, header }, context))
           return typeof outcome === 'string' ? outcome : `revert ${outcome.data as string}`
         } catch (error) {
           if (error instanceof ForwardRequired) return error.fallback.reason ?? 'other'

@@ -181,7 +181,12 @@ export function* checksFor(
 ): Steps<CallCheck[]> {
   const { gasCap, profile } = block
   const checks: CallCheck[] = []
-  const runHere = (program: Program) => runProgram(program, { ...block, ...context, gas: gasCap })
+  function* runHere(program: Program): Steps<CallOutcome> {
+    const outcome = yield* runProgram(program, { ...block, ...context, gas: gasCap })
+    // A check may read keys that the call does not. Only where long work runs can it wait for them.
+    if (outcome.kind === 'missing') context.pace('long')
+    return outcome
+  }
   if (run.fieldsFact !== undefined && unknown.has(run.fieldsFact)) {
     const opcodes = ['CALLVALUE', 'GASPRICE', 'BASEFEE', 'BLOBBASEFEE', ...(run.hasExactGas ? ['GAS'] : [])]
     const reads = opcodes.flatMap((name) =>

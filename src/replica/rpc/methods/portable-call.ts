@@ -35,23 +35,27 @@ export function* portableCall(
   if (block === undefined) throw withReason('call_no_profile', header)
   const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
   const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
+  const { pageCache } = storeView
   const run = yield* runGuarded(request, block, limits)
-  storeView.pageCache.endIfMissed() // a run on guessed values is no evidence
+  // A guessed account has no code, and the guard stops at the first call to one. Without it, a run finds them all.
+  if ('reason' in run && pageCache.hasMissed)
+    yield* runGuarded(request, { ...block, guarded: block.environment }, limits)
+  pageCache.endIfMissed() // a run on guessed values is no evidence
   if ('reason' in run) throw withReason(run.reason, header)
   if (run.kind === 'missing') throw missingState(context)
   const unknown = evidence.unknown(block.profile, factsOf(run))
   if (unknown.some((fact) => evidence.isRefuted(fact))) throw withReason('call_refuted', header)
   if (unknown.length > 0) {
     // One caller's calls that confirm nothing must not delay the same facts for others.
-    if (
-      evidence.mayRequest(
-        `${callerKey} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`,
-      )
-    ) {
-      const checks = yield* checksFor(run, new Set(unknown), { block, context: limits })
-      storeView.pageCache.endIfMissed()
-      evidence.check(block, checks, callerKey)
-    }
+    const key = `${callerKey} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`
+    if (evidence.isDue(key))
+      try {
+        const checks = yield* checksFor(run, new Set(unknown), { block, context: limits })
+        pageCache.endIfMissed()
+        evidence.check(block, checks, callerKey)
+      } finally {
+        if (!pageCache.hasMissed) evidence.backOff(key) // a discarded run is repeated at once
+      }
     throw withReason('call_unconfirmed', header)
   }
   if (evidence.takesSample(header.number > context.head.head.number - RECENT_BLOCKS))

@@ -142,15 +142,18 @@ export class Evidence {
     return this.#refuted.has(fact)
   }
 
-  /** Returns true if it is time to request something again, and then starts the next, longer delay. */
-  mayRequest(key: string): boolean {
+  /** Returns true if it is time to request something again. */
+  isDue(key: string): boolean {
+    return this.#deps.clock.nowMs() >= (this.#backoffs.get(key)?.untilMs ?? -Infinity)
+  }
+
+  /** Starts the next, longer delay after a request. */
+  backOff(key: string): void {
     const nowMs = this.#deps.clock.nowMs()
     const last = this.#backoffs.get(key)
-    if (last !== undefined && nowMs < last.untilMs) return false
     const isRetry = last !== undefined && nowMs < last.untilMs + BACKOFF.maxMs
     const delayMs = isRetry ? Math.min(2 * last.delayMs, BACKOFF.maxMs) : BACKOFF.firstMs
     this.#backoffs.set(key, { untilMs: nowMs + delayMs, delayMs })
-    return true
   }
 
   /**
@@ -173,6 +176,8 @@ export class Evidence {
   }
 
   #requestProfile({ number, hash }: BlockRef): void {
-    if (this.mayRequest(hash)) this.#channel.notify('fetchProfile', { number, hash })
+    if (!this.isDue(hash)) return
+    this.backOff(hash)
+    this.#channel.notify('fetchProfile', { number, hash })
   }
 }
