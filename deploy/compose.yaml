@@ -1,6 +1,6 @@
 # Runs this machine's roles from the cluster file in /etc/drover. Use it on every machine, from a clone:
 #   docker compose -f deploy/compose.yaml up -d
-# See docs/get-started/install.md.
+# See docs/production/containers.md.
 name: drover
 services:
   drover: &drover

@@ -1,6 +1,6 @@
 /**
  * `npm run consistency`: a consistency checker. Many concurrent callers send requests over HTTP and
- * WebSockets, and the history of all responses is checked (docs/concepts/one-head.md).
+ * WebSockets, and the history of all responses is checked (docs/concepts/guarantees.md#one-head).
  *
  *   --cycles N            N cycles of send, resend and receipt, on its own cluster with geth and a delayed feed
  *   --control ADDRESSES   an empty control store for that cluster, such as etcd://127.0.0.1:2379/history

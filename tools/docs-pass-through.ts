@@ -25,7 +25,7 @@ export function renderForwardedMethods(): string {
   return `# Forwarded methods and tracers
 
 This page lists the methods, tracers and subscriptions that only nodes have, and that a gateway
-[passes through](../operations/forwarding.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
+[passes through](forwarding.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
 
 "Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
 served head. "Cost" is in [cost units](api-keys.md#cost-units). The entries for Erigon, Nethermind, Besu, bor and BSC (BNB Smart Chain) were read from

@@ -8,7 +8,66 @@ import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { formatQuantity } from '#service/options/format.ts'
+import { SECTIONS, TOP_KEYS } from '#service/cluster-file/layout.ts'
+import { environmentName } from '#service/options/parse.ts'
+import { cellsOf, renderCli } from './docs-cli.ts'
+import { renderKeys } from './docs-cluster-file.ts'
+import { errorCodeDrift } from './docs-errors.ts'
 import { renderLimits, renderMetrics } from './docs.ts'
+
+test('renderCli has one row for each option, with its variable and what every command says of it', async () => {
+  const commands = await loadCommands(registry)
+  const lines = renderCli(commands).split('\n')
+  for (const { name, options } of commands)
+    for (const spec of Object.values(options)) {
+      const start = new RegExp(`^\\| \`--${spec.flag}[ \`]`)
+      const [row = '', ...others] = lines.filter((line) => start.test(line))
+      assert.deepEqual(others, [])
+      // The benchmarks look for the variable in the page of another checkout.
+      for (const text of [`\`${environmentName(spec.flag)}\``, ...Object.values(cellsOf(spec))])
+        assert.ok(row.includes(text), `${name} --${spec.flag}: ${text}`)
+    }
+})
+
+test('renderCli names the commands that differ from the general case', () => {
+  const commands = ['1', '1', '2', '1', '1'].map((value, index) => ({
+    name: `c${index}`,
+    summary: 'Run',
+    description: 'Runs.',
+    examples: [],
+    options: { size: { flag: 'size', type: 'integer', default: value, help: 'Size' } as const },
+  }))
+  assert.ok(renderCli(commands).includes('| `--size <n>` | `DROVER_SIZE` | `1`. **c2:** `2` | Size |'))
+})
+
+test('renderKeys names every key, and repeats no description of an option', async () => {
+  const commands = await loadCommands(registry)
+  const page = renderKeys(commands)
+  const sections = page.split('\n### ')
+  for (const [name, keys] of [['This section', TOP_KEYS] as const, ...Object.entries(SECTIONS)])
+    for (const key of Object.keys(keys))
+      assert.ok(sections.find((text) => text.startsWith(name))?.includes(`\`${key}\``), `${name}.${key}`)
+  const descriptions = commands.flatMap(({ options }) =>
+    Object.values(options).map((spec) => cellsOf(spec).help),
+  )
+  assert.deepEqual(
+    descriptions.filter((help) => page.includes(`| ${help} |`)),
+    [],
+  )
+})
+
+test('errorCodeDrift reports missing, unused and repeated codes', () => {
+  const entry = { cause: '', remedy: '' }
+  const sections: Parameters<typeof errorCodeDrift>[1] = [
+    { heading: 'A', codes: { 'a/twice': entry, 'a/unused': entry } },
+    { heading: 'B', codes: { 'a/twice': entry, 'b/fine': entry } },
+  ]
+  assert.deepEqual(errorCodeDrift(new Set(['a/twice', 'b/fine', 'b/missing']), sections), [
+    'tools/docs-error-codes.ts does not explain b/missing',
+    'tools/docs-error-codes.ts explains a/unused, which nothing throws',
+    'tools/docs-error-codes.ts explains a/twice twice',
+  ])
+})
 
 test('renderMetrics lists every metric that a process serves', () => {
   const meter = createMeterRegistry()

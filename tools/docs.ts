@@ -1,22 +1,21 @@
 /**
- * `node tools/docs.ts` generates the runbooks, and the reference pages for options, keys, ports, limits, metrics and methods from
- * the tables and declarations in the code. Error codes are documented by hand, but must match exactly the
- * codes that can be thrown.
+ * `node tools/docs.ts` generates the reference pages for options, keys, ports, limits, metrics, methods, errors and
+ * alerts from the tables and declarations in the code.
  */
-import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { listLimits } from '#cli/config.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands } from '#cli/command.ts'
-import { flagUsage } from '#service/options/flags.ts'
-import { groupOptions } from '#cli/help.ts'
-import { environmentName, resolveOptions } from '#service/options/parse.ts'
+import { resolveOptions } from '#service/options/parse.ts'
 import { formatQuantity } from '#service/options/format.ts'
-import type { OptionSpec } from '#base/lib/options.ts'
 import { SNAPSHOT_TIMEOUT_MS } from '#base/telemetry/metrics/thread-collector.ts'
 import { CONDITIONS, type ConditionCode } from '#base/telemetry/condition-table.ts'
 import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#ethereum/rpc/methods/signature.ts'
+import { renderCli } from './docs-cli.ts'
 import { renderKeys, renderListeners } from './docs-cluster-file.ts'
+import { errorCodeDrift, renderErrors, thrownCodes } from './docs-errors.ts'
+import { type GeneratedPage, replaceGenerated } from './docs-pages.ts'
 import { renderEffects, renderForwardedMethods } from './docs-pass-through.ts'
 import { CONDITION_ALERTS } from './monitoring/causes.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
@@ -26,63 +25,6 @@ import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { RETRY_REASONS } from '#ethereum/rpc/server/retry-reasons.ts'
 
 const commands = await loadCommands(registry)
-
-const sources = (): string[] =>
-  globSync('src/**/*.ts')
-    .filter((file) => !/\.(test|contract)\.ts$|\/testing\/|\/gen\//.test(file))
-    .sort()
-
-export function renderOptions(): string {
-  const cell = (text: string): string => text.replaceAll('|', '\\|')
-  const row = (spec: OptionSpec): string => {
-    const value = spec.default ? `\`${spec.default}\`` : spec.required ? 'required' : ''
-    const help = cell(spec.help).replaceAll('<', '&lt;')
-    return `| \`${cell(flagUsage(spec))}\` | \`${environmentName(spec.flag)}\` | ${value} | ${help} |`
-  }
-  // Each group is printed once. Later commands with the same options in that group link to it.
-  const printedAt = new Map<string, string>()
-  const sections = commands.map(({ name, summary, description, operands, examples, options }) => {
-    const shared: string[] = []
-    const rows = [...groupOptions(Object.values(options))].flatMap(([heading, specs]) => {
-      const own = specs.map(row)
-      const first = heading === 'Options' ? undefined : printedAt.get(own.join())
-      if (first !== undefined) {
-        shared.push(`[${heading}](#drover-${first.replaceAll(' ', '-')})`)
-        return []
-      }
-      printedAt.set(own.join(), name)
-      return heading === 'Options' ? own : [`| **${heading}** | | | |`, ...own]
-    })
-    return [
-      `## drover ${name}`,
-      `${summary}. ${description}`,
-      operands && `Usage: \`drover ${name} [options] ${operands}\``,
-      ['```sh', ...examples, '```'].join('\n'),
-      rows.length > 0 &&
-        ['| Flag | Variable | Default | Description |', '|---|---|---|---|', ...rows].join('\n'),
-      shared.length > 0 && `It also accepts these groups of options: ${shared.join(', ')}.`,
-    ]
-      .filter(Boolean)
-      .join('\n\n')
-  })
-  return `# Commands and options
-
-This page lists every command and its options, and is generated from the option tables by \`node tools/docs.ts\`.
-\`drover help COMMAND\` shows a command's most common options, and \`drover COMMAND --help-all\` shows all of them.
-
-An option takes its value from the first of these sources that has one:
-
-1. The flag. For a list, separate the values with commas or repeat the flag. \`--no-NAME\` disables a boolean option.
-2. The environment variable. A boolean is \`true\` or \`false\`.
-3. The [cluster file](cluster-file.md) (\`--config FILE\` or \`DROVER_CONFIG\`), for this machine (\`--machine\`).
-4. The default.
-
-Commands can share an environment, because each ignores the options of the others. A name that
-no command recognises is an error. \`drover config show COMMAND\` prints each effective value and its source.
-
-${sections.join('\n\n')}
-`
-}
 
 export function renderLimits(): string {
   const uses = commands.flatMap((command) => {
@@ -157,7 +99,7 @@ ${rows.join('\n')}
 
 ## Calls
 
-A gateway counts each call once, with the label \`source\` for [who answered](../operations/dashboard.md#reads-served-without-the-node):
+A gateway counts each call once, with the label \`source\` for who answered:
 ${SOURCES.map((source) => `\`${source}\``).join(', ')}. A method that is neither in the [method table](methods.md) nor in the
 pass-through table has the label \`other\`. The calls of the last two sources also count in
 \`drover_gateway_forwarded_calls_total\`, with one of these reasons:
@@ -194,7 +136,7 @@ function renderRetryReasons(): string {
   return `# Retryable errors
 
 Drover responds with \`-32005\` only if the same request can succeed later. This page lists every reason, and is
-generated from their table by \`node tools/docs.ts\`. [Retries](../develop/retries.md) describes how to retry.
+generated from their table by \`node tools/docs.ts\`. [The guide for callers](../develop/consistency.md) describes how to retry.
 
 Each message ends with \`, try again\`, and may have details in parentheses before that. The HTTP status is usually 503 if all
 calls of a request failed in this way, and otherwise 200. Gateways and replicas count the errors in
@@ -249,7 +191,7 @@ This page lists the JSON-RPC methods that Drover supports. It is generated from 
 Where the last column lists both "replica" and "node", the node serves only what no
 replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
 to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
-([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../operations/forwarding.md) the node's other read-only methods.
+([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](forwarding.md) the node's other read-only methods.
 
 | method | parameters | result | description | served by |
 |---|---|---|---|---|
@@ -274,7 +216,9 @@ function servedBy({ where, forwarded }: Method): string {
 
 function alertLink(code: ConditionCode): string {
   const entry = CONDITION_ALERTS[code]
-  return entry === 'none' ? entry : `[${entry.alert}](${runbookOf(entry.alert).replace('docs', '..')})`
+  return entry === 'none'
+    ? entry
+    : `[${entry.alert}](${runbookOf(entry.alert).replace('docs/reference/', '')})`
 }
 
 /** Formats a metric's labels and their values. Values that come from a table in the code are not listed. */
@@ -284,53 +228,32 @@ function labelsText(labels: Metric['labels']): string {
     .join('; ')
 }
 
-const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
-
-/** Reports the error codes that are thrown but not documented, or documented but never thrown. */
-export function errorCodeDrift(page: string): string[] {
-  const thrownCodes = new Set(
-    sources().flatMap((file) => [...readFileSync(file, 'utf8').matchAll(FAULT)].map(([, code]) => code)),
-  )
-  const documented = new Set([...page.matchAll(/^\| `([a-z-]+\/[a-z-]+)` \|/gm)].map(([, code]) => code))
-  return [
-    ...[...thrownCodes]
-      .filter((code) => !documented.has(code))
-      .map((code) => `docs/reference/errors.md does not explain ${code}`),
-    ...[...documented]
-      .filter((code) => !thrownCodes.has(code))
-      .map((code) => `docs/reference/errors.md explains ${code}, which nothing throws`),
-  ]
-}
-
-/** Returns a renderer for a hand-written page, which replaces only the text of its section `heading`. */
-function withSection(heading: string, render: () => string): (file: string) => string {
-  const section = new RegExp(`(?<=\\n## ${heading}\\n)[^]*?(?=\\n## |$)`)
-  return (file) => {
-    const page = readFileSync(file, 'utf8')
-    if (!section.test(page)) throw new Error(`${file} has no section "${heading}"`)
-    return page.replace(section, () => `\n${render()}\n`)
-  }
-}
-
-const GENERATED: Readonly<Record<string, (file: string) => string>> = {
-  'docs/reference/cluster-file.md': withSection('Keys', renderKeys),
-  'docs/reference/ports.md': withSection('Listeners', renderListeners),
-  'docs/reference/cli.md': renderOptions,
-  'docs/reference/limits.md': renderLimits,
-  'docs/reference/metrics.md': renderMetrics,
-  'docs/reference/retry-reasons.md': renderRetryReasons,
-  'docs/reference/methods.md': renderRpc,
+const RENDERERS = {
+  'docs/reference/cli.md': () => renderCli(commands),
+  'docs/reference/cluster-file.md': () => renderKeys(commands),
+  'docs/reference/errors.md': renderErrors,
   'docs/reference/forwarded-methods.md': renderForwardedMethods,
+  'docs/reference/limits.md': renderLimits,
+  'docs/reference/methods.md': renderRpc,
+  'docs/reference/metrics.md': renderMetrics,
+  'docs/reference/ports.md': renderListeners,
+  'docs/reference/retry-reasons.md': renderRetryReasons,
   [RUNBOOKS]: renderRunbooks,
+} satisfies Record<GeneratedPage, () => string>
+
+/** Returns the path and the new text of each page that differs from what the tables say. */
+function stalePages(): [file: string, text: string][] {
+  return Object.entries(RENDERERS).flatMap(([file, render]): [string, string][] => {
+    const page = existsSync(file) ? readFileSync(file, 'utf8') : ''
+    const text = replaceGenerated(file, page, render())
+    return text === page ? [] : [[file, text]]
+  })
 }
 
 /** Reports stale generated pages and mismatched error codes, for `npm run check`. */
 export async function checkGeneratedDocs(): Promise<readonly string[]> {
-  const stale = Object.entries(GENERATED)
-    .filter(([file, render]) => !existsSync(file) || readFileSync(file, 'utf8') !== render(file))
-    .map(([file]) => `${file} is stale: run node tools/docs.ts`)
-  return [...stale, ...errorCodeDrift(readFileSync('docs/reference/errors.md', 'utf8'))]
+  const stale = stalePages().map(([file]) => `${file} is stale: run node tools/docs.ts`)
+  return [...stale, ...errorCodeDrift(thrownCodes())]
 }
 
-if (import.meta.main)
-  for (const [file, render] of Object.entries(GENERATED)) writeFileSync(file, render(file))
+if (import.meta.main) for (const [file, text] of stalePages()) writeFileSync(file, text)

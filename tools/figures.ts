@@ -1,34 +1,68 @@
-/** Checks that the benchmarks say which commit each figure is from, and that the README stays short. */
-import { readFileSync } from 'node:fs'
+/** Checks that the docs stay within their budgets, and that all figures of the benchmarks are from one commit. */
+import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { replaceGenerated } from './docs-pages.ts'
 
 const BENCHMARKS = 'docs/reference/benchmarks.md'
-const README_WORDS_MAX = 900
 
-/** A ratio, a number with a unit, or a table cell that begins with a number. Versions such as 1.17.8 are none. */
-const FIGURE = /(?<![\d.])\d+\.\d+(?!\.?\d)|\d ?(?:[µm]?s|[KMG]i?B|%|×)(?!\w)|\d,\d{3}|\| \**\d/
-const COMMIT = /\bcommits?\s+[0-9a-f]{8}\b/i
+interface Budget {
+  readonly name: string
+  readonly files: RegExp
+  readonly pagesMax?: number
+  readonly wordsMax?: number
+}
 
-/** Checks both files, and returns a message for each violation. */
+const BUDGETS: readonly Budget[] = [
+  { name: 'README.md', files: /^README\.md$/, wordsMax: 900 },
+  { name: 'CONTRIBUTING.md', files: /^CONTRIBUTING\.md$/, wordsMax: 1_500 },
+  { name: BENCHMARKS, files: /^docs\/reference\/benchmarks\.md$/, wordsMax: 2_000 },
+  {
+    name: 'the guides',
+    files: /^docs\/(introduction|get-started|production|operations|develop|concepts)\//,
+    pagesMax: 24,
+    wordsMax: 24_000,
+  },
+  { name: 'the decision records', files: /^docs\/decisions\/\d/, pagesMax: 30 },
+  { name: 'the hand-written pages of docs/', files: /^docs\//, wordsMax: 70_000 },
+]
+
+const COMMIT = /(?<=\b[Cc]ommits?\s+`?)[0-9a-f]{7,40}\b/g
+/** Without "commit" before it, only a mix of digits and letters tells a hash from a number or a word. */
+const HASH = /\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g
+
+/** Checks the pages of this checkout, and returns a message for each violation. */
 export function checkFigures(): readonly string[] {
-  const read = (path: string) => readFileSync(join(import.meta.dirname, '..', path), 'utf8')
-  return [...figuresWithoutCommit(read(BENCHMARKS)), ...excessWords(read('README.md'))]
+  const root = join(import.meta.dirname, '..')
+  const files = globSync(['*.md', 'docs/**/*.md'], { cwd: root }).map((file) => file.replaceAll('\\', '/'))
+  const pages = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
+  return [...commitViolations(pages.get(BENCHMARKS) ?? ''), ...exceededBudgets(pages)]
 }
 
-/** Reports each section with figures but no commit. An item of the summary at the top links to its section instead. */
-export function figuresWithoutCommit(page: string): string[] {
-  const [summary = '', ...sections] = page.replaceAll(/^```[^]*?^```/gm, '').split(/^##+ /m)
-  const unlinked = summary.split(/^\* /m).filter((item) => FIGURE.test(item) && !item.includes('](#'))
-  return [...unlinked, ...sections.filter((section) => FIGURE.test(section) && !COMMIT.test(section))].map(
-    (text) =>
-      `${BENCHMARKS}: "${text.split('\n')[0]}" has figures: name the commit that they were measured at`,
-  )
-}
-
-/** Reports a README that is too long. Words are counted in the Markdown source, as by `wc -w`. */
-export function excessWords(readme: string): string[] {
-  const words = readme.match(/\S+/g)?.length ?? 0
-  return words > README_WORDS_MAX
-    ? [`README.md has ${words} words: move details to docs/ until it has at most ${README_WORDS_MAX}`]
+/** Reports a benchmarks page that names no commit, or more than one hash. */
+export function commitViolations(page: string): string[] {
+  const commits = page.match(COMMIT)
+  if (commits === null) return [`${BENCHMARKS} must name the commit of its figures, as in "commit 0123abcd"`]
+  const hashes = new Set([...commits, ...(page.match(HASH) ?? [])])
+  return hashes.size > 1
+    ? [`${BENCHMARKS} names ${[...hashes].join(', ')}: measure all of its figures at one commit`]
     : []
+}
+
+/**
+ * Reports each budget that is exceeded. Words are counted in the Markdown source, as by `wc -w`, but without the
+ * generated text.
+ *
+ * @param pages the text of each page, by its path from the root
+ */
+export function exceededBudgets(pages: ReadonlyMap<string, string>): string[] {
+  return BUDGETS.flatMap(({ name, files, pagesMax = Infinity, wordsMax = Infinity }) => {
+    const texts = [...pages]
+      .filter(([file]) => files.test(file))
+      .map(([file, page]) => replaceGenerated(file, page, ''))
+    const words = texts.join('\n').match(/\S+/g)?.length ?? 0
+    return [
+      ...(texts.length > pagesMax ? [`${name}: ${texts.length} pages, but the budget is ${pagesMax}`] : []),
+      ...(words > wordsMax ? [`${name}: ${words} words, but the budget is ${wordsMax}`] : []),
+    ]
+  })
 }

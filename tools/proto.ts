@@ -22,7 +22,7 @@ function buf(command: string, ...args: readonly string[]): boolean {
 function isCompatible(): boolean {
   if (buf('breaking', '--against', RELEASED)) return true
   console.error(
-    'proto/ must stay compatible with the last release: see "Change a stored or wire format" in CONTRIBUTING.md',
+    'proto/ must stay compatible with the last release: see "Change a stored or wire format" in docs/internals/recipes.md',
   )
   return false
 }

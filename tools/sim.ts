@@ -6,7 +6,7 @@
  *   --jobs J               runs J seeds in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/internals/control-store.md)
- *   --scenario head-switch only the read leases of a gateway group (docs/concepts/one-head.md)
+ *   --scenario head-switch only the read leases of a gateway group (docs/internals/routing.md#gateway-groups)
  *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
  *   --seed S               runs one seed and prints its full trace

@@ -1,7 +1,7 @@
 /**
  * Prepares the pages of the documentation site. They are the Markdown in docs/, plus a page for each file or folder
  * outside it that one of them links to, so the site needs no repository URL. The README is the front page, and
- * docs/README.md defines the sidebar.
+ * docs/README.md defines the sidebar, apart from its section on internals.
  */
 import { existsSync, globSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname, join, relative } from 'node:path'
@@ -9,6 +9,8 @@ import { LINK } from './links.ts'
 
 const FRONT_PAGE = 'README.md'
 const INDEX = 'docs/README.md'
+/** Its pages are reached from the index, from other pages and by search. */
+const NOT_IN_SIDEBAR = 'Internals'
 const IMAGE = /\.(png|svg)$/
 
 export interface Section {
@@ -17,8 +19,13 @@ export interface Section {
   readonly entries: readonly { readonly text: string; readonly file: string }[]
 }
 
+/** Returns the sections of the index that the sidebar shows. */
+export function sidebarSections(): readonly Section[] {
+  return readSections().filter(({ text }) => text !== NOT_IN_SIDEBAR)
+}
+
 /** Reads the index page: a section for each `## Heading`, and an entry for each list item that starts with a link. */
-export function readSections(): readonly Section[] {
+function readSections(): readonly Section[] {
   const [, ...sections] = readFileSync(INDEX, 'utf8').split(/^## /m)
   return sections.map((section) => ({
     text: section.slice(0, section.indexOf('\n')),
@@ -29,7 +36,7 @@ export function readSections(): readonly Section[] {
   }))
 }
 
-/** Reports the pages that the sidebar lacks, for `npm run check`. Decision records have an index of their own. */
+/** Reports the pages that the index lacks, for `npm run check`. Decision records have an index of their own. */
 export function unlistedPages(): readonly string[] {
   const listed = readSections().flatMap(({ entries }) => entries.map(({ file }) => file))
   return globSync('docs/**/*.md')

@@ -22,6 +22,11 @@ test('the documentation site has working links, diagrams and search', needs('chr
   execFileSync(process.execPath, ['tools/site.ts', '--base', BASE, '--out', out], { cwd: ROOT })
   assertLinksResolve(out)
   assert.match(readFileSync(join(out, 'index.html'), 'utf8'), /Read replicas[^]*<img src="[^"]*overview/)
+  assert.ok(existsSync(join(out, 'internals/feed.html')), 'the site has the pages that the sidebar omits')
+  const [sidebar = ''] =
+    /<aside class="VPSidebar[^]*?<\/aside>/.exec(readFileSync(join(out, 'reference/cli.html'), 'utf8')) ?? []
+  assert.match(sidebar, /reference\/runbooks/)
+  assert.doesNotMatch(sidebar, /internals\/feed/)
 
   const server = createServer(({ url = '' }, response) => {
     const file = join(out, url.slice(BASE.length))

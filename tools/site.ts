@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { brokenLinks } from './links.ts'
-import { collectPages, readSections, sitePath, unlistedPages } from './site-pages.ts'
+import { collectPages, sidebarSections, sitePath, unlistedPages } from './site-pages.ts'
 
 const PAGES = 'site/pages'
 const VITEPRESS = 'node_modules/vitepress/bin/vitepress.js'
@@ -35,7 +35,7 @@ for (const [path, contents] of collectPages()) {
   mkdirSync(dirname(join(PAGES, path)), { recursive: true })
   writeFileSync(join(PAGES, path), contents)
 }
-const sidebar = readSections().map(({ text, entries }, index) => ({
+const sidebar = sidebarSections().map(({ text, entries }, index) => ({
   text,
   // The first sections are those of a newcomer. Any other opens when one of its pages is shown.
   collapsed: index > 2,

@@ -16,7 +16,7 @@ groups:
           description: |-
             {{- if eq $labels.code "gateway/down" }}Start it; it stores no chain data.{{ end }}
             {{- if eq $labels.code "master/down" }}Start one within 128 blocks, which is 25 minutes on mainnet.{{ end }}
-          runbook: docs/operations/runbooks.md#droverservicedown
+          runbook: docs/reference/runbooks.md#droverservicedown
       - alert: DroverNoRoutableReplicas
         expr: label_replace(drover_gateway_routable_replicas == 0, "code", "gateway/no-replicas", "", "")
         for: 15s
@@ -25,7 +25,7 @@ groups:
         annotations:
           summary: "{{- if eq $labels.code \"gateway/no-replicas\" }}{{ $labels.instance }}: no replica has the gateway's head (gateway/no-replicas){{ end }}"
           description: "{{- if eq $labels.code \"gateway/no-replicas\" }}Read one replica's log, since they often share a cause, and check the path to their port 8556.{{ end }}"
-          runbook: docs/operations/runbooks.md#drovernoroutablereplicas
+          runbook: docs/reference/runbooks.md#drovernoroutablereplicas
       - alert: DroverAllNodesDown
         expr: label_replace(drover_master_condition{code="master/client-unreachable"} == 1 and on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1, "code", "master/client-unreachable", "", "")
         for: 30s
@@ -34,7 +34,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "master/client-unreachable" }}{{ $labels.instance }}: no master can reach its node (master/client-unreachable){{ end }}'
           description: "{{- if eq $labels.code \"master/client-unreachable\" }}Start the node, or restore the master's access to its socket; the master resumes by itself.{{ end }}"
-          runbook: docs/operations/runbooks.md#droverallnodesdown
+          runbook: docs/reference/runbooks.md#droverallnodesdown
       - alert: DroverChainStalled
         expr: drover_replica_condition{code="chain/stalled"} == 1 unless on (cluster) (drover_master_condition{code="master/client-unreachable"} == 1 and on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1)
         for: 15s
@@ -43,7 +43,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "chain/stalled" }}{{ $labels.instance }}: the chain is stalled: masters send heartbeats, but none has a new block (chain/stalled){{ end }}'
           description: '{{- if eq $labels.code "chain/stalled" }}Check the nodes and their consensus clients.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverchainstalled
+          runbook: docs/reference/runbooks.md#droverchainstalled
       - alert: DroverFeedStalled
         expr: |-
           label_replace(up{job="drover-feed-host"} == 0, "code", "feed/host-down", "", "")
@@ -61,7 +61,7 @@ groups:
             {{- if eq $labels.code "feed/host-down" }}Start it; its log says why it has stopped.{{ end }}
             {{- if eq $labels.code "feed/unreachable" }}See the log for the reason; check the feed host or the brokers, and the network.{{ end }}
             {{- if eq $labels.code "feed/stale" }}With feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters.{{ end }}
-          runbook: docs/operations/runbooks.md#droverfeedstalled
+          runbook: docs/reference/runbooks.md#droverfeedstalled
       - alert: DroverFeedCorrupt
         expr: |-
           drover_replica_condition{code="feed/damaged"} == 1 or drover_master_condition{code="feed/damaged"} == 1
@@ -76,7 +76,7 @@ groups:
           description: |-
             {{- if eq $labels.code "feed/damaged" }}See the log for its place; repair the feed, or start a new generation.{{ end }}
             {{- if eq $labels.code "feed/masters-differ" }}drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file).{{ end }}
-          runbook: docs/operations/runbooks.md#droverfeedcorrupt
+          runbook: docs/reference/runbooks.md#droverfeedcorrupt
       - alert: DroverMasterStopped
         expr: |-
           drover_master_condition{code="master/id-in-use"} == 1
@@ -100,7 +100,7 @@ groups:
             {{- if eq $labels.code "master/block-rejected" }}The log names the block and the reason; compare the chain's rules with those of the node.{{ end }}
             {{- if eq $labels.code "master/pipeline-failed" }}The master's log has the error; if it recurs, fix its cause and restart the master.{{ end }}
             {{- if eq $labels.code "fork/stopped" }}The master's log and drover status give the reason for each source; make the node offer one of them, or upgrade drover.{{ end }}
-          runbook: docs/operations/runbooks.md#drovermasterstopped
+          runbook: docs/reference/runbooks.md#drovermasterstopped
       - alert: DroverHeadStalled
         expr: |-
           label_replace(up{job="drover-master"} and on (cluster) max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/unreachable"}) == 0, "code", "master/stalled", "", "")
@@ -118,7 +118,7 @@ groups:
             {{- if eq $labels.code "master/stalled" }}See the masters' logs; if they give no reason, check the feed's latency, and restart one master.{{ end }}
             {{- if eq $labels.code "gateway/head-behind" }}Check the feed, the masters and the replicas; reads continue at the served head.{{ end }}
             {{- if eq $labels.code "head/stale" }}Check the nodes and their consensus clients, the masters, the feed, and this machine's clock.{{ end }}
-          runbook: docs/operations/runbooks.md#droverheadstalled
+          runbook: docs/reference/runbooks.md#droverheadstalled
       - alert: DroverReplicaFaulty
         expr: |-
           drover_replica_condition{code="replica/bad-frame"} == 1
@@ -142,7 +142,7 @@ groups:
             {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; stop that replica, and rebuild its store.{{ end }}
-          runbook: docs/operations/runbooks.md#droverreplicafaulty
+          runbook: docs/reference/runbooks.md#droverreplicafaulty
       - alert: DroverGatewayGroupDown
         expr: |-
           drover_gateway_condition{code="gateway/feed-missing"} == 1
@@ -160,7 +160,7 @@ groups:
             {{- if eq $labels.code "gateway/feed-missing" }}Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control.{{ end }}
             {{- if eq $labels.code "gateway/no-lease" }}Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded.{{ end }}
             {{- if eq $labels.code "gateway/voters-gone" }}Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force, or wait for --voter-timeout if it is set.{{ end }}
-          runbook: docs/operations/runbooks.md#drovergatewaygroupdown
+          runbook: docs/reference/runbooks.md#drovergatewaygroupdown
       - alert: DroverDiskFull
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "store/disk-low" }}{{ $labels.instance }}: the disk is full: block writes are paused (store/disk-low){{ end }}'
           description: '{{- if eq $labels.code "store/disk-low" }}Free disk space; writing resumes automatically.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverdiskfull
+          runbook: docs/reference/runbooks.md#droverdiskfull
       - alert: DroverMemoryLow
         expr: label_replace(drover_memory_pressure == 1, "code", "memory/low", "", "")
         for: 15s
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "memory/low" }}{{ $labels.instance }}: memory is low: delaying new requests (memory/low){{ end }}'
           description: '{{- if eq $labels.code "memory/low" }}Give the process more memory, or add replicas.{{ end }}'
-          runbook: docs/operations/runbooks.md#drovermemorylow
+          runbook: docs/reference/runbooks.md#drovermemorylow
       - alert: DroverUpgradeOverdue
         expr: drover_replica_condition{code="fork/passed"} == 1
         for: 15s
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "fork/passed" }}{{ $labels.instance }}: the masters have rules for the head that this replica lacks: nodes serve calls, fees, transactions and receipts (fork/passed){{ end }}'
           description: '{{- if eq $labels.code "fork/passed" }}Upgrade this replica; its store is kept.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverupgradeoverdue
+          runbook: docs/reference/runbooks.md#droverupgradeoverdue
       - alert: DroverMemberDown
         expr: |-
           label_replace(up{job="drover-master"} == 0 and on (cluster) max by (cluster) (up{job="drover-master"}) == 1, "code", "master/down", "", "")
@@ -202,7 +202,7 @@ groups:
           description: |-
             {{- if eq $labels.code "master/down" }}Start it before the other one fails.{{ end }}
             {{- if eq $labels.code "replica/down" }}Start it; it resumes from its last block.{{ end }}
-          runbook: docs/operations/runbooks.md#drovermemberdown
+          runbook: docs/reference/runbooks.md#drovermemberdown
       - alert: DroverRedundancyLow
         expr: |-
           label_replace(drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1, "code", "gateway/one-replica", "", "")
@@ -223,7 +223,7 @@ groups:
             {{- if eq $labels.code "gateway/no-head" }}Get one replica ready, or wait until the node has synced; /ready gives the reason.{{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}Start the other nodes or end the maintenance; drover maintain --status shows each node.{{ end }}
             {{- if eq $labels.code "gateway/no-full-state" }}Start a replica that has it, or wait until one has restored or copied it. If all replicas are meant to be on-demand, restart the gateways.{{ end }}
-          runbook: docs/operations/runbooks.md#droverredundancylow
+          runbook: docs/reference/runbooks.md#droverredundancylow
       - alert: DroverMemberBehind
         expr: |-
           label_replace(up{job="drover-master"} and on (cluster) max by (cluster) (drover_master_client_head_block) - max by (cluster) (drover_master_head_block) > 3 and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) > 0, "code", "master/behind", "", "")
@@ -241,7 +241,7 @@ groups:
             {{- if eq $labels.code "master/behind" }}If drover status shows the source `proofs`, which is the slowest, connect to the node over IPC.{{ end }}
             {{- if eq $labels.code "replica/catching-up" }}Wait; the log reports the progress.{{ end }}
             {{- if eq $labels.code "replica/behind" }}It catches up automatically; if it does not, check the load of the machine and its disk.{{ end }}
-          runbook: docs/operations/runbooks.md#drovermemberbehind
+          runbook: docs/reference/runbooks.md#drovermemberbehind
       - alert: DroverNodeUnhealthy
         expr: |-
           drover_master_condition{code="maintenance/overdue"} == 1
@@ -265,7 +265,7 @@ groups:
             {{- if eq $labels.code "master/client-unreachable" }}See the log for the reason; check the node, the network, DNS and the --client address.{{ end }}
             {{- if eq $labels.code "master/client-behind" }}Check its consensus client and its peers; --engine and --peer-clients help it catch up.{{ end }}
             {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.{{ end }}
-          runbook: docs/operations/runbooks.md#drovernodeunhealthy
+          runbook: docs/reference/runbooks.md#drovernodeunhealthy
       - alert: DroverPeerUnreachable
         expr: label_replace(sum without (role) (drover_peers_unreachable) > 0, "code", "peer/unreachable", "", "")
         for: 60s
@@ -274,7 +274,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "peer/unreachable" }}{{ $labels.instance }}: the process cannot connect to another member, a broker or the control store (peer/unreachable){{ end }}'
           description: '{{- if eq $labels.code "peer/unreachable" }}Check that the other end is running, and the network between them.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverpeerunreachable
+          runbook: docs/reference/runbooks.md#droverpeerunreachable
       - alert: DroverFeedDegraded
         expr: |-
           drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
@@ -298,7 +298,7 @@ groups:
             {{- if eq $labels.code "feed/silent" }}Check that a master is running, and see its log for why it cannot append.{{ end }}
             {{- if eq $labels.code "gateway/following-node" }}Check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven.{{ end }}
             {{- if eq $labels.code "gateway/head-held" }}Repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load.{{ end }}
-          runbook: docs/operations/runbooks.md#droverfeeddegraded
+          runbook: docs/reference/runbooks.md#droverfeeddegraded
       - alert: DroverGatewayGroupDegraded
         expr: |-
           drover_gateway_condition{code="gateway/no-control-store"} == 1
@@ -313,7 +313,7 @@ groups:
           description: |-
             {{- if eq $labels.code "gateway/no-control-store" }}Check the quorum of the control store and the network to it.{{ end }}
             {{- if eq $labels.code "gateway/zero-length-leases" }}Check this machine for CPU saturation, and the network to the coordinator for packet loss.{{ end }}
-          runbook: docs/operations/runbooks.md#drovergatewaygroupdegraded
+          runbook: docs/reference/runbooks.md#drovergatewaygroupdegraded
       - alert: DroverRequestsFailing
         expr: label_replace(sum without (outcome) (increase(drover_gateway_requests_total{outcome!="served"}[5m])) > 0, "code", "gateway/requests-failing", "", "")
         for: 0s
@@ -322,7 +322,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "gateway/requests-failing" }}{{ $labels.instance }}: within the last five minutes, the gateway was overloaded or lacked a member that a request needed (gateway/requests-failing){{ end }}'
           description: '{{- if eq $labels.code "gateway/requests-failing" }}Query `sum by (reason) (increase(drover_rpc_retryable_errors_total[10m]))`.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverrequestsfailing
+          runbook: docs/reference/runbooks.md#droverrequestsfailing
       - alert: DroverResultsDiffer
         expr: |-
           label_replace(increase(drover_gateway_head_mismatches_total[10m]) > 0, "code", "gateway/head-mismatch", "", "")
@@ -340,7 +340,7 @@ groups:
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
             {{- if eq $labels.code "master/call-differs" }}drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.{{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node.{{ end }}
-          runbook: docs/operations/runbooks.md#droverresultsdiffer
+          runbook: docs/reference/runbooks.md#droverresultsdiffer
       - alert: DroverDiskLow
         expr: label_replace(drover_datadir_spare_bytes < 0, "code", "datadir/low", "", "")
         for: 60s
@@ -349,7 +349,7 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "datadir/low" }}{{ $labels.instance }}: less than --min-free-disk is free: copies, caches and backfill are paused (datadir/low){{ end }}'
           description: '{{- if eq $labels.code "datadir/low" }}Free disk space or, if no node shares the volume, lower --min-free-disk.{{ end }}'
-          runbook: docs/operations/runbooks.md#droverdisklow
+          runbook: docs/reference/runbooks.md#droverdisklow
       - alert: DroverFilesDamaged
         expr: |-
           label_replace(drover_datadir_damaged == 1, "code", "datadir/damaged", "", "")
@@ -364,7 +364,7 @@ groups:
           description: |-
             {{- if eq $labels.code "datadir/damaged" }}Repair them before a process needs the damaged part.{{ end }}
             {{- if eq $labels.code "store/damaged" }}The repair is automatic, but check the disk and the memory of this machine.{{ end }}
-          runbook: docs/operations/runbooks.md#droverfilesdamaged
+          runbook: docs/reference/runbooks.md#droverfilesdamaged
       - alert: DroverSyncStalled
         expr: |-
           drover_replica_condition{code="state-sync/stalled"} == 1
@@ -391,7 +391,7 @@ groups:
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}See the log for the reason; start a complete replica, or name one with --state-from.{{ end }}
             {{- if eq $labels.code "master/local-store" }}See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
-          runbook: docs/operations/runbooks.md#droversyncstalled
+          runbook: docs/reference/runbooks.md#droversyncstalled
       - alert: DroverJobFailing
         expr: |-
           label_replace(drover_job_failing == 1, "code", "job/failing", "", "")
@@ -409,7 +409,7 @@ groups:
             {{- if eq $labels.code "job/failing" }}See the log, and run drover doctor; the alert clears with the job's next success.{{ end }}
             {{- if eq $labels.code "job/overdue" }}Search the logs for "scheduled run"; if they show neither an error nor progress, end the job's process, and drover run starts it again.{{ end }}
             {{- if eq $labels.code "job/down" }}See the log of drover run for why the job exits.{{ end }}
-          runbook: docs/operations/runbooks.md#droverjobfailing
+          runbook: docs/reference/runbooks.md#droverjobfailing
       - alert: DroverMisconfigured
         expr: |-
           drover_replica_condition{code="replica/no-masters"} == 1
@@ -448,7 +448,7 @@ groups:
             {{- if eq $labels.code "gateway/no-masters" }}Check that a master runs and reaches its node; list the internal addresses of the masters in --masters, or start one with --join.{{ end }}
             {{- if eq $labels.code "gateway/part-missing" }}Add a replica with --serve all, or one each with --serve state and --serve index.{{ end }}
             {{- if eq $labels.code "member/unreachable" }}Set --advertise to the address at which other machines reach the --listen port, and check port mappings, firewalls and DNS.{{ end }}
-          runbook: docs/operations/runbooks.md#drovermisconfigured
+          runbook: docs/reference/runbooks.md#drovermisconfigured
       - alert: DroverUpgradeNeeded
         expr: |-
           drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
@@ -466,7 +466,7 @@ groups:
             {{- if eq $labels.code "fork/ahead" }}Upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date.{{ end }}
             {{- if eq $labels.code "fork/client-outdated" }}Upgrade the node; if the fork was postponed, upgrade drover or correct the config file.{{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}Upgrade all nodes before the fork.{{ end }}
-          runbook: docs/operations/runbooks.md#droverupgradeneeded
+          runbook: docs/reference/runbooks.md#droverupgradeneeded
       - alert: DroverFollowingWithoutRules
         expr: drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1
         for: 60s
@@ -475,4 +475,4 @@ groups:
         annotations:
           summary: '{{- if eq $labels.code "fork/no-rules" }}{{ $labels.instance }}: blocks are followed without trusted rules: nodes serve estimates, traces, fees, and the calls that they have not confirmed (fork/no-rules){{ end }}'
           description: "{{- if eq $labels.code \"fork/no-rules\" }}See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.{{ end }}"
-          runbook: docs/operations/runbooks.md#droverfollowingwithoutrules
+          runbook: docs/reference/runbooks.md#droverfollowingwithoutrules

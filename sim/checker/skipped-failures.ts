@@ -1,5 +1,5 @@
 /**
- * Checker for decision 75 (P2): before a master makes the feed skip a block that it has seen fail, it records that
+ * Checker for P2: before a master makes the feed skip a block that it has seen fail, it records that
  * failure on the feed, where it outlasts a restart.
  */
 import { decodeRecord } from '#cluster/feed/codec/record.ts'

@@ -1,5 +1,5 @@
 /**
- * Checker for the trust in rules (docs/concepts/forks.md, "When rules are trusted"):
+ * Checker for the trust in rules (docs/concepts/guarantees.md#forks-and-rules, "When rules are trusted"):
  * - P2: a master marks every frame for which it has no reason to trust its rules.
  * - P1: no replica runs a call at such a block, and the node runs it at the requested block.
  * - Once all masters have a reason, the replicas take calls back.

@@ -19,7 +19,7 @@ export function findUnconverged(cluster: Cluster, consensus: Consensus): string 
     const { heads } = storeView
     storeView.release()
     if (heads.head.hash !== head.hash) return `${process.name} is at block ${heads.head.number}`
-    // A master that was disconnected when the safe block moved back keeps the higher one (docs/decisions/0006).
+    // A master that was disconnected when the safe block moved back keeps the higher one.
     const isSafe =
       heads.safe.hash === safe.hash || (heads.safe.number > safe.number && consensus.wasSafe(heads.safe.hash))
     if (!isSafe || heads.finalized.hash !== finalized.hash)

@@ -5,13 +5,16 @@
  *
  *   --only NAME,…  `heads`, `latency`, `mix`, `idle` (with `mix`), or kinds of requests (workload/requests.ts)
  *   --beside DIR   also measures the replica and gateway of another installed checkout
+ *   --plot FILE    draws the ratios of a replica and its gateway to geth as SVG
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
+import { writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { gethVersionOf } from '#test/support/geth-version.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
+import { drawRatios } from './charts.ts'
 import { openBed } from './workload/bed.ts'
 import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
@@ -30,7 +33,7 @@ export const bench: Bench = {
   name: 'workload',
   summary:
     "a provider's requests vs. geth, and new heads from masters that prove locally vs. masters on witnesses",
-  flags: ['only', 'rounds', 'beside', 'keep'],
+  flags: ['only', 'rounds', 'beside', 'keep', 'plot'],
   async run({ quick, flags, log }) {
     const parts = flags['only']?.split(',') ?? PARTS
     const unknown = parts.find((part) => !PARTS.includes(part))
@@ -77,6 +80,8 @@ export const bench: Bench = {
 
     const ratioAt = (server: string, what: string) =>
       serving.find((row) => row.server === server && row.what === what)?.['ratio'] as number | undefined
+    const bars = loads.map((name) => ({ name, ratio: ratioAt(PAIRS.cached, name) as number }))
+    if (flags['plot'] !== undefined) writeFileSync(flags['plot'], drawRatios(bars, 'CPU time ÷ geth'))
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
     return {
       rows: [...serving, ...(heads?.rows ?? [])],

@@ -1,4 +1,4 @@
-/** Runs the Compose file under Docker on one machine, with the commands of docs/production/compose.md. */
+/** Runs the Compose file under Docker on one machine, with the commands of docs/production/containers.md. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { IMAGE } from './images.ts'
 import { ADDRESS, sh, startDaemon } from './namespaces.ts'
 import { commandOf, runStep, until } from './steps.ts'
 
-const GUIDE = new DocsPage('production/compose.md')
+const GUIDE = new DocsPage('production/containers.md', 'Compose')
 const COMPOSE = 'docker compose -f deploy/compose.yaml'
 
 /** Returns whether every step has passed. */

@@ -8,7 +8,7 @@ import { ownRelease } from '#service/runtime/release.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { MOUNT_PROGRAMS } from './namespaces.ts'
 
-/** The name in the values of docs/production/kubernetes.md. */
+/** The name in the values of docs/production/containers.md. */
 export const IMAGE = `registry.example.com/drover:${ownRelease()}`
 
 /** Writes `drover.tar` and `pause.tar` to `dir`. */

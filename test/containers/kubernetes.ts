@@ -1,5 +1,5 @@
 /**
- * Installs the Helm chart as docs/production/kubernetes.md prints it, and operates it under a real kubelet. After each
+ * Installs the Helm chart as docs/production/containers.md prints it, and operates it under a real kubelet. After each
  * step, no request may have failed, no container may have crashed, and the node must not have been asked for state.
  */
 import assert from 'node:assert/strict'
@@ -16,7 +16,7 @@ import { S3_ENDPOINT, startNode, startS3, watchCrashes } from './kubernetes-node
 import { sh } from './namespaces.ts'
 import { commandOf, runStep, until } from './steps.ts'
 
-const GUIDE = new DocsPage('production/kubernetes.md')
+const GUIDE = new DocsPage('production/containers.md', 'Helm')
 const WORKLOADS = 'statefulset/drover-{master,replica,gateway,retain} deployment/drover-on-demand'
 const WAIT_MS = 120_000
 
@@ -110,8 +110,8 @@ export async function runKubernetes(images: string, steps: readonly string[]): P
 }
 
 async function install({ key }: Chain): Promise<void> {
-  const [printed = '', policy = ''] = GUIDE.blocksOf('yaml')
-  const values = parseYaml(printed.replaceAll('KEY', key))
+  const [example = '', policy = ''] = GUIDE.blocksOf('yaml')
+  const values = parseYaml(example.replaceAll('KEY', key))
   // What differs here: the chain, the S3 server, and the size of the machine.
   values.config.chain = 1337
   values.config.snapshots.s3Endpoint = S3_ENDPOINT
@@ -126,7 +126,7 @@ async function install({ key }: Chain): Promise<void> {
   writeFileSync('policy.yaml', policy)
   symlinkSync(join(ROOT, 'deploy'), 'deploy')
   await sh('kubectl apply --validate=strict -f policy.yaml')
-  await sh(GUIDE.steps[0]?.command ?? assert.fail('the guide has no commands'))
+  await sh(printed('helm install'))
   await settle()
   await healthy()
   for (const pod of ['drover-gateway-1', 'drover-replica-1 -c replica', ...(await podsOf('on-demand'))])
@@ -134,7 +134,12 @@ async function install({ key }: Chain): Promise<void> {
 }
 
 async function healthy(): Promise<void> {
-  await until(GUIDE.steps[1]?.command ?? assert.fail('the guide has no status command'), /^Healthy/)
+  await until(printed('drover status'), /^Healthy/)
+}
+
+function printed(words: string): string {
+  const step = GUIDE.steps.find(({ command }) => command.includes(words))
+  return step?.command ?? assert.fail(`the guide prints no command with "${words}"`)
 }
 
 /** Changes some values, keeps those of earlier steps, and waits for the rollout. */

@@ -1,5 +1,5 @@
 /**
- * Intended differences between Drover and geth, by name. docs/reference/errors.md describes each. Any other difference
+ * Intended differences between Drover and geth, by name. docs/reference/differences-from-geth.md describes each. Any other difference
  * is a defect.
  */
 import { KNOWN_DIFFERENCES, type RpcReply } from '#ethereum/rpc/dialect/known-differences.ts'
@@ -123,14 +123,14 @@ export function deviationOf(responses: ResponsePair, more: Deviations = {}): Dev
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]
 }
 
-/** While all replicas are down, an unbounded call is to be retried (docs/concepts/life-of-a-request.md). */
+/** While all replicas are down, an unbounded call is to be retried (docs/concepts/architecture.md#the-life-of-a-request). */
 export const WITHOUT_REPLICAS: Deviations = {
   'unbounded-call': (pair) =>
     DEVIATIONS['unbounded-call'](pair) ||
     (mayBeUnbounded(pair.request) && pair.ours.error?.message === retryError('no_replica').message),
 }
 
-/** Returns true if docs/operations/forwarding.md#unbounded-calls lists calls of this kind. */
+/** Returns true if docs/reference/forwarding.md#unbounded-calls lists calls of this kind. */
 function mayBeUnbounded({ method, params }: Request): boolean {
   const text = jsonText(params)
   if (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(method)) return true

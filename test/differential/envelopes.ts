@@ -12,7 +12,7 @@ interface Envelope {
   /** The Content-Type header, or undefined to send none. */
   readonly type: string | undefined
   readonly body: Buffer
-  /** If set, the responses may differ as docs/reference/errors.md describes under this name. */
+  /** If set, the responses may differ as docs/reference/differences-from-geth.md describes under this name. */
   readonly deviation?: string
 }
 

@@ -1,7 +1,7 @@
 /**
  * Holds every stored and wire format to its recorded bytes. Today's code must read each recording, of any version,
  * and write those of the current version. `UPDATE=1` records the samples that have no recording, and changes none.
- * CONTRIBUTING.md says how to change a format.
+ * docs/internals/recipes.md says how to change a format.
  */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'

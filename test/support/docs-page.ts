@@ -12,9 +12,14 @@ export class DocsPage {
   readonly text: string
   readonly #blocks: readonly { readonly language: string; readonly code: string }[]
 
-  /** @param path from docs/ */
-  constructor(path: string) {
-    this.text = readFileSync(new URL(`../../docs/${path}`, import.meta.url), 'utf8')
+  /**
+   * @param path from docs/
+   * @param heading limits the page to the section with this second-level heading
+   */
+  constructor(path: string, heading?: string) {
+    const page = readFileSync(new URL(`../../docs/${path}`, import.meta.url), 'utf8')
+    const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`))
+    this.text = heading === undefined ? page : (section ?? assert.fail(`${path} has no "${heading}"`))
     // A block inside a list is indented.
     this.#blocks = [...this.text.matchAll(/^( *)```(\w*)\n(.*?)^\1```$/gms)].map(
       ([, indent, language = '', code = '']) => ({

@@ -18,10 +18,10 @@ export interface Alert {
   readonly action: string
 }
 
-const FOLLOWS = '[follows the node](../concepts/following-the-node.md)'
+const FOLLOWS = '[follows the node](../concepts/failures.md#following-the-node)'
 const OLD_UNLESS_FOLLOWING = `get old data and no new receipts, unless the head ${FOLLOWS}. They can still send transactions.`
 const RESTART =
-  'Find the last error in its log, or an out-of-memory kill in `dmesg`. Follow [the error](../reference/errors.md), or [replace the machine](recovery.md#replace-a-machine). If `drover status` shows the process as up, only [its metrics port](monitoring.md#alerts) is closed.'
+  'Find the last error in its log, or an out-of-memory kill in `dmesg`. Follow [the error](errors.md), or [replace the machine](../operations/recovery.md#replace-a-machine). If `drover status` shows the process as up, only [its metrics port](../operations/monitoring.md#alerts) is closed.'
 
 export const ALERTS = {
   DroverServiceDown: {
@@ -36,7 +36,7 @@ export const ALERTS = {
     severity: 'critical',
     forSeconds: 15,
     title: 'A gateway has no replica',
-    callers: 'are [served by the node](../concepts/life-of-a-request.md#without-replicas), more slowly.',
+    callers: 'are [served by the node](../concepts/architecture.md#stalls-and-outages), more slowly.',
     action:
       "Bring back any one replica, and watch the node's load meanwhile. `drover status` shows whether the replicas are down, catching up or unreachable from that gateway.",
   },
@@ -62,7 +62,7 @@ export const ALERTS = {
     title: 'The feed delivers no blocks',
     callers: `notice nothing if only one replica is affected. Otherwise they ${OLD_UNLESS_FOLLOWING}`,
     action:
-      'Restore the feed host, or two of the three brokers. `drover doctor` checks each of them; also check their disks. If the data is lost, start [a new generation](standby.md#a-new-generation).',
+      'Restore the feed host, or two of the three brokers. `drover doctor` checks each of them; also check their disks. If the data is lost, start [a new generation](../operations/recovery.md#a-new-generation).',
   },
   DroverFeedCorrupt: {
     severity: 'critical',
@@ -71,7 +71,7 @@ export const ALERTS = {
     callers:
       'notice a damaged record only once every replica is stuck at it. After a wrong record, the state on the replicas may be wrong.',
     action:
-      'Replace the feed with [a new generation](standby.md#a-new-generation), by raising `feed.generation` in the cluster file, unless the table names a repair.',
+      'Replace the feed with [a new generation](../operations/recovery.md#a-new-generation), by raising `feed.generation` in the cluster file, unless the table names a repair.',
   },
   DroverMasterStopped: {
     severity: 'critical',
@@ -86,7 +86,7 @@ export const ALERTS = {
     title: 'New blocks do not reach callers',
     callers: OLD_UNLESS_FOLLOWING,
     action:
-      'If another critical alert fires, follow that one. Otherwise follow [the path of a block](troubleshooting.md#the-head-has-stopped), and repair the first step that fails.',
+      'If another critical alert fires, follow that one. Otherwise follow [the path of a block](../operations/monitoring.md#the-head-has-stopped), and repair the first step that fails.',
   },
   DroverReplicaFaulty: {
     severity: 'critical',
@@ -95,14 +95,14 @@ export const ALERTS = {
     callers:
       'may get wrong values from a replica that has not detected the fault. The head stops if too few replicas agree on it.',
     action:
-      "Compare the replicas' releases and options with `drover doctor`. If they are right, [rebuild the store](recovery.md#rebuild-a-store) of the faulty replica. If all replicas report the same fault, suspect the feed.",
+      "Compare the replicas' releases and options with `drover doctor`. If they are right, [rebuild the store](../operations/recovery.md#rebuild-a-store) of the faulty replica. If all replicas report the same fault, suspect the feed.",
   },
   DroverGatewayGroupDown: {
     severity: 'critical',
     forSeconds: 15,
     title: "A gateway cannot serve its group's head",
     callers:
-      'get [only finalized blocks](../concepts/one-head.md#without-a-lease) from that gateway, or are served by the node.',
+      'get [only finalized blocks](../concepts/guarantees.md#without-a-lease) from that gateway, or are served by the node.',
     action:
       'Bring back what the gateway has lost. Run `drover status` on its machine and on another, to see what is unreachable from each side.',
   },
@@ -112,7 +112,7 @@ export const ALERTS = {
     title: 'A full disk has paused block writes',
     callers: `notice nothing while another replica serves. If all are affected, the head stops or ${FOLLOWS}.`,
     action:
-      'Enlarge the disk, or see [what grows](troubleshooting.md#the-disk-keeps-filling) and free space. Never delete files inside a store.',
+      'Enlarge the disk, or see [what grows](../operations/monitoring.md#the-disk-keeps-filling) and free space. Never delete files inside a store.',
   },
   DroverMemoryLow: {
     severity: 'critical',
@@ -127,7 +127,7 @@ export const ALERTS = {
     forSeconds: 15,
     title: "A replica's release is too old for the chain",
     callers: 'are served by a node when this replica gets a call, or a read of transactions or receipts.',
-    action: "[Upgrade its machine](upgrade.md). `drover doctor` shows each process's release.",
+    action: "[Upgrade its machine](../operations/upgrade.md). `drover doctor` shows each process's release.",
   },
   DroverMemberDown: {
     severity: 'warning',
@@ -165,7 +165,7 @@ export const ALERTS = {
     title: 'A network path is cut',
     callers: 'notice nothing. Other alerts fire if too many paths are cut.',
     action:
-      'Repair the network or [the firewall](../reference/ports.md). `drover status` lists what is unreachable from where, and `drover doctor` on that machine gives each error.',
+      'Repair the network or [the firewall](ports.md). `drover status` lists what is unreachable from where, and `drover doctor` on that machine gives each error.',
   },
   DroverFeedDegraded: {
     severity: 'warning',
@@ -189,7 +189,7 @@ export const ALERTS = {
     title: 'Requests are failing',
     callers: 'got `-32005` or a timeout, and can retry.',
     action:
-      'Find the reason, and look up its remedy in [Retryable errors](../reference/retry-reasons.md). A few failures during the loss of a machine need nothing.',
+      'Find the reason, and look up its remedy in [Retryable errors](retry-reasons.md). A few failures during the loss of a machine need nothing.',
   },
   DroverResultsDiffer: {
     severity: 'warning',
@@ -197,7 +197,7 @@ export const ALERTS = {
     title: 'Members or nodes give different results',
     callers: "may get a result that is not the node's.",
     action:
-      'Compare the releases of Drover and of the nodes, and upgrade the older. If the difference remains, [report it](troubleshooting.md#report-a-bug).',
+      'Compare the releases of Drover and of the nodes, and upgrade the older. If the difference remains, [report it](../operations/monitoring.md#report-a-bug).',
   },
   DroverDiskLow: {
     severity: 'warning',
@@ -205,7 +205,7 @@ export const ALERTS = {
     title: 'Disk space is low',
     callers: 'get `-32005` for large responses, and more of their reads may reach the node.',
     action:
-      'Enlarge the disk, or see [what grows](troubleshooting.md#the-disk-keeps-filling) and free space, before block writes stop at half of [`minFreeDisk`](disk-space.md).',
+      'Enlarge the disk, or see [what grows](../operations/monitoring.md#the-disk-keeps-filling) and free space, before block writes stop at half of [`minFreeDisk`](../production/requirements.md#disk-space).',
   },
   DroverFilesDamaged: {
     severity: 'warning',
@@ -221,14 +221,15 @@ export const ALERTS = {
     title: 'A copy of the state or of old blocks is stalled',
     callers: 'are served, but the node does more of the work.',
     action:
-      'Restore the source or free disk space, as [the code in the log](../reference/errors.md#state-sync) says. The copy resumes where it stopped.',
+      'Restore the source or free disk space, as [the code in the log](errors.md#state-sync) says. The copy resumes where it stopped.',
   },
   DroverJobFailing: {
     severity: 'warning',
     // A scheduled job is retried after ten minutes.
     forSeconds: 900,
     title: 'A background job keeps failing',
-    callers: 'are served. [Background jobs](troubleshooting.md#a-job-keeps-failing) lists what is at risk.',
+    callers:
+      'are served. [Background jobs](../operations/monitoring.md#a-job-keeps-failing) lists what is at risk.',
     action:
       "Read `journalctl -u 'drover*' -p warning` on that machine, and do what the error says. The label `task` names the job.",
   },
@@ -238,7 +239,7 @@ export const ALERTS = {
     title: 'An option does not fit the cluster',
     callers: 'are served by the node where it can stand in, and otherwise get errors.',
     action:
-      'Correct the option that the table names, and [apply the change](upgrade.md#change-the-cluster-file).',
+      'Correct the option that the table names, and [apply the change](../operations/upgrade.md#change-the-cluster-file).',
   },
   DroverUpgradeNeeded: {
     severity: 'warning',
@@ -246,16 +247,16 @@ export const ALERTS = {
     title: 'Drover or a node is not ready for a fork',
     callers: 'notice nothing until the fork.',
     action:
-      '[Upgrade Drover](upgrade.md) or [the node](restart-node.md) before the fork. `drover status` shows its name and date.',
+      '[Upgrade Drover](../operations/upgrade.md) or [the node](../operations/upgrade.md#restart-a-node) before the fork. `drover status` shows its name and date.',
   },
   DroverFollowingWithoutRules: {
     severity: 'warning',
     forSeconds: 60,
     title: 'The head has no trusted rules',
     callers:
-      'get [portable calls](../concepts/verification.md#portable-calls) from replicas. The nodes serve the other calls, and all estimates, traces and fees.',
+      'get [portable calls](../concepts/guarantees.md#portable-calls) from replicas. The nodes serve the other calls, and all estimates, traces and fees.',
     action:
-      "[Trust the nearest rules](hard-fork.md#trust-the-nearest-rules), or [upgrade Drover](upgrade.md). Watch the nodes' load meanwhile.",
+      "[Trust the nearest rules](../operations/upgrade.md#trust-the-nearest-rules), or [upgrade Drover](../operations/upgrade.md). Watch the nodes' load meanwhile.",
   },
 } as const satisfies Readonly<Record<string, Alert>>
 

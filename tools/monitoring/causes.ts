@@ -79,7 +79,7 @@ export const CONDITION_ALERTS = {
   'replica/trace-format-pinned': 'none',
   'replica/short-history': {
     alert: 'DroverMisconfigured',
-    details: 'See [State history](history.md#state-history).',
+    details: 'See [State history](../operations/full-state.md#state-history).',
   },
   'store/disk-low': { alert: 'DroverDiskFull' },
   'store/damaged': {
@@ -93,14 +93,14 @@ export const CONDITION_ALERTS = {
   },
   'state-sync/no-source': {
     alert: 'DroverMisconfigured',
-    details: 'To do without [the full state](full-state.md), set `replica.state: on-demand`.',
+    details: 'To do without [the full state](../operations/full-state.md), set `replica.state: on-demand`.',
   },
   'trie/no-state': { alert: 'DroverMisconfigured' },
   'trie/stalled': { alert: 'DroverSyncStalled' },
   'trie/mismatch': {
     alert: 'DroverReplicaFaulty',
     details:
-      'Wait for [that repair](../concepts/state-sync.md#repairing-a-wrong-copy), or beside reth [import a new dump](full-state.md#import-a-dump). Then set `trie` on the other replicas, so that they check their copies too.',
+      'Wait for [that repair](../concepts/failures.md#damaged-files), or beside reth [import a new dump](../operations/full-state.md#import-a-dump). Then set `trie` on the other replicas, so that they check their copies too.',
   },
   'replica/wrong-state': {
     alert: 'DroverReplicaFaulty',
@@ -108,7 +108,7 @@ export const CONDITION_ALERTS = {
   },
   'backfill/stalled': {
     alert: 'DroverSyncStalled',
-    details: 'To do without [those blocks](history.md#block-backfill), lower `blockHistory`.',
+    details: 'To do without [those blocks](../operations/full-state.md#block-history), lower `blockHistory`.',
   },
   'backfill/pruned': 'none',
   'snapshot/unreadable': { alert: 'DroverSyncStalled' },
@@ -117,26 +117,29 @@ export const CONDITION_ALERTS = {
   'feed/truncated': {
     alert: 'DroverFeedDegraded',
     details:
-      'If that does not help, see [A feed that has lost blocks](recovery.md#a-feed-that-has-lost-blocks).',
+      'If that does not help, see [A feed that has lost blocks](../operations/recovery.md#a-feed-that-has-lost-blocks).',
   },
   'feed/damaged': {
     alert: 'DroverFeedCorrupt',
     details:
-      "[An embedded feed can be repaired](recovery.md#a-damaged-feed). On Kafka, move the partition's leader to a broker with an intact copy.",
+      "[An embedded feed can be repaired](../operations/recovery.md#a-damaged-feed). On Kafka, move the partition's leader to a broker with an intact copy.",
   },
   'feed/silent': {
     alert: 'DroverFeedDegraded',
     details: "If appends are rejected, free the feed's disk, or restore Kafka's in-sync replicas.",
   },
   'feed/stale': { alert: 'DroverFeedStalled' },
-  'feed/low-retention': { alert: 'DroverMisconfigured', details: 'See [Retention](snapshots.md#retention).' },
+  'feed/low-retention': {
+    alert: 'DroverMisconfigured',
+    details: 'See [Retention](../operations/snapshots.md#retention).',
+  },
   'feed/masters-differ': { alert: 'DroverFeedCorrupt' },
   'memory/low': {
     alert: 'DroverMemoryLow',
     // Every process reports this in a separate gauge, not in that of its role's conditions.
     expression: withCode('memory/low', 'drover_memory_pressure == 1'),
     details:
-      'You can also lower `replica.computeThreads`, or [limit a key](../reference/api-keys.md) that sends many large traces or log queries.',
+      'You can also lower `replica.computeThreads`, or [limit a key](api-keys.md) that sends many large traces or log queries.',
   },
   'gateway/head-stalled': {
     alert: 'DroverReplicaFaulty',
@@ -153,12 +156,12 @@ export const CONDITION_ALERTS = {
   'gateway/head-held': {
     alert: 'DroverFeedDegraded',
     details:
-      "The coordinator's log has [the load and its limit](../concepts/following-the-node.md#if-the-load-is-too-high-for-the-node).",
+      "The coordinator's log has [the load and its limit](../concepts/failures.md#following-the-node).",
   },
   'gateway/duplicate-id': { alert: 'DroverMisconfigured' },
   'gateway/feed-missing': {
     alert: 'DroverGatewayGroupDown',
-    details: 'This usually follows [a new generation](standby.md#a-new-generation).',
+    details: 'This usually follows [a new generation](../operations/recovery.md#a-new-generation).',
   },
   'gateway/no-lease': { alert: 'DroverGatewayGroupDown' },
   'gateway/voters-gone': {
@@ -167,17 +170,18 @@ export const CONDITION_ALERTS = {
   },
   'gateway/no-control-store': {
     alert: 'DroverGatewayGroupDegraded',
-    details: "Bring back a majority of etcd's members, or of [the built-in store's](control-store.md).",
+    details:
+      "Bring back a majority of etcd's members, or of [the built-in store's](../operations/recovery.md#the-control-store).",
   },
   'gateway/zero-length-leases': {
     alert: 'DroverGatewayGroupDegraded',
     details:
-      'Give it [more cores](replicas.md#use-more-cores). A gateway in another region needs its own `group`.',
+      'Give it [more cores](../operations/replicas.md#use-more-cores). A gateway in another region needs its own `group`.',
   },
   'gateway/no-masters': { alert: 'DroverMisconfigured' },
   'gateway/part-missing': {
     alert: 'DroverMisconfigured',
-    details: 'See [Partial replicas](replicas.md#partial-replicas).',
+    details: 'See [Partial replicas](../operations/replicas.md#partial-replicas).',
   },
   'gateway/no-full-state': { alert: 'DroverRedundancyLow', details: "Watch the node's load." },
   'maintenance/overdue': {
@@ -204,43 +208,43 @@ export const CONDITION_ALERTS = {
   },
   'master/client-unsupported': {
     alert: 'DroverMasterStopped',
-    details: 'Set that flag, and [restart the node](restart-node.md).',
+    details: 'Set that flag, and [restart the node](../operations/upgrade.md#restart-a-node).',
   },
   'master/client-behind': {
     alert: 'DroverNodeUnhealthy',
-    details: 'See [Help a node to catch up](restart-node.md#help-a-node-to-catch-up).',
+    details: 'See [Help a node to catch up](../operations/upgrade.md#help-a-node-to-catch-up).',
   },
   'master/block-rejected': {
     alert: 'DroverMasterStopped',
     // The condition clears with the next valid block, but even one invalid block needs a look.
     expression: withCode('master/block-rejected', 'increase(drover_master_blocks_rejected_total[10m]) > 0'),
     details:
-      "If another master has published it, suspect this node's database, or a proxy in front of it. Otherwise see [Prepare for a hard fork](hard-fork.md). The alert clears ten minutes after the rejection.",
+      "If another master has published it, suspect this node's database, or a proxy in front of it. Otherwise see [Prepare for a hard fork](../operations/upgrade.md#prepare-for-a-hard-fork). The alert clears ten minutes after the rejection.",
   },
   'master/call-differs': { alert: 'DroverResultsDiffer' },
   'master/reorg-too-deep': {
     alert: 'DroverNodeUnhealthy',
     details:
-      "To tell which, compare the node's hash of the cluster's finalized block with a block explorer. A new feed is [a new generation](standby.md#a-new-generation).",
+      "To tell which, compare the node's hash of the cluster's finalized block with a block explorer. A new feed is [a new generation](../operations/recovery.md#a-new-generation).",
   },
   'master/pipeline-failed': {
     alert: 'DroverMasterStopped',
     details:
-      'Look up its `cause` in [Errors](../reference/errors.md). Masters exit in turn, 30 s apart, and are restarted. If the fault recurs at the start, they first wait for 5 minutes.',
+      'Look up its `cause` in [Errors](errors.md). Masters exit in turn, 30 s apart, and are restarted. If the fault recurs at the start, they first wait for 5 minutes.',
   },
   'master/local-store': {
     alert: 'DroverSyncStalled',
     details:
-      '[The store](full-state.md#local-proving) needs a replica with the full state. If it hangs, restart Drover on that machine.',
+      '[The store](../operations/full-state.md#local-proving) needs a replica with the full state. If it hangs, restart Drover on that machine.',
   },
   'fork/ahead': {
     alert: 'DroverUpgradeNeeded',
-    details: 'See [If no release knows the fork](hard-fork.md#if-no-release-knows-the-fork).',
+    details: 'See [If no release knows the fork](../operations/upgrade.md#if-no-release-knows-the-fork).',
   },
   'fork/stopped': {
     alert: 'DroverMasterStopped',
     details:
-      "Usually it helps to connect over IPC, and to open the node's P2P port to the master. If only a master with a local store fails, [rebuild that](recovery.md#rebuild-a-store).",
+      "Usually it helps to connect over IPC, and to open the node's P2P port to the master. If only a master with a local store fails, [rebuild that](../operations/recovery.md#rebuild-a-store).",
   },
   'fork/no-rules': { alert: 'DroverFollowingWithoutRules' },
   'fork/passed': { alert: 'DroverUpgradeOverdue' },
@@ -251,13 +255,14 @@ export const CONDITION_ALERTS = {
   },
   'gateway/differs-from-node': {
     alert: 'DroverResultsDiffer',
-    details: 'You can also [accept the difference](self-check.md).',
+    details:
+      'You can also [accept the difference](../production/move-traffic.md#when-drover-differs-from-the-node).',
   },
   'gateway/replica-differs': { alert: 'DroverReplicaFaulty' },
   'client/state-changed': 'none',
   'member/unreachable': {
     alert: 'DroverMisconfigured',
-    details: 'See [Advertised addresses](../reference/ports.md#advertised-addresses).',
+    details: 'See [Advertised addresses](ports.md#advertised-addresses).',
   },
 } as const satisfies Readonly<Record<ConditionCode, ConditionAlert>>
 
@@ -277,7 +282,7 @@ const CHECKS: readonly Cause[] = [
     message: 'Prometheus reaches no master',
     remedy: 'start one within 128 blocks, which is 25 minutes on mainnet',
     details:
-      "After that, it needs a local store, a replica with `trie`, or rules and a replica's full state to close [a gap](../concepts/state-sync.md#gaps-in-the-feed).",
+      "After that, it needs a local store, a replica with `trie`, or rules and a replica's full state to close [a gap](../concepts/failures.md#gaps-in-the-feed).",
   },
   {
     alert: 'DroverMemberDown',
@@ -335,7 +340,7 @@ const CHECKS: readonly Cause[] = [
     message: 'the masters are publishing, but are more than three blocks behind the nodes',
     remedy: 'if drover status shows the source `proofs`, which is the slowest, connect to the node over IPC',
     details:
-      '[Local proving](full-state.md#local-proving) and [less load on the node](forwarding.md#the-load-on-the-node) also help.',
+      '[Local proving](../operations/full-state.md#local-proving) and [less load on the node](../operations/security.md#the-load-on-the-node) also help.',
   },
   {
     alert: 'DroverRedundancyLow',
@@ -350,7 +355,7 @@ const CHECKS: readonly Cause[] = [
     expression: `${up('gateway')} == 1 unless on (instance) drover_gateway_head_block`,
     message: 'the gateway has had no head to serve since it started',
     remedy: 'get one replica ready, or wait until the node has synced; /ready gives the reason',
-    details: 'See [A new cluster does not serve](troubleshooting.md#a-new-cluster-does-not-serve).',
+    details: 'See [A new cluster does not serve](../operations/monitoring.md#a-new-cluster-does-not-serve).',
   },
   {
     alert: 'DroverRedundancyLow',
@@ -365,7 +370,8 @@ const CHECKS: readonly Cause[] = [
     expression: 'sum without (role) (drover_peers_unreachable) > 0',
     message: 'the process cannot connect to another member, a broker or the control store',
     remedy: 'check that the other end is running, and the network between them',
-    details: 'If it is gone for good, [remove it from the cluster file](replicas.md#remove-a-machine).',
+    details:
+      'If it is gone for good, [remove it from the cluster file](../operations/replicas.md#remove-a-machine).',
   },
   {
     alert: 'DroverRequestsFailing',
@@ -382,7 +388,8 @@ const CHECKS: readonly Cause[] = [
     message: 'a replica or master has reported another head than the majority, and gets no requests',
     remedy:
       "find its address in the gateway's log, and compare its release and cluster file with drover doctor",
-    details: 'If they are right and it still disagrees, [rebuild its store](recovery.md#rebuild-a-store).',
+    details:
+      'If they are right and it still disagrees, [rebuild its store](../operations/recovery.md#rebuild-a-store).',
   },
   {
     alert: 'DroverDiskLow',
@@ -398,7 +405,7 @@ const CHECKS: readonly Cause[] = [
     message: 'a feed host or a member of the control store has damaged files that it cannot repair',
     remedy: 'repair them before a process needs the damaged part',
     details:
-      'There is a procedure for [the feed](recovery.md#a-damaged-feed) and one for [the control store](control-store.md#damaged-files).',
+      'There is a procedure for [the feed](../operations/recovery.md#a-damaged-feed) and one for [the control store](../operations/recovery.md#the-control-store).',
   },
   {
     alert: 'DroverJobFailing',
@@ -424,6 +431,6 @@ const CHECKS: readonly Cause[] = [
     message: 'Prometheus cannot reach a snapshot or retention job',
     remedy: 'see the log of drover run for why the job exits',
     details:
-      'Only [up to three machines](snapshots.md#which-machine-does-the-work) run these jobs, so remove the other targets from Prometheus.',
+      'Only [up to three machines](../operations/snapshots.md#which-machine-does-the-work) run these jobs, so remove the other targets from Prometheus.',
   },
 ]

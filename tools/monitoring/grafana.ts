@@ -156,7 +156,7 @@ function overviewStats(): readonly Panel[] {
 
 const LOCAL_SOURCES = ', source=~"gateway|cache|replica"'
 
-/** Builds the rate of the reads that were served, by the definition in docs/operations/dashboard.md. */
+/** Builds the rate of the reads that were served, by the definition in docs/operations/monitoring.md. */
 function servedReads(matchers: string): string {
   const reads = `${IN_CLUSTER}, method!~".*_send.*Transaction.*"${matchers}`
   const unserved = `sum(rate(${CALL_ERRORS}{${reads}, code=~"-32005|-32002|-32603"}[$__rate_interval]))`

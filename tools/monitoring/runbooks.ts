@@ -3,7 +3,7 @@ import { sentence, sentences } from '#cluster/status/problems.ts'
 import { ALERT_NAMES, type AlertName, ALERTS } from './alerts.ts'
 import { causesOf } from './causes.ts'
 
-export const RUNBOOKS = 'docs/operations/runbooks.md'
+export const RUNBOOKS = 'docs/reference/runbooks.md'
 
 /** Returns the path of an alert's section in the runbooks, from the root of the package. */
 export function runbookOf(name: AlertName): string {
@@ -17,8 +17,8 @@ export function renderRunbooks(): string {
       .join('\n\n')
   return `# Runbooks
 
-Each of [the alerts](monitoring.md#alerts) asks for one action. Its label \`code\` names the cause, which has a row in the alert's
-section, and \`instance\` names the member. [The log](monitoring.md#logs) and \`drover doctor\` are on that member's machine.
+Each of [the alerts](../operations/monitoring.md#alerts) asks for one action. Its label \`code\` names the cause, which has a row in the alert's
+section, and \`instance\` names the member. [The log](../operations/monitoring.md#logs) and \`drover doctor\` are on that member's machine.
 
 One failure often fires several alerts, so **run \`drover status\` first**: it reports the failure rather than its effects.
 This page is generated from the alert rules by \`node tools/docs.ts\`.

@@ -1,4 +1,4 @@
-# The defaults of the Drover chart. docs/production/kubernetes.md explains how to install it.
+# The defaults of the Drover chart. docs/production/containers.md#helm explains how to install it.
 
 image:
   # No registry has the image yet: build the Containerfile and push it to your own.

@@ -11,7 +11,7 @@ import { runControlMember } from '#service/control/standalone-member.ts'
 export const controlServeCommand = defineCommand({
   name: 'control serve',
   description:
-    'The control store replicates API keys and the head records of gateway groups with Raft. Three members tolerate the loss of one (docs/operations/control-store.md).',
+    'The control store replicates API keys and the head records of gateway groups with Raft. Three members tolerate the loss of one (docs/operations/recovery.md#the-control-store).',
   examples: [
     'drover control serve --control-id 1 --control-datadir ./c1 \\\n    --control-initial-cluster 1=a:8670,2=b:8670,3=c:8670',
   ],

@@ -30,7 +30,7 @@ const options = {
 export const switchCommand = defineCommand({
   name: 'switch',
   description:
-    'The head does not move backwards, except with --force. The gateways need --control, and links to the replicas of both feeds (docs/concepts/one-head.md). Returns when no request uses the old feed any more.',
+    'The head does not move backwards, except with --force. The gateways need --control, and links to the replicas of both feeds (docs/concepts/guarantees.md#one-head). Returns when no request uses the old feed any more.',
   examples: ['drover switch --generation 2 --control 127.0.0.1:8670'],
   options,
   async run({ values }) {

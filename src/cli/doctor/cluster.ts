@@ -1,5 +1,5 @@
 /**
- * Checks a cluster file from one machine (docs/production/three-machines.md#what-doctor-checks). All checks run at once, so that dropped
+ * Checks a cluster file from one machine (docs/production/three-machines.md#2-check-each-machine). All checks run at once, so that dropped
  * packets cost a few seconds in all. Each resolves only the options that it needs, so one mistake does not hide the rest.
  */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'

@@ -1,4 +1,4 @@
-/** Tells an operator beforehand what the free space of a volume is enough for (docs/operations/disk-space.md). */
+/** Tells an operator beforehand what the free space of a volume is enough for (docs/production/requirements.md#disk-space). */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'

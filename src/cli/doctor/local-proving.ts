@@ -1,4 +1,4 @@
-/** Tells an operator what a master's local store costs and saves (docs/concepts/verification.md). */
+/** Tells an operator what a master's local store costs and saves (docs/concepts/guarantees.md#what-is-verified). */
 import { canStart, type ClientProfile } from '#master/profile/profile.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { estimateStore, STORE_BYTES_PER_LEAF } from '#store/size-estimate.ts'

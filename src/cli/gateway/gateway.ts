@@ -19,7 +19,7 @@ import { runGateway } from '#service/gateway/gateway.ts'
 export const gatewayCommand = defineCommand({
   name: 'gateway',
   description:
-    'Balances requests over the replicas that have the served head, and forwards to masters what only a node can serve. Gateways with the same control store share one head (docs/concepts/one-head.md). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
+    'Balances requests over the replicas that have the served head, and forwards to masters what only a node can serve. Gateways with the same control store share one head (docs/concepts/guarantees.md#one-head). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
   examples: [
     'drover gateway --join 127.0.0.1:8650',
     'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',

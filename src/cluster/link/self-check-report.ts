@@ -1,4 +1,4 @@
-/** What a gateway's status says about its self-check (docs/operations/self-check.md). */
+/** What a gateway's status says about its self-check (docs/production/move-traffic.md#when-drover-differs-from-the-node). */
 
 export interface SelfCheckReport {
   /** Answers that were compared with a node's since the gateway started. */

@@ -1,5 +1,5 @@
 /**
- * The versions of all wire and record formats. From 0.2.0 on, a release that changes a format increments its number here and
+ * The versions of all wire and record formats. From 0.3.0 on, a release that changes a format increments its number here and
  * still supports the previous version, so the processes of a cluster can be upgraded in any order
  * (docs/operations/upgrade.md).
  */

@@ -1,5 +1,5 @@
 /**
- * The parts of a chain that a replica can hold (docs/concepts/life-of-a-request.md). `state` is accounts, storage and code. `index` is
+ * The parts of a chain that a replica can hold (docs/concepts/architecture.md#the-life-of-a-request). `state` is accounts, storage and code. `index` is
  * transactions, receipts and logs. Each part includes the headers.
  */
 export const PARTS = ['state', 'index', 'all'] as const

@@ -1,6 +1,6 @@
 /**
  * The two formats of Parity's trace_* methods, which differ in parameters, results and errors. A cluster serves one
- * of them (decision 82). Any node that has the methods in another format than geth's counts as having reth's.
+ * of them. Any node that has the methods in another format than geth's counts as having reth's.
  */
 export const TRACE_FORMATS = ['reth', 'geth'] as const
 export type TraceFormat = (typeof TRACE_FORMATS)[number]

@@ -1,5 +1,5 @@
 /**
- * The limits of API keys in a gateway of several processes (docs/concepts/one-head.md). The primary has the token bucket and
+ * The limits of API keys in a gateway of several processes (docs/reference/gateway-processes.md). The primary has the token bucket and
  * the WebSocket count that are enforced, and a worker asks it to confirm what its own copy of an account has admitted.
  *
  * A worker's bucket lacks what the others have spent since the primary's last reply, so it never holds less than the

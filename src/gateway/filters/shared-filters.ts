@@ -1,5 +1,5 @@
 /**
- * Polling filters in a gateway of several processes (docs/concepts/one-head.md). A filter belongs to the worker that its id
+ * Polling filters in a gateway of several processes (docs/reference/gateway-processes.md). A filter belongs to the worker that its id
  * maps to, and the others pass their calls on to that owner. Its cursor therefore stays in one place, and polls on
  * different connections repeat no change. If the owner does not respond, a worker serves the filter from its record
  * on the replicas, as another gateway would.

@@ -1,4 +1,4 @@
-/** The lists of methods and tracers in `--prefer-node` and `--skip-self-check` (docs/operations/self-check.md). */
+/** The lists of methods and tracers in `--prefer-node` and `--skip-self-check` (docs/production/move-traffic.md#when-drover-differs-from-the-node). */
 import { Fault } from '#base/lib/fault.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
 import { hasTrait, METHODS } from '#ethereum/rpc/methods/method-table.ts'

@@ -1,5 +1,5 @@
 /**
- * Gateway group: several gateways that serve one head (docs/concepts/one-head.md). Each gateway binds requests under a
+ * Gateway group: several gateways that serve one head (docs/internals/routing.md#gateway-groups). Each gateway binds requests under a
  * read lease (`read-lease.ts`). One of them is elected as the coordinator (`leader-election.ts`), which
  * issues the leases and advances the head (`coordinator-term.ts`).
  *

@@ -12,7 +12,7 @@
  * that follow the coordinator, so a lasting partition does not make terms alternate.
  *
  * A gateway with a hard state needs no control store to stop or to restart. A coordinator transfers its term to a
- * follower or to its own next incarnation, and a follower withdraws (docs/decisions/0086).
+ * follower or to its own next incarnation, and a follower withdraws.
  */
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#base/io/clock.ts'

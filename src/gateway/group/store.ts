@@ -1,5 +1,5 @@
 /**
- * The keys that a gateway group keeps in the control store (docs/concepts/one-head.md):
+ * The keys that a gateway group keeps in the control store (docs/internals/routing.md#gateway-groups):
  *   groups/NAME/head     the head record
  *   groups/NAME/switch   an operator's request to serve another feed, while that command runs
  */

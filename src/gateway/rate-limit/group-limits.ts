@@ -1,5 +1,5 @@
 /**
- * The limits of API keys across a gateway group (docs/reference/api-keys.md#limits-across-gateways, decision 71).
+ * The limits of API keys across a gateway group (docs/reference/api-keys.md#limits-across-gateways).
  *
  * Ten times a second, each gateway reports what its accounts have spent and how many WebSockets they have. The
  * coordinator adds the spending to one bucket for each account, and replies with the buckets that have changed. A

@@ -1,5 +1,5 @@
 /**
- * Serves reads of finalized blocks while a gateway has no read lease (docs/concepts/one-head.md).
+ * Serves reads of finalized blocks while a gateway has no read lease (docs/internals/routing.md#gateway-groups).
  *
  * No reorg reaches the finalized block of the last lease, so every head that the group serves from then on agrees
  * about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash of the block or

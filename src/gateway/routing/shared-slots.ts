@@ -1,5 +1,5 @@
 /**
- * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers (docs/concepts/one-head.md). Each worker
+ * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers (docs/reference/gateway-processes.md). Each worker
  * can always use an equal share, without asking. At each heartbeat, the primary lends a busy worker what the others
  * leave unused, so that a single connection can reach the whole limit.
  *

@@ -1,5 +1,5 @@
 /**
- * The self-check: compares the replicas' answers with those of each node, and reports a difference (decision 84).
+ * The self-check: compares the replicas' answers with those of each node, and reports a difference.
  *
  * One gateway of a group goes through the examples of all methods and tracers in rounds, one call at a time. A round
  * starts over, at a faster pace, when a node has a new version or fork. A mismatch counts once it has recurred after

@@ -126,7 +126,7 @@ export interface ReplicaSummary
   readonly conditions: readonly string[]
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
-  /** True if its store was attached to a running node, and so started with partial state (docs/concepts/state-sync.md). */
+  /** True if its store was attached to a running node, and so started with partial state (docs/internals/replica.md#state-sync). */
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part

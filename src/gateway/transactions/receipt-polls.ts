@@ -1,5 +1,5 @@
 /**
- * Keeps polls for the receipts of sent transactions off the nodes (docs/develop/transactions.md#receipt-polls).
+ * Keeps polls for the receipts of sent transactions off the nodes (docs/develop/consistency.md#receipt-polls).
  *
  * A replica that lacks old blocks cannot tell a pending transaction from an old one. Masters can, for each transaction
  * that a gateway has sent. All near ones are asked, because any one may have missed the transaction or restarted since.

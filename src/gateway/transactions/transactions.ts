@@ -1,5 +1,5 @@
 /**
- * Transaction handling in the gateway, from submission to inclusion (docs/develop/transactions.md). Wires together
+ * Transaction handling in the gateway, from submission to inclusion (docs/develop/consistency.md#transactions). Wires together
  * sending, tracking, rebroadcast and the queries about pending transactions.
  */
 import type { Clock } from '#base/io/clock.ts'

@@ -43,7 +43,7 @@ const STATES = {
 } satisfies Record<Exclude<CatchUpStep, 'send'>, (idleMs: number) => string>
 
 const TOO_OLD =
-  "stopped: the node is too far behind to catch up from the feed: let its consensus client sync it, or restore a backup that the feed's retention covers (docs/operations/restart-node.md#back-up-a-node)"
+  "stopped: the node is too far behind to catch up from the feed: let its consensus client sync it, or restore a backup that the feed's retention covers (docs/operations/upgrade.md#back-up-a-node)"
 
 export interface EngineCatchUpDeps {
   readonly readBack: ReadBack

@@ -1,6 +1,6 @@
 /**
  * Records the transactions that gateways have sent, so that polls for their receipts need not reach the node
- * (docs/develop/transactions.md#receipt-polls). A replica searches its own blocks, and this module rules out the
+ * (docs/develop/consistency.md#receipt-polls). A replica searches its own blocks, and this module rules out the
  * older ones.
  *
  * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes it. Among the ancestors

@@ -52,7 +52,7 @@ export type Step =
   /** Start over later. `isStop` means that operators are told. */
   | { readonly kind: 'wait'; readonly error: Fault; readonly isStop: boolean }
   | { readonly kind: 'gap' }
-  /** Stay at the parent. With `maySkip`, the block is a gap once the node has pruned its state (decision 75). */
+  /** Stay at the parent. With `maySkip`, the block is a gap once the node has pruned its state. */
   | { readonly kind: 'stop'; readonly isDisproved: boolean; readonly maySkip: boolean }
 
 export function decide(now: Situation): Step {

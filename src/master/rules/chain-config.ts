@@ -73,7 +73,7 @@ export interface RulesTracker {
   rulesFor(block: ChainPoint): BlockRules
   /**
    * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
-   * block that another source has proven, or that the feed skips (decision 75).
+   * block that another source has proven, or that the feed skips.
    */
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void
   /** Returns the evidence for heartbeats, once the feed has been read. */

@@ -1,5 +1,5 @@
 /**
- * Decides which of the node's safe blocks a master publishes (docs/decisions/0006).
+ * Decides which of the node's safe blocks a master publishes (docs/internals/fork-choice.md).
  *
  * A restarted node has forgotten its safe block, and reports an older one until its consensus client sets it again.
  * So the first report on a connection is withheld if it is below the feed's safe block, for as long as it is repeated.

@@ -1,7 +1,7 @@
 /**
  * Entry point of state sync, which makes a cluster independent of its node's state. A replica
  * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
- * docs/concepts/state-sync.md.
+ * docs/internals/replica.md#state-sync.
  */
 import type { Exchange } from '#cluster/net/exchange.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'

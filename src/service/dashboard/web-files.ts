@@ -9,7 +9,7 @@ import { utf8 } from '#base/lib/bytes.ts'
 import type { PageFile } from '#cluster/status/page/handler.ts'
 
 const WEB_DIRECTORY = new URL('../../../web/', import.meta.url)
-const GUIDE = new URL('../../../docs/operations/dashboard.md', import.meta.url)
+const GUIDE = new URL('../../../docs/operations/monitoring.md', import.meta.url)
 
 const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.css': 'text/css; charset=utf-8',

@@ -149,7 +149,7 @@ export function parseValue(
       if (spec.flag === 'serve' && text.startsWith('verified'))
         throw new Fault(
           'options/invalid',
-          `${name} no longer accepts "verified": use all, state or index (docs/concepts/verification.md#levels)`,
+          `${name} no longer accepts "verified": use all, state or index (docs/concepts/guarantees.md#levels)`,
         )
       if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
       return text

@@ -45,7 +45,7 @@ export interface LmdbOptions {
   /** Set for a cache or a scratch store. It takes no checkpoints, and is empty after a power cut. */
   readonly isDisposable?: true
   /**
-   * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory (decision 12).
+   * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory.
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
    */
   readonly access?: 'random'

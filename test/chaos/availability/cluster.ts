@@ -272,7 +272,7 @@ export class Cluster {
   }
 
   #startProxy(): void {
-    const guide = new DocsPage('production/load-balancer.md').blocksOf('haproxy').join('')
+    const guide = new DocsPage('reference/proxies.md').blocksOf('haproxy').join('')
     const forNodes = Object.entries(NODES_PORTS).map(([kind, port]) => {
       const servers = NODE_MACHINES.map((name) => {
         const { http } = this.node(name).node.ports

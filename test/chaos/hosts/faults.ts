@@ -145,7 +145,7 @@ export function faultsOf(layout: Layout, seed: number): Fault[] {
             cuts: [...isolate(feedHost), ...isolate(coordinator)],
             storeLeader: coordinator,
             suspects: [feedHost, coordinator],
-            mayFail: gateways, // docs/concepts/one-head.md: the feed may be ahead of every remaining replica
+            mayFail: gateways, // docs/concepts/failures.md: the feed may be ahead of every remaining replica
           }),
           'feed-at-new-address': () => ({ ...lose(feedHost), kills: feedHost, moves: true }),
         }),

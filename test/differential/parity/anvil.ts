@@ -75,7 +75,7 @@ interface Trace {
   readonly traceAddress: readonly number[]
 }
 
-/** Where anvil 1.7.1 and reth differ, Drover follows reth. docs/internals/conformance.md lists these differences. */
+/** Where anvil 1.7.1 and reth differ, Drover follows reth. */
 const withoutDeviations: Adjust = (call, theirs: readonly unknown[], ours: readonly unknown[]) => {
   const isReplay = call[0] === 'trace_replayBlockTransactions'
   const [expected, got] = isReplay

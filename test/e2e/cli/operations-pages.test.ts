@@ -1,4 +1,4 @@
-/** Checks that the commands and the excerpts of cluster files in docs/operations are valid, without running them. */
+/** Checks that the commands and the excerpts of cluster files in the operators' pages are valid, without running them. */
 import assert from 'node:assert/strict'
 import { createECDH } from 'node:crypto'
 import { globSync, readFileSync } from 'node:fs'
@@ -13,7 +13,8 @@ import { parseOptions } from '#service/options/parse.ts'
 
 type Tree = Record<string, unknown>
 
-const PAGES = globSync('docs/operations/*.md').map((path) => ({ path, text: readFileSync(path, 'utf8') }))
+const PATHS = globSync(['docs/operations/*.md', 'docs/production/{move-traffic,requirements}.md'])
+const PAGES = PATHS.map((path) => ({ path, text: readFileSync(path, 'utf8') }))
 const NODE_KEY = createECDH('secp256k1').generateKeys('hex').slice(2)
 const BASE: Tree = {
   cluster: 'prod',
@@ -24,6 +25,9 @@ const BASE: Tree = {
   master: { client: '/var/lib/geth/geth.ipc' },
   snapshots: { url: '/mnt/snapshots' },
 }
+
+/** What runs a command as another user or in a container. */
+const WRAPPER = /^ *(sudo -u drover|docker compose .* exec drover|kubectl exec .* --) (?=drover )/
 
 const isTree = (value: unknown): value is Tree => typeof value === 'object' && !Array.isArray(value)
 
@@ -61,7 +65,8 @@ test('every command in the operations pages has the options that it needs on a m
     ...blocksOf(text, 'sh').flatMap((body) => body.replaceAll('\\\n', '').split('\n')),
     ...[...text.matchAll(/`(drover [^`]*)`/g)].map(([, line = '']) => line),
   ])
-  const commands = new Set(lines.flatMap((line) => /^ *drover ([^#>]*)/.exec(line)?.[1]?.trim() ?? []))
+  const bare = lines.map((line) => line.replace(WRAPPER, ''))
+  const commands = new Set(bare.flatMap((line) => /^ *drover ([^#>]*)/.exec(line)?.[1]?.trim() ?? []))
   assert.ok(commands.size > 40)
   for (const line of commands) {
     // These are named in prose without their options, or pass them on to another command.

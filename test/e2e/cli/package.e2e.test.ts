@@ -69,7 +69,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
   })
 
   await t.test('drover dev follows the chain of a geth node', needs('geth'), async () => {
-    // Create a test chain as docs/get-started/other-nodes.md describes.
+    // Create a test chain as docs/get-started/attach.md#a-geth-test-chain describes.
     const genesis = await run(dir, GETH, '--dev', 'dumpgenesis')
     writeFileSync(join(dir, 'genesis.json'), genesis.replace('"bogotaTime":0,', ''))
     await run(dir, GETH, '--datadir=geth', 'init', 'genesis.json')

@@ -150,7 +150,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
     return true
   })
 
-  await t.test('the HAProxy of load-balancer.md serves from the gateways', needs('haproxy'), () =>
+  await t.test('the HAProxy of proxies.md serves from the gateways', needs('haproxy'), () =>
     checkHaproxy(network.host('etcd1')),
   )
 
@@ -185,7 +185,7 @@ test('the production guide starts three machines, one behind mapped ports, on th
 })
 
 async function checkHaproxy(host: Host): Promise<void> {
-  const page = new DocsPage('production/load-balancer.md')
+  const page = new DocsPage('reference/proxies.md')
   const [step = assert.fail('the page has no command')] = page.steps
   writeFileSync(join(host.dir, 'haproxy.cfg'), page.blocksOf('haproxy').join(''))
   await host.shell('haproxy -D -n 100 -f haproxy.cfg >/dev/null')

@@ -36,7 +36,7 @@ test('the commands of "A local cluster" work as printed', {
   await follow(new DocsPage('get-started/local-cluster.md'), host, { env, cwd: CLONE })
 })
 
-test('the commands of "Attach to your geth" and "Move traffic over" work as printed', {
+test('the commands of "Attach to your node" and "Move traffic over" work as printed', {
   skip: missingForNetwork() ?? needs('geth').skip ?? false,
 }, async () => {
   await using stack = new AsyncDisposableStack()
@@ -57,6 +57,7 @@ test('the commands of "Attach to your geth" and "Move traffic over" work as prin
   )
   const env = { ...(await prepareMachines([host], [rig.socket])), DROVER_REQUESTS: sized('200', '1000') }
 
+  // The page's `bash` blocks are for other nodes, and are not run.
   await follow(new DocsPage('get-started/attach.md'), host, { env })
   const moveTraffic = new DocsPage('production/move-traffic.md')
   writeFileSync(join(host.dir, 'requests.jsonl'), moveTraffic.blocksOf('json').join(''))

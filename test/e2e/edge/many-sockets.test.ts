@@ -1,4 +1,4 @@
-/** The native addon sends notifications to many real sockets at once (decision 35). */
+/** The native addon sends notifications to many real sockets at once. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'

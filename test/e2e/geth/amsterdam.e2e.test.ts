@@ -1,4 +1,4 @@
-/** The figures of docs/develop/amsterdam.md, at geth and through a gateway. */
+/** The figures of docs/reference/amsterdam.md, at geth and through a gateway. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { pad, toEventSelector } from 'viem'

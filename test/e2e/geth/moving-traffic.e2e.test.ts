@@ -98,7 +98,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     },
   )
   await t.test("the guide covers each flag of geth's RPC server", () => {
-    const guide = readFileSync('docs/production/move-traffic.md', 'utf8')
+    const guide = readFileSync('docs/reference/proxies.md', 'utf8')
     const help = spawnSync(GETH, ['--help'], { encoding: 'utf8' }).stdout
     const flags = help.match(/(?<=^ {4})--(rpc|http|ws|graphql)\b[\w.-]*/gm) ?? assert.fail(help)
     const prefixes = guide.match(/--[\w.]+(?=\*`)/g) ?? []

@@ -1,4 +1,4 @@
-/** A cluster keeps the format of trace_* that it was created with, whichever source serves a call (decision 82). */
+/** A cluster keeps the format of trace_* that it was created with, whichever source serves a call. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { overHttp } from '#test/differential/parity/compare.ts'

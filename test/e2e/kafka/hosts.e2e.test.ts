@@ -18,7 +18,7 @@ import type { Progress } from './hosts-client.ts'
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
 const TOPIC = 'drover.test.1.1'
 const WAIT_MS = 60_000
-/** The settings that docs/production/kafka-and-etcd.md recommends. */
+/** The settings that docs/production/three-machines.md recommends. */
 const FAST_FAILOVER = {
   'broker.session.timeout.ms': '3000',
   'broker.heartbeat.interval.ms': '500',

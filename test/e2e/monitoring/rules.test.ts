@@ -327,7 +327,7 @@ test(
       exp_annotations: {
         summary: `g: ${CONDITIONS['gateway/no-lease'].message} (gateway/no-lease)`,
         description: sentence(CONDITIONS['gateway/no-lease'].remedy),
-        runbook: 'docs/operations/runbooks.md#drovergatewaygroupdown',
+        runbook: 'docs/reference/runbooks.md#drovergatewaygroupdown',
       },
     }
     assertAlerts(gauge('drover_gateway_condition{code="gateway/no-lease",instance="g"', '1'), {

@@ -37,7 +37,7 @@ export function corruptLastByte(path: string): void {
 }
 
 /**
- * Backs a node up with tar under `drover maintain`, as docs/operations/restart-node.md does.
+ * Backs a node up with tar under `drover maintain`, as docs/operations/upgrade.md#restart-a-node does.
  *
  * @returns a function that kills the node, and replaces its data directory with the backup
  */

@@ -29,7 +29,7 @@ data:
       {{- $isKept = or $isKept (has . (splitList "," $new)) }}
     {{- end }}
     {{- if not $isKept }}
-      {{- fail (printf "changing %s from %q to %q would interrupt the service: see docs/production/kubernetes.md#change-a-release, or set allowDowntime" $key $old $new) }}
+      {{- fail (printf "changing %s from %q to %q would interrupt the service: see docs/production/containers.md#change-a-release, or set allowDowntime" $key $old $new) }}
     {{- end }}
   {{- end }}
   {{ $key }}: {{ quote $new }}

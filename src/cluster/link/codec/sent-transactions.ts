@@ -1,5 +1,5 @@
 /**
- * The calls with which gateways use the masters' record of sent transactions (docs/develop/transactions.md#receipt-polls).
+ * The calls with which gateways use the masters' record of sent transactions (docs/develop/consistency.md#receipt-polls).
  * A master answers them itself.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'

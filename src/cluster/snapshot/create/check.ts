@@ -1,6 +1,6 @@
 /**
  * The full check of a new snapshot, which recomputes its state root, and the rule for when it may be left out. A layer
- * that is not checked rests on the masters' proofs of its blocks (decision 108).
+ * that is not checked rests on the masters' proofs of its blocks (docs/internals/snapshots.md).
  */
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'

@@ -43,7 +43,7 @@ export async function prune(
   if ((await repository.first.list('clients')).length > 0)
     throw new Fault(
       'snapshot/schema',
-      `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/restart-node.md#back-up-a-node), and delete the folder clients there`,
+      `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/upgrade.md#back-up-a-node), and delete the folder clients there`,
     )
   const snapshots = await repository.list()
   const [fault] = snapshots.faults

@@ -38,7 +38,7 @@ export interface Block {
 }
 
 /**
- * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/verification.md`). The last
+ * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/guarantees.md#what-is-verified`). The last
  * two mark the frames of a gap. The state after a `healing` frame is not its block's, and after a `healed` one it is.
  * Feeds and stores encode a level by its index, and one index is reserved.
  */

@@ -1,6 +1,6 @@
 /**
  * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork on, and
- * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/concepts/forks.md).
+ * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/concepts/guarantees.md#forks-and-rules).
  */
 import { borFamily } from '#ethereum/chain/bor/schedule.ts'
 import { jsonBigint, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'

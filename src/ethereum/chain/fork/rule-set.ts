@@ -3,7 +3,7 @@
  * RPC handlers consult a block's rule set and never check which chain they are on.
  *
  * `Rules.fork` names the Ethereum fork whose EVM the block uses. Chain-specific transaction types are in
- * `transaction/system-type.ts`. `CONTRIBUTING.md` explains how to add a chain.
+ * `transaction/system-type.ts`. docs/internals/recipes.md explains how to add a chain.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import type { Difference } from '#ethereum/chain/block/difference.ts'

@@ -1,5 +1,5 @@
 /**
- * Loads the state that a block will read, with many reads in flight (decision 97). Each transaction runs as a call on
+ * Loads the state that a block will read, with many reads in flight (decision 96). Each transaction runs as a call on
  * the parent's state, and again for as long as it misses pages. All outcomes are discarded.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'

@@ -1,5 +1,5 @@
 /**
- * Intended differences between a gateway and geth, by their names in docs/reference/errors.md. `drover compare` and the
+ * Intended differences between a gateway and geth, by their names in docs/reference/differences-from-geth.md. `drover compare` and the
  * differential tests share them. The tests add those that concern standalone replicas or malformed input.
  */
 

@@ -1,6 +1,6 @@
 /**
  * The forms of a caller's call that a node's limits on gas and time are known to cover, and their weights
- * (docs/operations/forwarding.md#what-limits-each-kind-of-work).
+ * (docs/reference/forwarding.md#what-limits-each-kind-of-work).
  *
  * Gas meters only the execution of the calls themselves, so everything else in a request has a limit here. A
  * simulation passes only if all fields outside its calls are listed, under the names that `toClientParams` gives them.

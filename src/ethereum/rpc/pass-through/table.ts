@@ -1,6 +1,6 @@
 /**
  * The pass-through table: the read-only methods and built-in tracers of nodes that replicas lack,
- * and that a gateway forwards instead (docs/operations/forwarding.md).
+ * and that a gateway forwards instead (docs/reference/forwarding.md).
  *
  * Its rows join those of method-table.ts. Gateways decide from it what a caller may use, and the docs list it. To
  * add a method, read its handler in each execution client that has it, and look for parameters that name a file.

@@ -1,6 +1,6 @@
 /**
  * drover_getLogs: returns the logs of any block range in pages, using the same cursors as subscriptions
- * (docs/develop/subscriptions.md).
+ * (docs/reference/extensions.md#drover_getlogs).
  *
  * A cursor records which logs the caller has. A page first finishes the block or removal that the cursor
  * points into. It then reports the logs of reorged blocks as removed, oldest first, and continues along the

@@ -1,7 +1,7 @@
 /**
  * Reads one file of a state dump: a JSON array of `[key, value]` rows of any size, as `reth db list --json`
  * prints it. The file is cut between rows into pieces of about a megabyte, and `JSON.parse` reads each piece.
- * Unlike a streaming parser, this can resume at a byte offset (decision 44).
+ * Unlike a streaming parser, this can resume at a byte offset.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'

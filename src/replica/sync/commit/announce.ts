@@ -4,7 +4,7 @@
  *
  * The number is the maximum of the cluster's head and each master's latest reported head. It falls when
  * masters retract a block or stop sending heartbeats, and each heartbeat supersedes its master's earlier
- * reports (docs/decisions/0037).
+ * reports.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { FeedEffect } from '#cluster/feed/fork-choice/effects.ts'

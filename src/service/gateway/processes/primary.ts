@@ -1,5 +1,5 @@
 /**
- * The primary of a gateway with `--processes` (docs/concepts/one-head.md). It serves no requests. It accepts connections for its
+ * The primary of a gateway with `--processes` (docs/reference/gateway-processes.md). It serves no requests. It accepts connections for its
  * workers, supervises them, and holds what a gateway has only once: the limits of API keys, the order of changes to the
  * tracked transactions, the audit log and, without `--control`, the head record of the workers' gateway group.
  */

@@ -51,7 +51,7 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
 }
 
 /**
- * Requests whose responses differ on purpose (docs/reference/errors.md), by scenario and id. They are sent but not
+ * Requests whose responses differ on purpose (docs/reference/differences-from-geth.md), by scenario and id. They are sent but not
  * compared.
  */
 const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly reason: string }>> = {

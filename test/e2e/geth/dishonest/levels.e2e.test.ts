@@ -1,6 +1,6 @@
 /**
  * Tests which falsified data each proof level detects. Production masters follow a real geth through a lying
- * proxy, and the feed shows what replicas would receive. The result must equal the table in docs/concepts/verification.md;
+ * proxy, and the feed shows what replicas would receive. The result must equal the table in docs/internals/change-sources.md;
  * UPDATE=1 rewrites that table.
  */
 import assert from 'node:assert/strict'

@@ -38,7 +38,7 @@ export const REPLACE_MEMBER_HINT =
   'Start a member with a new id on an empty directory, and run `drover control add ID=ADDRESS --replace OLD`'
 
 const DAMAGE_HINT =
-  'The member repairs itself if it is running, or if the other members have a quorum. Otherwise, see docs/operations/control-store.md#damaged-files'
+  'The member repairs itself if it is running, or if the other members have a quorum. Otherwise, see docs/operations/recovery.md#the-control-store'
 
 export function damaged(what: string, cause?: unknown): Fault {
   return new Fault('control/damaged', `${what}. ${DAMAGE_HINT}`, {}, { cause })

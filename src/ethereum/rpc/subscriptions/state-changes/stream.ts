@@ -1,5 +1,5 @@
 /**
- * The `stateChanges` subscriptions of a process (docs/decisions/0100-state-changes-are-read-in-pages.md).
+ * The `stateChanges` subscriptions of a process (docs/develop/state-changes.md).
  *
  * Each subscriber is at one block, and the subscribers at the same block form a batch. Whenever the served head is
  * another block, the batch reads one page of `drover_getStateChanges` from there, and each subscriber gets the part that
