@@ -3,6 +3,7 @@
  * calls run first, then each transaction in order, optionally with a watcher.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -26,6 +27,8 @@ export interface Replay {
   readonly view: StateView
   /** If set, `view` is instead the state before this transaction, and the replay starts there. */
   readonly startIndex?: number
+  /** The number of logs before `startIndex`. */
+  readonly logsBefore?: number
   readonly pace: Pace
 }
 
@@ -50,21 +53,29 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 }
 
 /**
- * Replays the transactions before `index` and returns the resulting state with the number of
- * their logs, or a failure if state is missing. An invalid transaction is skipped.
+ * Replays the transactions before `index` and returns the resulting state with their changes and the number of
+ * their logs, or a failure if state is missing. An invalid transaction is skipped, and sets `hasInvalid`.
  *
  * @param index `end` replays all, followed by the system calls that collect requests (EIP-7685)
  */
 export function stateBeforeTransaction(
   replay: Replay,
   index: number | 'end',
-): { readonly view: StateView; readonly logs: number } | Failure {
+):
+  | {
+      readonly view: StateView
+      readonly changes: StateChanges
+      readonly logs: number
+      readonly hasInvalid: boolean
+    }
+  | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
   let failure = begin(evm, { ...replay, view })
   let isComplete = false
   let logs = 0
+  let hasInvalid = false
   try {
     const next = inOrder(evm, replay)
     const count = index === 'end' ? replay.block.transactions.length : index
@@ -72,6 +83,7 @@ export function stateBeforeTransaction(
       pace()
       const outcome = next()
       if ('logs' in outcome) logs += outcome.logs.length
+      hasInvalid ||= outcome.kind === 'invalid'
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
     if (index === 'end' && failure === undefined && isActive(rules, 'prague')) {
@@ -84,8 +96,9 @@ export function stateBeforeTransaction(
     if (!isComplete) evm.abandon()
   }
   const state = new StagedState(view)
-  state.apply(changesFrom(evm.finish(), view, rules))
-  return { view: state, logs }
+  const changes = changesFrom(evm.finish(), view, rules)
+  state.apply(changes)
+  return { view: state, changes, logs, hasInvalid }
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */

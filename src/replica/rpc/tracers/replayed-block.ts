@@ -30,6 +30,7 @@ import {
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { type Group, GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import { createDeadline } from './deadline.ts'
+import { firstUncached, resumeReplay } from './resume-replay.ts'
 import type { TracedResult } from './tracer.ts'
 import type { RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
 
@@ -57,7 +58,8 @@ export function stateAfter(context: RpcContext, number: number, calls: readonly 
 /**
  * Loads what a replay needs: the block, its fork rules and the state to start from.
  *
- * @param options.index the last transaction of interest. The replay's block may lack the later ones.
+ * @param options.index the only transaction of interest. The replay starts as close to it as cached steps allow, and
+ *   its block has only the transactions from there to this one.
  */
 export function replayOf(
   context: RpcContext,
@@ -81,21 +83,33 @@ export function replayOf(
   const [header, count] = [storeView.header(number), storeView.blockSummary(number)?.transactionCount]
   if (header === undefined || count === undefined) throw prunedHistory(context)
   // A witness is requested once for a block, so all of the state that it proves is kept.
-  const isWhole = index === undefined || context.supplied?.kind === 'witness'
-  const block = readTransactions(context, header, isWhole ? count : Math.min(index + 1, count))
+  const range =
+    index === undefined || context.supplied?.kind === 'witness'
+      ? { from: 0, to: count }
+      : { from: firstUncached(context.cache, header.hash, index), to: Math.min(index + 1, count) }
+  const block = readTransactions(context, header, range)
   const replay = { block, view, pace, rules: rulesOfBlock(context, number, header.timestamp) }
-  prefetchReplay(context, replay)
-  return { ...replay, view: stateOfBlock(context, replay) }
+  prefetchReplay(context, replay, range.from)
+  return resumeReplay(
+    context,
+    { ...replay, view: stateOfBlock(context, replay) },
+    Math.min(index ?? 0, count),
+  )
 }
 
-/** Decodes the first `count` transactions of a stored block. */
-function readTransactions({ storeView }: RpcContext, header: Header, count: number): ReplayedBlock {
-  const [transactions, senders]: [Transaction[], Address[]] = [[], []]
+/** Decodes the transactions `[from, to)` of a stored block. They keep their indexes, so the arrays start with holes. */
+function readTransactions(
+  { storeView }: RpcContext,
+  header: Header,
+  { from, to }: { readonly from: number; readonly to: number },
+): ReplayedBlock {
+  const [transactions, senders] = [new Array<Transaction>(from), new Array<Address>(from)]
   const hashes = storeView.logContext(header.number)
   let group: Group | undefined
-  for (let i = 0; i < count; i++) {
+  for (let i = from; i < to; i++) {
     const at = i % GROUP_TRANSACTIONS
-    if (at === 0) group = storeView.transactionGroup(header.number, i / GROUP_TRANSACTIONS)
+    if (i === from || at === 0)
+      group = storeView.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
     const [raw, sender, hash] = [group?.transactions[at], group?.senders[at], hashes?.transactionHash(i)]
     assert(raw !== undefined && sender !== undefined && hash !== undefined, 'a stored block is complete')
     transactions.push(decodeKnownTransaction(raw, hash))
@@ -104,14 +118,16 @@ function readTransactions({ storeView }: RpcContext, header: Header, count: numb
   return { header, transactions, senders }
 }
 
-/** Loads the cold state of the transactions side by side, where a replay would meet it in turn. */
-function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Replay): void {
+/** Loads the cold state of the transactions from `first` on side by side, where a replay would meet it in turn. */
+function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Replay, first: number): void {
   const { pageCache } = storeView
   // A first trial shows by itself whether the state is cold.
   if (pageCache.trials?.totalMisses === 0) return
+  const { header } = block
+  const [transactions, senders] = [block.transactions.slice(first), block.senders.slice(first)]
   // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
-  const view = storeView.stateAt(block.header.number - 1)
-  prefetchBlock(block, rules, { view, pageCache, pace })
+  const view = storeView.stateAt(header.number - 1)
+  prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })
 }
 
 /**
@@ -153,7 +169,12 @@ export function stateBeforeIndex(
   if (!isInRange) throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
   const before = stateBeforeTransaction(replay, Number(index))
   if ('reason' in before) throw missingState(context)
-  return { view: before.view, header, rules: replay.rules, logsBefore: before.logs }
+  return {
+    view: before.view,
+    header,
+    rules: replay.rules,
+    logsBefore: (replay.logsBefore ?? 0) + before.logs,
+  }
 }
 
 /** Converts a call's outcome into the result that tracers receive, and throws if the call could not run. */

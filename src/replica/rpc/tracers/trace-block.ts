@@ -47,7 +47,7 @@ export function traceTransactions(
   const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
   const failure = replayBlock({ ...replay, pace }, (next) => {
-    let logsBefore = 0
+    let logsBefore = replay.logsBefore ?? 0
     const run = (watcher?: RunWatcher): TracedResult => {
       pace()
       const outcome = next(watcher)
