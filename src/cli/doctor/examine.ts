@@ -130,7 +130,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ...(options.disk && genesisHash
         ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
         : []),
-      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile)] : []),
+      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile, { hasRules })] : []),
       ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock, file }, scope.signal)] : []),
     ]
     return { profile, findings }

@@ -7,7 +7,11 @@ import { estimateStore, STORE_BYTES_PER_LEAF } from '#store/size-estimate.ts'
 const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
 
 /** Returns the finding on local proving. A master works without it, so it is always `ok`. */
-export function describeLocalProving(genesisHash: string, profile: ClientProfile): Finding {
+export function describeLocalProving(
+  genesisHash: string,
+  profile: ClientProfile,
+  { hasRules }: { readonly hasRules: boolean },
+): Finding {
   const estimate = estimateStore(genesisHash)
   const { byDefault, fastest } = SECONDS_PER_MILLION
   const hours = (seconds: number): number => Math.round((seconds * estimate.leaves) / 1e6 / 3_600)
@@ -15,9 +19,11 @@ export function describeLocalProving(genesisHash: string, profile: ClientProfile
     estimate.leaves === 0
       ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
       : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
-  const gain = canStart(profile)
-    ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
-    : 'It can then follow this node as it is, but only on a feed that another master has started'
+  const gain = !hasRules
+    ? 'Without rules it cannot execute blocks on that copy, and uses it only to heal a gap in the feed'
+    : canStart(profile)
+      ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
+      : 'It can then follow this node as it is, but only on a feed that another master has started'
   const text = `if replicas have the full state and the disk has room, each master with --local-proving auto (the default) copies it and builds its trie, which takes about ${cost}. ${gain}`
   return { topic: 'local proving', status: 'ok', text }
 }

@@ -381,7 +381,7 @@ export class CallRoute {
     if (budget.isSpent()) return routes.map(() => ({ kind: 'answer', value: TOO_LARGE }))
     if (this.#lacking.length > 0) {
       this.#deps.metrics.reroutedRequests.add(1)
-      limits.caller.explain?.('referred calls that need more data than that replica stores')
+      limits.caller.explain?.('referred calls that need more than that replica has')
     }
     const body = bodyOf(
       routes.map(({ call }) => call),

@@ -333,6 +333,16 @@ test('ProfileTracker returns to witnesses by itself, and follows a node that rec
   assert.equal(stateSourceOf(tracker.now()), 'proofs')
 })
 
+test('ProfileTracker notices soon that a restarted node has its recent states again', async () => {
+  const { is, clock, connection, tracker } = await tracked({ stateWindow: 128 })
+  is.stateWindow = 20
+  connection.id++
+  await clock.advance(10_000)
+  is.stateWindow = 128
+  await clock.advance(30_000)
+  assert.partialDeepStrictEqual(tracker.now().state, { window: 128 })
+})
+
 test('ProfileTracker backs off while the node refuses, and notices when it stops', async () => {
   const { is, clock, tracker, probes } = await tracked({})
   is.witness = undefined

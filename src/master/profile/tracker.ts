@@ -18,6 +18,7 @@ import {
   type ClientProfile,
   lacksOnlyExecutionState,
   lacksRecentBlocks,
+  PROOF_WINDOW_BLOCKS_MIN,
   stateSourceOf,
 } from './profile.ts'
 
@@ -138,9 +139,14 @@ export class ProfileTracker {
   async run(onChecked: () => void, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
     const [retry, routine] = [new Backoff(RETRY), new Backoff(ROUTINE)]
+    let windowMax = 0
     const nextRoutineMs = (): number => {
-      const { isDev, witness, notReadyReason } = this.#profile
-      const isComplete = isDev || witness.kind === 'offered'
+      const { isDev, witness, notReadyReason, state } = this.#profile
+      const window = (state.kind === 'refused' ? undefined : state.window) ?? 0
+      windowMax = Math.max(windowMax, window)
+      // A node that has restarted regains its recent states block by block.
+      const isComplete =
+        (isDev || witness.kind === 'offered') && window + PROOF_WINDOW_BLOCKS_MIN >= windowMax
       if (!isComplete || notReadyReason !== undefined) return clock.nowMs() + routine.nextMs()
       routine.reset()
       return clock.nowMs() + ROUTINE.maxMs

@@ -336,7 +336,7 @@ export class LocalStore {
     this.#sinceMs = this.#clock.nowMs()
     if (phase === 'ready') this.#wrongStates = 0
     if (phase !== 'ready' && before !== 'ready') return
-    if (phase === 'ready') this.#log.info('proving blocks on the local store')
+    if (phase === 'ready') this.#log.info('proving blocks on the local store, if their rules are known')
     else this.#log.info('not proving blocks on the local store', { reason })
     this.#deps?.metrics.localProving.set(phase === 'ready' ? 1 : 0)
     this.#deps?.onSwitch()
