@@ -23,6 +23,7 @@ import {
   viewOf,
 } from '#replica/state-sync/testing/changing-chain.ts'
 import type { FollowDeps, FollowOptions } from '#replica/sync/follow/follow-feed.ts'
+import { PEER_WAIT_MS } from '#replica/sync/follow/on-demand.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
@@ -237,10 +238,13 @@ test('an on-demand replica that must start over waits for a known peer, and with
     })
     fetch = noPeer(tried)
     await world.grow(1, 1)
+    assert.equal(isMarked, false)
+    await world.clock.advance(PEER_WAIT_MS + 60_000)
     assert.equal(isMarked, tried === 0)
     if (tried === 0) return assert.rejects(replica.running, { code: 'store/damaged' })
     assert.ok(replica.sharedStatus.conditions().includes('replica/no-join-point'))
     fetch = world.atHead
+    await world.clock.advance(60_000)
     await world.grow(1)
     assertFollows(replica.store, world.blocks)
     assert.ok(!replica.sharedStatus.conditions().includes('replica/no-join-point'))
