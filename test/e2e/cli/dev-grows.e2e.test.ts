@@ -53,7 +53,7 @@ async function setUp(t: TestContext) {
       waitFor(`${replicas} replicas`, WAIT_MS, async () => {
         const { output } = await command('status')
         assert.match(output, /^Healthy/)
-        assert.equal(output.match(/^\S+ +ready +\d/gm)?.length, replicas, output)
+        assert.equal(output.match(/^\S+( \(on demand\))? +ready +\d/gm)?.length, replicas, output)
         return true
       }),
   }
