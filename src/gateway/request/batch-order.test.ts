@@ -26,6 +26,8 @@ const FEED_FROM = 100
 const [OLD, NEXT, SIBLING] = [block(95), block(106), block(106, 1)]
 const ADDRESS = `0x${'11'.repeat(20)}`
 const RAW = '0x02c0'
+/** A transaction that the replica has in its first head, and in no later one. */
+const REORGED = block(104, 1).hash
 const SEND = 'eth_sendRawTransaction'
 const NAMED = ['eth_sendBundle', 'mev_sendBundle']
 const RECEIPT = 'eth_getTransactionReceipt'
@@ -111,6 +113,7 @@ async function rig({
       if (params[1] === 'latest') return responded(head.number)
       if (method === 'eth_getHeaderByNumber') return responded(headerOf(block(Number(params[0]))))
       if (method === RECEIPT && chain.includedIn <= head.number) return responded({ block: chain.includedIn })
+      if (params[0] === REORGED && head.number < NEXT.number) return responded({ blockHash: head.hash })
       return { kind: 'forward', reason: 'old_block', blocks: [], otherwise: text(null) }
     })
     return { batch: Array.isArray(calls), items, block: head }
@@ -363,6 +366,16 @@ test('the reads of a batch move to the block that it reveals, unless they would 
     assert.deepEqual(await outcome(), expected)
     assert(stage.client.received(PENDING_NONCE.method).length <= 1)
   }
+})
+
+test('a lookup before a send names no block that the head of its batch has lost', async () => {
+  await using stage = await rig()
+  stage.client.answer = (method, [raw]) => (method === SEND ? accepted(raw) : { result: '0x1' })
+  const outcome = stage.start([rpc('eth_getTransactionByHash', [REORGED]), PENDING_NONCE, rpc(SEND, [RAW])])
+  assert.equal(await outcome(), 'held')
+  await stage.grow()
+  const [found] = (await outcome()) as { blockHash: unknown }[]
+  assert.equal(found?.blockHash, null)
 })
 
 test('neither a resent transaction nor a filter keeps the receipt from a batch with `nonce too low`', async () => {

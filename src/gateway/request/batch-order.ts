@@ -12,6 +12,7 @@
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { orAborted } from '#base/lib/abort.ts'
+import { fromUtf8, joinParts } from '#base/lib/bytes.ts'
 import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import { hasTrait, isSend, isSubmission } from '#ethereum/rpc/methods/method-table.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
@@ -249,8 +250,9 @@ class Section {
     const reads = this.#calls.filter((call, i) => {
       if (hasSideEffect(call) || !this.#responses.has(call)) return false
       const block = this.#clientHeadOf(call)
+      const isFromPool = readsPool(call) && !foundInBlock(call, this.#responses.get(call) as Settled)
       // The node's pool or head would now show the later transaction.
-      const isTooLate = i < lastEffect && (block !== undefined || readsPool(call))
+      const isTooLate = i < lastEffect && (block !== undefined || isFromPool)
       if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
       return block === undefined ? call.where !== 'master' : block.hash !== routed?.head.head.hash
     })
@@ -335,6 +337,12 @@ function isResponse(item: ResponseItem | undefined): boolean {
 /** Returns true if the result of a read may change when a transaction is sent. */
 function readsPool(call: Call): boolean {
   return call.where === 'master' || hasTrait(call.method, 'readsPool') || needOf(call).isPending
+}
+
+/** Returns true if a lookup has found its transaction in a block, which a reorg may have removed since. */
+function foundInBlock({ method }: Call, { json = '' }: Settled): boolean {
+  if (!hasTrait(method, 'lookup') || (typeof json === 'object' && 'next' in json)) return false
+  return (typeof json === 'string' ? json : fromUtf8(joinParts(json))).includes('"blockHash":"0x')
 }
 
 /** Lets the body be bound to a later head than the WebSocket messages that arrived with it. */

@@ -133,6 +133,7 @@ export class LocalStore {
   #reason = 'the store is starting'
   #sinceMs: number
   #isProgressing = false
+  #isHalted = false
   #rejoin: RejoinProgress | undefined = NO_REJOIN_PROGRESS
   /** A failure that the executor has found, for the polling loop. */
   #failure: Fault | undefined
@@ -165,6 +166,11 @@ export class LocalStore {
   /** Returns whether the store is probably proven, so that it is ready or soon will be. */
   isExpected(): boolean {
     return this.#phase !== 'off' && this.#phase !== 'filling'
+  }
+
+  /** Returns whether the store has stopped at a frame that it cannot apply, so that waiting for it is in vain. */
+  isHalted(): boolean {
+    return this.#isHalted
   }
 
   /** Returns whether the store may still become ready: it is being filled, or waits to be restarted. */
@@ -222,6 +228,7 @@ export class LocalStore {
       while (!(await this.#mayStart(deps))) await this.#ticker.wait(IDLE_INTERVAL_MS, signal)
       this.#failure = undefined
       this.#isProgressing = true
+      this.#isHalted = false
       if (this.#host.exists()) this.#setPhase('starting', 'the store is starting')
       else {
         this.#log.info('filling a local store, to prove blocks without witnesses')
@@ -281,6 +288,7 @@ export class LocalStore {
     for (; ; await this.#ticker.wait(intervalMs(), signal)) {
       const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, rejoin, problem, filled, progress } =
         running.poll()
+      this.#isHalted = isHalted
       this.#rejoin = isAheadOfFeed || !isCaughtUp ? rejoin : undefined
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
       if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)

@@ -23,7 +23,7 @@ export function storeProver(
   store: LocalStore,
   { profile, clock, isFarBehind }: StoreProverDeps,
 ): Prover {
-  const isAwaited = (): boolean => store.isExpected() && store.isRequired()
+  const isAwaited = (): boolean => store.isExpected() && store.isRequired() && !store.isHalted()
   /** Spans blocks, so that a store that is stuck delays only one of them. */
   let waitUntilMs: number | undefined
   return {
