@@ -88,7 +88,7 @@ test('a cluster survives feed retention and killed masters', {
       while ((await feedBytes(cluster)) < RETAIN_BYTES / 2) await mine()
       const output = await waitFor('the replica to report its feed coverage', WAIT_MS, async () => {
         const run = await DroverProcess.run('status', '--gateway', gateway.url)
-        return /^r1 .* complete /m.test(run.output) ? run.output : undefined
+        return /^r1 .* untrimmed /m.test(run.output) ? run.output : undefined
       })
       assert.doesNotMatch(output, /starts at position/)
     })

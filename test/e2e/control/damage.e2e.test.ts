@@ -88,7 +88,7 @@ test('the only member rewrites its damaged files while it runs, and names them i
   await process.kill('SIGKILL')
   flipLastBit(`${dir}/snapshot-*`)
   const starting = process.start(WAIT_MS)
-  await untilStatus(/\.full is damaged.*#damaged-files/, address)
+  await untilStatus(/\.full is damaged.*#the-control-store/, address)
   flipLastBit(`${dir}/snapshot-*`)
   await starting
   await untilKey(port)
