@@ -113,6 +113,16 @@ test("a node's error is not final if a replica would have served the call", asyn
   }
 })
 
+test("a node's error for pruned state is final only at a block that a reorg has removed", async () => {
+  await using stage = await openStage()
+  await stage.report(stage.replica)
+  const error = { code: -32000, message: 'missing trie node 00 (path ) state 0x00 is not available' }
+  stage.master.respond = (method) => (method === BALANCE.method ? { error } : { result: BLOCK })
+  const codeAt = async (blockHash: string) =>
+    (await stage.post(rpc(BALANCE.method, [ADDRESS, { blockHash }]))).json.error.code
+  assert.deepEqual([await codeAt(BLOCK.hash), await codeAt(block(0x69, 1).hash)], [-32005, -32000])
+})
+
 test('the state of another generation is not suspect', () => {
   const linkOf = (generation: number, conditions: readonly string[]) => ({
     member: { cluster: 'c', generation, feed: `feed ${generation}` } as Parameters<typeof feedOf>[0],

@@ -12,6 +12,7 @@ import type { Reply } from '#gateway/routing/route-loop.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Link, Status } from '#cluster/link/client.ts'
 import type { Resource } from '#cluster/link/codec/master-status.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { checkParams, hasClientParams } from '#ethereum/rpc/methods/check-params.ts'
 import { CODE, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
@@ -204,7 +205,19 @@ export class StandIn {
       parent && !later ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
     const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
-    return this.#judge(call, reply, oldest)
+    const judged = this.#judge(call, reply, oldest)
+    const hash = blocks[0]?.named?.by === 'block' ? blocks[0].named.hash : undefined
+    if (hash === undefined || judged.isBeyondReplicas || reply.value?.errorKind !== 'prunedState')
+      return judged
+    // Replicas keep no history for a block that a reorg has removed.
+    const { value } = await send({
+      method: 'eth_getBlockByNumber',
+      params: [quantityText(oldest), false],
+      head,
+      at,
+    })
+    const canonical = value?.kind === 'result' ? JSON.parse(value.json)?.hash : undefined
+    return { ...judged, isBeyondReplicas: canonical !== undefined && canonical !== hash }
   }
 
   /** A node's report of missing data, or of a limit that replicas lack, is final only if no replica can do better. */
