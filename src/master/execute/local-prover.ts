@@ -21,12 +21,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { leafState, replaceLeaves } from '#ethereum/chain/trie/leaf-state.ts'
 import { ACCOUNTS, rootKey, storageOwner, type TrieReader } from '#ethereum/chain/trie/rows.ts'
-import {
-  type StagedTries,
-  stagedRows,
-  updateHashedState,
-  updateStateTrie,
-} from '#ethereum/chain/trie/state-trie.ts'
+import { type StagedTries, stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
 import { trieRootOf } from '#ethereum/chain/trie/update.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { checkBlock } from '#ethereum/evm/block/check-block.ts'
@@ -37,12 +32,11 @@ import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import type { Compressor } from '#base/io/compress.ts'
-import type { Row } from '#base/io/storage/key-value.ts'
 import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
 import { stateAfter } from '#store/branch-view.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { withView, type Store } from '#store/store.ts'
-import { changesOfRows } from '#store/trie/state-changes.ts'
+import { rewoundTrie } from '#store/trie/rewound-trie.ts'
 import type { PayloadExtras } from './engine-payload.ts'
 import type { StoreObstacle } from './messages.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -105,8 +99,9 @@ export class LocalProver {
       const branch = this.#branchTo(parent, storeView)
       if ('obstacle' in branch) return branch
       if (storeView.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
-      const below = storeView.trieRows(branch.ancestor) ?? rewoundTrie(storeView, branch.ancestor)
-      if ('obstacle' in below) return below
+      const below = rewoundTrie(storeView, branch.ancestor)
+      if (below === undefined)
+        return { obstacle: 'block', reason: `the store has no trie as old as block ${branch.ancestor}` }
       // anvil's block 0 has the wrong root.
       const { number, stateRoot } = storeView.header(branch.ancestor) as Header
       if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
@@ -186,8 +181,10 @@ export class LocalProver {
     for (let changes = 0; storeView.hashAt(number) !== hash; number--) {
       const layer = this.#layers.get(hash) ?? this.#readSideBlock(hash, storeView)
       if (layer === undefined || layers.length === LAYERS_MAX || changes > LAYER_CHANGES_MAX) {
-        const reason = `the store is at block ${storeView.heads.head.number}, and lacks block ${number} of this branch`
-        return { obstacle: 'distant', reason }
+        const at = storeView.heads.head.number
+        const reason = `the store is at block ${at}, and lacks block ${number} of this branch`
+        // A store that is further along another branch will not get to this one.
+        return { obstacle: at > head.number ? 'block' : 'distant', reason }
       }
       layers.push(layer)
       changes += layer.delta.accounts.count + layer.delta.slots.count
@@ -283,29 +280,6 @@ function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateV
       return code && equalBytes(keccak256(code), expected) ? code : undefined
     },
   }
-}
-
-/**
- * Returns the trie of a block from before the store was proven, for a reorg that comes soon afterwards. The
- * keys that have changed since are set back in memory, from the state history.
- */
-function rewoundTrie(storeView: StoreView, number: number): TrieReader | StoreObstacle {
-  const from = storeView.proofsFrom() as number
-  const obstacle = { obstacle: 'block', reason: `the store has no trie as old as block ${number}` } as const
-  const changed = new Map<string, Row>()
-  for (let at = number + 1; at <= from; at++) {
-    const { keys, cleared } = storeView.changedBy(at)
-    // The store does not list the slots that a cleared account had in the base state.
-    if (cleared.length > 0) return obstacle
-    for (const tagged of keys) {
-      const value = storeView.valueAt(number, tagged)
-      if (value === undefined || changed.size > LAYER_CHANGES_MAX) return obstacle
-      changed.set(toHex(tagged), { key: tagged.subarray(1), value })
-    }
-  }
-  const rows = stagedRows(storeView.trieRows(from) as TrieReader)
-  const root = updateHashedState(rows, changesOfRows([...changed.values()]))
-  return equalBytes(root, (storeView.header(number) as Header).stateRoot) ? rows : obstacle
 }
 
 /** Returns the trie after a branch. Each layer is checked against its header before its rows are used. */

@@ -10,6 +10,8 @@ import { Fault } from '#base/lib/fault.ts'
 /** How long blocks wait for a store that is starting or catching up, if the master depends on it. */
 const WAIT_MS = 10_000
 const POLL_INTERVAL_MS = 20
+/** Only another attempt shows that the store has left the block's branch. */
+const RETRY_MS = 500
 
 export interface StoreProverDeps {
   readonly profile: Pick<ProfileTracker, 'now'>
@@ -46,7 +48,9 @@ export function storeProver(
         if (outcome.obstacle === 'block') return unavailable(outcome.reason)
         if (!mayWait())
           return isFarBehind() ? { ...storeNotReady(store), isBlocking: true } : unavailable(outcome.reason)
-        while (store.phase() !== 'ready' && mayWait()) await clock.sleep(POLL_INTERVAL_MS)
+        const retryAtMs = clock.nowMs() + RETRY_MS
+        while (store.phase() !== 'ready' && clock.nowMs() < retryAtMs && mayWait())
+          await clock.sleep(POLL_INTERVAL_MS)
       }
     },
   }

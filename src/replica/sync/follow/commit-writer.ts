@@ -26,6 +26,7 @@ import type { StartingPoint } from './starting-point.ts'
 import { type HeadChangeBlocks, type UndoApplyResult, undoAndApply } from '#replica/sync/reorg/undo-apply.ts'
 import { putPlan, removePlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
+import { rewoundTrie } from '#store/trie/rewound-trie.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
@@ -181,7 +182,7 @@ export class CommitWriter {
 
   /** Checks the state roots in memory, even those that a master claims to have proven, because a plan cannot be abandoned. */
   #findWrongRoot({ apply }: HeadChangeBlocks, storeView: StoreView): Outcome | undefined {
-    const below = apply[0] && storeView.trieRows(apply[0].number - 1)
+    const below = apply[0] && rewoundTrie(storeView, apply[0].number - 1)
     if (below === undefined) return undefined
     const rows = stagedRows(below)
     for (const ref of apply) {
