@@ -359,6 +359,16 @@ async function recover(simulation: Simulation, runner: ReturnType<typeof createR
     healedMs,
     GROWTH_MS_MAX,
   )
+  if (cluster.dishonesty) {
+    // Masters can differ only about a block that arrives while they all follow their nodes.
+    const isAnyMissing = (): boolean =>
+      cluster
+        .runningGateway(0)
+        ?.status()
+        .masters.some(({ client }) => client === 'unlinked') ?? true
+    await runner.runWhile(isAnyMissing, world.scheduler.nowMs(), GROWTH_MS_MAX)
+    await runner.runUntil(world.scheduler.nowMs() + 2 * HEALED_BLOCK_MS)
+  }
   consensus.stop()
   const stopMs = world.scheduler.nowMs()
   let unconverged: string | undefined

@@ -206,18 +206,9 @@ export class StandIn {
     const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
     const judged = this.#judge(call, reply, oldest)
-    const hash = blocks[0]?.named?.by === 'block' ? blocks[0].named.hash : undefined
-    if (hash === undefined || judged.isBeyondReplicas || reply.value?.errorKind !== 'prunedState')
-      return judged
+    if (judged.isBeyondReplicas || reply.value?.errorKind !== 'prunedState') return judged
     // Replicas keep no history for a block that a reorg has removed.
-    const { value } = await send({
-      method: 'eth_getBlockByNumber',
-      params: [quantityText(oldest), false],
-      head,
-      at,
-    })
-    const canonical = value?.kind === 'result' ? JSON.parse(value.json)?.hash : undefined
-    return { ...judged, isBeyondReplicas: canonical !== undefined && canonical !== hash }
+    return { ...judged, isBeyondReplicas: await isRemoved(blocks[0], { number: oldest, head }, send) }
   }
 
   /** A node's report of missing data, or of a limit that replicas lack, is final only if no replica can do better. */
@@ -255,6 +246,19 @@ export class StandIn {
     }
     return blocks.map(({ number, named }) => (named ? numbers.get(`${named.by} ${named.hash}`) : number))
   }
+}
+
+/** Returns true if a block is named by its hash, and the chain of `head` has another one with its number. */
+async function isRemoved(
+  block: SelectedBlock | undefined,
+  { number, head }: { readonly number: number; readonly head: HeadContext },
+  send: Send,
+): Promise<boolean> {
+  if (block?.named?.by !== 'block') return false
+  const params = [quantityText(number), false]
+  const { value } = await send({ method: 'eth_getBlockByNumber', params, head, at: toCheck(head.head) })
+  const hash = value?.kind === 'result' ? JSON.parse(value.json)?.hash : undefined
+  return hash !== undefined && hash !== block.named.hash
 }
 
 /** Responds to a call whose `block` is unknown or later than the head. `number` is that of its first block. */

@@ -191,7 +191,7 @@ export class LocalProver {
       hash = layer.block.header.parentHash
     }
     if (number < storeView.historyFrom)
-      return { obstacle: 'distant', reason: `the store has no state as old as block ${number}` }
+      return { obstacle: 'block', reason: `the store has no state as old as block ${number}` }
     for (const layer of layers.reverse()) this.#keep(layer)
     return { ancestor: number, layers }
   }

@@ -68,7 +68,7 @@ export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly reje
 /**
  * Why the local store cannot be used:
  * - `unproven`: it is not open, or has no verified trie.
- * - `distant`: it lacks the state of the master's head.
+ * - `distant`: it has not reached the state of the master's head yet.
  * - `block`: it cannot help with this block.
  * - `error`: reading it has failed.
  * - `damaged`: its state is known to be wrong.

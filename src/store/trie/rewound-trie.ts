@@ -1,3 +1,4 @@
+/** The state trie of blocks for which the store has no trie history. */
 import type { Row } from '#base/io/storage/key-value.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
