@@ -110,14 +110,15 @@ test('a gateway partitioned from all others rejects requests and is not ready, b
 test('a gateway that delayed two head switches cannot delay another, and still serves requests', async () => {
   const { world, harness, second, third, run, isAtTip } = await setup()
   const moved: boolean[] = []
-  for (let i = 0; i < 3; i++) {
+  // The long wait ends the probation, and then one delay is enough for another.
+  for (const waitMs of [LEASE_MS, LEASE_MS, 26_000, LEASE_MS, LEASE_MS]) {
     second.process.pause()
     await run(0.25)
     moved.push(isAtTip(third))
     second.process.resume()
-    await run(1)
+    await run(waitMs / LEASE_MS)
   }
-  assert.deepEqual([moved, harness.counts.rejections], [[false, false, true], 0])
+  assert.deepEqual([moved, harness.counts.rejections], [[false, false, true, false, true], 0])
   assert.match(world.trace.lines().join(), /gateway\/zero-length-leases/)
 })
 

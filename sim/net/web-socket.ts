@@ -6,17 +6,48 @@ import { joinParts } from '#base/lib/bytes.ts'
 import { collectBody, offersUpgrade } from '#base/io/net/http.ts'
 import type { WebSocketClient, WebSocketServer } from '#base/io/net/web-socket.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
+import type { Scheduled } from '#sim/world/scheduler.ts'
 import type { Network } from './network.ts'
 
+/** The real client's interval between comparisons, and the time that it then gives the old connection. */
+const COMPARE_MS = 5_000
+const GRACE_MS = 2_000
+/** A call stands in for the ping, so that a paused node does not respond. */
+const PING = '{"jsonrpc":"2.0","id":0,"method":"eth_chainId","params":[]}'
+
+/** Creates a client that, like the real one, gives up a silent connection if a new one gets a response. */
 export function createWebSocketClient(incarnation: Incarnation, network: Network): WebSocketClient {
   return {
     async connect(url, { timeoutMs }) {
       const end = await network.connect<string>(incarnation, url, timeoutMs)
+      let received = 0
+      const compare = async (isSilent: () => boolean): Promise<void> => {
+        const other = await network.connect<string>(incarnation, url, COMPARE_MS)
+        incarnation.after(COMPARE_MS, () => other.close())
+        other.onMessage(() => incarnation.after(GRACE_MS, () => isSilent() && end.close()))
+        other.send(PING, PING.length)
+      }
+      const watch = (): Scheduled => {
+        const [before, wasSending] = [received, end.queuedBytes() > 0]
+        return incarnation.after(COMPARE_MS, () => {
+          const isSilent = (): boolean => received === before
+          if (wasSending && isSilent()) compare(isSilent).catch(() => {}) // unreachable: the next one may succeed
+          timer = watch()
+        })
+      }
+      let timer = watch()
       return {
         send: (text) => end.send(text, text.length),
-        onMessage: (handler) => end.onMessage(handler),
+        onMessage: (handler) =>
+          end.onMessage((text) => {
+            received++
+            handler(text)
+          }),
         onLost: (handler) => end.onLost(handler),
-        close: () => end.close(),
+        close() {
+          timer.cancel()
+          end.close()
+        },
       }
     },
   }

@@ -51,6 +51,16 @@ test('the verdict is only a warning while one node is connected', () => {
   assert.equal(title(report({ masters })), 'm1 cannot reach its node')
 })
 
+test('an outage of the last master is critical once the gateway has stopped holding transactions', () => {
+  const level = (more: Parameters<typeof master>[1]): string =>
+    statusOfGateway(report({ masters: [master('m1', more)] }), AT_MS).status.verdict.level
+  for (const client of ['unlinked', 'silent', 'unreachable'] as const) {
+    assert.equal(level({ client, clientSeconds: 1 }), 'warning', client)
+    assert.equal(level({ client, clientSeconds: 5 }), 'critical', client)
+    assert.equal(level({ client, clientSeconds: 1, conditions: ['master/client-unreachable'] }), 'critical')
+  }
+})
+
 test('replica lag is relative to block time: 20 blocks count at 1 block/s, but not at 20 blocks/s', () => {
   const replicas = [replica('r1'), replica('r2', { lag: 20 })]
   const heads = (blockMs: number) => [

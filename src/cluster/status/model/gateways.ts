@@ -12,6 +12,8 @@ const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
 /** A wallet can do nothing without these, however many reads succeed. */
 const WALLET_METHODS = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
 const FORWARDED_MAX = 5
+/** A gateway holds a transaction this long for a master to return (`outageWaitMaxMs`), so a shorter outage fails none. */
+const OUTAGE_WAIT_SECONDS = 5
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
 export function describeGateways({ peers }: Reachability): Gateway[] {
@@ -53,8 +55,6 @@ const STARTING = { service: 'refusing', isReady: false, reason: 'this gateway is
 
 function failuresOf(status: GatewayReport): Gateway['failures'] {
   const { syncing, conditions, masters } = status
-  const isUsable = ({ client, conditions: own = [] }: MasterReport): boolean =>
-    (client === 'connected' || client === 'maintenance') && !own.includes('master/client-behind')
   const isStalled =
     conditions.includes('gateway/head-stalled') && !conditions.includes('gateway/following-node')
   const found = [
@@ -64,6 +64,14 @@ function failuresOf(status: GatewayReport): Gateway['failures'] {
     fails(status, MOST_FAILURES_MIN) && 'most requests',
   ] as const
   return found.filter((failure) => failure !== false)
+}
+
+function isUsable({ client, clientSeconds, conditions = [] }: MasterReport): boolean {
+  if (conditions.includes('master/client-behind')) return false
+  if (client === 'connected' || client === 'maintenance') return true
+  return (
+    (clientSeconds ?? Infinity) < OUTAGE_WAIT_SECONDS && !conditions.includes('master/client-unreachable')
+  )
 }
 
 function fails({ recent }: GatewayReport, { count, share }: typeof FAILURES_MIN): boolean {

@@ -32,8 +32,12 @@ export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
 /** Stands for members that are not known. It never reports, so the coordinator waits until their leases expire. */
 export const UNKNOWN_MEMBER = '?'
-/** C7: a gateway that is late twice within this time gets zero-length leases for the same duration. */
-const PROBATION_MS = 60_000
+/**
+ * C7: a gateway that is late twice within the window gets zero-length leases. The probation is the shorter of the two,
+ * so a gateway is back to normal soon after a network fault, and one that is still slow returns to it at its next delay.
+ */
+const LATE_WINDOW_MS = 60_000
+const PROBATION_MS = 25_000
 
 /** Returns how long to wait on this clock until `ms` have passed on every clock. */
 export function withClockDrift(ms: number): number {
@@ -394,7 +398,7 @@ function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   }
   if (!phase.isOverdue) return []
   for (const gateway of silent.flatMap((id) => view.gateways.get(id) ?? [])) {
-    if (nowMs < gateway.lateMs + PROBATION_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
+    if (nowMs < gateway.lateMs + LATE_WINDOW_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
     Object.assign(gateway, { isSuspect: true, lateMs: nowMs })
   }
   enter(view, { kind: 'open', served: phase.served })
