@@ -60,7 +60,7 @@ const UNKNOWN_BLOCK: ForwardResponse = {
 export interface ForwardOptions {
   /** Set if the caller has a response without a node, so that none is waited for. */
   readonly isOptional?: boolean | undefined
-  /** Set if the pools of all nodes are searched. For a transaction that may be old, one node gets a head start. */
+  /** Set if all nodes are searched. For a transaction that may be old, one node gets a head start. */
   readonly search?: 'recent' | 'anyAge' | undefined
 }
 
@@ -170,9 +170,11 @@ export class Forwarder {
         node,
         link &&
           ((...args) =>
-            this.#askNode(link, ...args).then((reply) =>
-              node.lacksHead ? weigh(reply, args[0], node) : reply,
-            )),
+            this.#askNode(link, ...args).then((own) => {
+              const isOpen = call.search && own.kind === 'answer' && own.value?.json === 'null'
+              const reply = isOpen ? { ...own, kind: 'tentative' as const } : own
+              return node.lacksHead ? weigh(reply, args[0], node) : reply
+            })),
       ),
     )
     if (isPending || methodOf(method)?.forwarded !== true) return nodes

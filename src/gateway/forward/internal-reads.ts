@@ -55,6 +55,8 @@ export class InternalReader {
     { routed, items }: { readonly routed: Routed; readonly items: readonly ResponseItem[] },
     limits: Omit<ReadOptions, 'minBlock'>,
   ): Promise<ResponseItem[]> {
+    // A retry asks all nodes, because only one of them may have seen a block that a reorg has removed.
+    const search = limits.avoided && 'recent'
     const budget = new ResponseBudget(this.#deps.isShort)
     return mapInChunks([...calls.entries()], async ([i, call]): Promise<ResponseItem> => {
       const item = items[i]
@@ -75,7 +77,9 @@ export class InternalReader {
       const served =
         (await route.fromReplicas()) ??
         (limits.avoided ? undefined : route.lack) ??
-        ((await limits.isAbsent?.(route)) ? toForwardResponse({ result: null }) : await route.fromAnyone())
+        ((await limits.isAbsent?.(route))
+          ? toForwardResponse({ result: null })
+          : await route.fromAnyone({ search }))
       if (!isForwarded(served)) return served
       const json = success(call, served).json as string | ByteStream
       if (typeof json !== 'string') return { kind: 'streamed', stream: json }

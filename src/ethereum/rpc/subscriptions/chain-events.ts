@@ -152,6 +152,8 @@ class EventSystem implements ChainEvents {
   readonly #deps: ChainEventsDeps
   readonly #scope: Scope
   readonly #blocks: BlockReader
+  /** Reads for open subscriptions, which are closed if it fails. A cursor or a filter can ask again instead. */
+  readonly #liveBlocks: BlockReader
   readonly #missedBlocks: Pick<BlockReader, 'part'>
   readonly #paths: HeadPaths
   readonly #consumers = new Map<string, Entry>()
@@ -179,6 +181,7 @@ class EventSystem implements ChainEvents {
     this.#deps = deps
     this.#scope = scope
     this.#blocks = createBlockReader(deps, scope.signal)
+    this.#liveBlocks = createBlockReader(deps, scope.signal, 'wait')
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
     const onCountChange = (): void => this.#countSubscriptions()
@@ -196,7 +199,7 @@ class EventSystem implements ChainEvents {
     })
     this.#dispatch = createMachine(
       createSubscriptions(),
-      { blocks: this.#blocks, scope },
+      { blocks: this.#liveBlocks, scope },
       {
         notify: (effect) => this.#notify(effect),
         lose: (effect) => this.#lose(effect),
@@ -254,7 +257,7 @@ class EventSystem implements ChainEvents {
       else {
         this.#isFinding = true
         this.#scope.spawn('find the path between two heads', async (signal) => {
-          const found = await this.#paths.find(from, next)
+          const found = await this.#paths.find(from, next, this.#liveBlocks)
           signal.throwIfAborted()
           this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
           this.#isFinding = false

@@ -16,6 +16,8 @@ const HEADER_READS_MAX = 1_024
 /** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
 const LINEAGE_BLOCKS_MAX = 8_192
 
+type ParentReader = Pick<BlockReader, 'parentOf'>
+
 export interface HeadPaths {
   addMove(move: HeadMove): void
   /** Records consecutive blocks, newest first. */
@@ -24,11 +26,13 @@ export interface HeadPaths {
   findCached(from: ServedPosition, to: ServedPosition): ServedMove | undefined
   /**
    * Returns the move, reading headers as needed, or undefined if the path is too long or no longer available.
+   *
+   * @param reader replaces the default reader
    */
-  find(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined>
+  find(from: ServedPosition, to: ServedPosition, reader?: ParentReader): Promise<ServedMove | undefined>
 }
 
-export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): HeadPaths {
+export function createHeadPaths(blocks: ParentReader): HeadPaths {
   const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
   const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
@@ -39,7 +43,7 @@ export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): He
       hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
-  const find: HeadPaths['find'] = async (from, to) => {
+  const find: HeadPaths['find'] = async (from, to, { parentOf } = blocks) => {
     for (let read = 0; read <= HEADER_READS_MAX; read++) {
       const change = lineage.between(from.head, to.head)
       if (!('parentless' in change)) return moveOf(change, from, to)
@@ -52,9 +56,9 @@ export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): He
   return {
     find,
     addMove: lineage.addMove,
-    addChain(blocks) {
-      for (const [i, parent] of blocks.slice(1).entries())
-        lineage.addParent((blocks[i] as BlockRef).hash, parent)
+    addChain(chain) {
+      for (const [i, parent] of chain.slice(1).entries())
+        lineage.addParent((chain[i] as BlockRef).hash, parent)
     },
     findCached(from, to) {
       const change = lineage.between(from.head, to.head)

@@ -49,9 +49,11 @@ export interface BlockReader {
   unanswered(): number
 }
 
+/** @param onOutage whether a read of a block that nobody has fails, or waits for a member that is away */
 export function createBlockReader(
   { request, clock, hasOutage }: { request: BodyRequester; clock: Clock; hasOutage?: () => boolean },
   signal: AbortSignal,
+  onOutage: 'fail' | 'wait' = 'fail',
 ): BlockReader {
   let unanswered = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
@@ -72,9 +74,10 @@ export function createBlockReader(
         isNarrowed = true
         continue
       }
-      if (result === 'null') absent++
-      else if (result !== undefined) return result
-      else backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX)
+      if (result !== undefined && result !== 'null') return result
+      const isAbsent = result === 'null' && !(onOutage === 'wait' && hasOutage?.())
+      if (isAbsent) absent++
+      backoffMs = isAbsent ? BACKOFF_MS_MIN : Math.min(2 * backoffMs, BACKOFF_MS_MAX)
       await clock.sleep(backoffMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
     if (absent < ABSENT_MAX || hasOutage?.()) unanswered++

@@ -55,7 +55,7 @@ export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext)
 
 /** Hides the canonical chain, as if it were pruned, unless it has the parent of this block. */
 function startingAt({ number, parentHash }: Header, storeView: StoreView): StoreView {
-  if (storeView.hashAt(number - 1) === parentHash) return storeView
+  if (storeView.numberOf(parentHash) === number - 1) return storeView
   const nothing = () => undefined
   return {
     ...storeView,
@@ -131,7 +131,9 @@ function framesTo(
   for (let at = hash; frames.length < blocksMax; ) {
     pace()
     const bytes = storeView.side(fromHex(at)) ?? removedFrame(storeView, at)
-    if (bytes === undefined) return undefined
+    // A reset of the store leaves removed blocks without their ancestors.
+    if (bytes === undefined)
+      return frames.length > 0 && wasRemoved(storeView, hash) ? frames.reverse() : undefined
     if (frames.length === INLINE_BLOCKS_MAX) offloadNow?.()
     const cached = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, storeView.compress, 'covered'),

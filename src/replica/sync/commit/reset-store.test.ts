@@ -8,6 +8,9 @@ import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { unpaced } from '#base/lib/pace.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import { prepareStore } from '#replica/sync/follow/starting-point.ts'
@@ -77,6 +80,19 @@ test('a store is reset at the block after a feed gap and keeps nothing from befo
     moves.map(({ change }) => (change === 'cut' ? 'cut' : change.added.map(({ number }) => number))),
     [[301], [302], [303], [304], 'cut', [501], [502], [503]],
   )
+})
+
+test('a reset keeps the blocks that a reorg removed during the gap, without their state', async () => {
+  const { feed, old } = await feedWithGap(undefined, new Uint8Array(256 * 32))
+  const kv = memoryKeyValue()
+  await runReplica(feed, kv)
+  const storeView = openStore(kv, { compress: stored }).view()
+  const reads = { storeView, cache: createResultCache(0, createMeterRegistry()), pace: unpaced }
+  const seen = old.slice(0, 4).map(({ block: { header } }) => {
+    const branch = branchTo(header.hash, storeView.heads.head, reads)?.storeView
+    return branch && [branch.header(header.number)?.hash === header.hash, branch.historyFrom > header.number]
+  })
+  assert.deepEqual(seen, [undefined, [true, true], [true, true], [true, true]], 'block 301 is finalized')
 })
 
 test('a replica killed between any two transactions of a reset resumes with the old store or the new one', async () => {

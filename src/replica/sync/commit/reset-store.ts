@@ -6,17 +6,25 @@
  * position. A replica that is killed after it finishes the reset at its next start.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { LogRecord } from '#base/io/record-log/record-log.ts'
+import { encodeFrame } from '#cluster/feed/codec/frame.ts'
 import type { Rebase } from '#cluster/feed/records/records.ts'
 import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { copyFeedCheckpoints } from './feed-checkpoints.ts'
+
+/** They are undone in one transaction. */
+const ORPHANS_MAX = 32
 
 /** Everything that the store needs from a `rebase` record. */
 export interface StoreReset {
@@ -51,18 +59,42 @@ export function resetStore(
     position,
   })
   const storeView = store.view()
-  const { sequence } = storeView
+  const { sequence, compress } = storeView
+  const orphans = countOrphans(storeView, rebase)
+  let removed: readonly Frame[] = []
   const keepCheckpoints = copyFeedCheckpoints(storeView) // the feed may lose this very record
   storeView.release()
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
+    removed = Array.from({ length: orphans }, () => writer.undo())
     writer.restartAt({ header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow })
     writer.setFinality({ safe, finalized, verified: base })
     writer.setMachine(position + 1, progress)
   })
   sharedStatus.setSequence(sequence + 2)
   store.finishRestart()
-  if (keepCheckpoints === undefined) return
+  if (keepCheckpoints === undefined && removed.length === 0) return
   sharedStatus.setSequence(sequence + 3)
-  store.commit(keepCheckpoints, 'reserve')
+  store.commit((writer) => {
+    keepCheckpoints?.(writer)
+    for (const frame of removed) retainRemoved(writer, frame.block.header, encodeFrame(frame, compress))
+  }, 'reserve')
+}
+
+/**
+ * Counts the store's newest blocks that a reorg has removed during the gap. Subscribers must be notified of their logs,
+ * and a node that has restarted no longer has them.
+ */
+function countOrphans(storeView: StoreView, { base, startBlock: { hashesBelow } }: Rebase): number {
+  const { heads, historyFrom, catchingUpTo } = storeView
+  if (catchingUpTo !== undefined) return 0
+  const floor = Math.max(historyFrom, heads.finalized.number, heads.head.number - ORPHANS_MAX)
+  const isOrphan = (number: number): boolean => {
+    const at = hashesBelow.length - 32 * (base.number - number)
+    const hash = at >= 0 && number < base.number ? toHex(hashesBelow.subarray(at, at + 32)) : undefined
+    return hash !== undefined && hash !== storeView.hashAt(number)
+  }
+  let number = heads.head.number
+  while (number > floor && isOrphan(number)) number--
+  return heads.head.number - number
 }

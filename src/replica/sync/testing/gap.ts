@@ -7,8 +7,7 @@ import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-buil
 import { address, Feed, headAt, partsOf, word } from './feed.ts'
 
 /** Returns the start block fields for the first block of a chain. */
-function baseOf({ genesis: { header } }: ChainBuilder) {
-  const hashesBelow = word(header.number % 256)
+function baseOf({ genesis: { header } }: ChainBuilder, hashesBelow: Uint8Array = word(header.number % 256)) {
   return { base: refOf(header), baseHeader: header.rlp, startBlock: { chainConfig: '{}', hashesBelow } }
 }
 
@@ -30,10 +29,17 @@ export function slotBlocks(chain: ChainBuilder, count: number, value = 1): Frame
 /**
  * Builds a feed with blocks 301 to 304, some frames without a head event, a gap, and blocks 501 to 503.
  * @param beforeGap extra records to publish after block 304
+ * @param hashesBelow the hashes of the last blocks before block 500
  */
 export async function feedWithGap(
   beforeGap?: (head: Frame) => readonly RecordBody[],
-): Promise<{ readonly feed: Feed; readonly last: Frame; readonly young: ChainBuilder }> {
+  hashesBelow?: Uint8Array,
+): Promise<{
+  readonly feed: Feed
+  readonly old: Frame[]
+  readonly last: Frame
+  readonly young: ChainBuilder
+}> {
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
   const feed = new Feed(old)
   const { header, config } = old.genesis
@@ -52,8 +58,8 @@ export async function feedWithGap(
   if (beforeGap !== undefined) await feed.publish('m1', ...beforeGap(before[3] as Frame))
   await feed.publish('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
   const after = refOf((before[3] as Frame).block.header)
-  await feed.publish('m1', { kind: 'rebase', after, ...baseOf(young) })
+  await feed.publish('m1', { kind: 'rebase', after, ...baseOf(young, hashesBelow) })
   const since = slotBlocks(young, 3)
   for (const frame of since) await feed.publish('m1', ...partsOf(frame), headAt(frame))
-  return { feed, young, last: since[2] as Frame }
+  return { feed, young, old: before, last: since[2] as Frame }
 }

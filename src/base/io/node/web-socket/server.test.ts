@@ -284,7 +284,7 @@ test('an owner with a drain handler closes the connection when it is ready', asy
 })
 
 test('clients that go idle together are pinged one at a time, and disconnected if they stay silent', (t) => {
-  t.mock.timers.enable({ apis: ['setInterval', 'setTimeout'] })
+  t.mock.timers.enable({ apis: ['Date', 'setInterval', 'setTimeout'] })
   let nowMs = 0
   t.mock.method(performance, 'now', () => nowMs)
   const own = createWebSocketServer({ messageBytesMax: 1 })
