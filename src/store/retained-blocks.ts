@@ -58,12 +58,8 @@ export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted
  * and indexes the others. Each block takes one transaction, so an interrupted call is resumed by the next.
  */
 export function settleRetained(kv: KeyValue, start: StoreStartBlock, compress: Compressor): void {
-  const { header, hashesBelow } = start
-  const isStale = (tx: ReadTx, number: number): boolean => {
-    const at = hashesBelow.length - HASH_BYTES * (header.number - number)
-    if (at < 0) return false
-    return readHeader(tx, number)?.hash !== hashText(hashesBelow.subarray(at, at + HASH_BYTES))
-  }
+  const isStale = (tx: ReadTx, number: number): boolean =>
+    isReorgedOut(start, number, readHeader(tx, number)?.hash)
   for (;;) {
     const [top, ...older] = reading(kv, readRetained)
     if (top === undefined) return
@@ -75,6 +71,16 @@ export function settleRetained(kv: KeyValue, start: StoreStartBlock, compress: C
         putRetained(tx, [{ ...top, indexed: top.indexed + 1 }, ...older])
       })
   }
+}
+
+/** Returns true if a start block lists another hash for this number, or is not above it. Older blocks are not judged. */
+export function isReorgedOut(
+  { header, hashesBelow }: StoreStartBlock,
+  number: number,
+  hash: string | undefined,
+): boolean {
+  const at = hashesBelow.length - HASH_BYTES * (header.number - number)
+  return at >= 0 && hash !== hashText(hashesBelow.subarray(at, at + HASH_BYTES))
 }
 
 /** Removes the retained block with this number, if there is one, before backfill stores the canonical one. */

@@ -171,8 +171,8 @@ export class Forwarder {
         link &&
           ((...args) =>
             this.#askNode(link, ...args).then((own) => {
-              const isOpen = call.search && own.kind === 'answer' && own.value?.json === 'null'
-              const reply = isOpen ? { ...own, kind: 'tentative' as const } : own
+              const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
+              const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
               return node.lacksHead ? weigh(reply, args[0], node) : reply
             })),
       ),

@@ -10,7 +10,6 @@ import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
-import { toHex } from '#base/lib/bytes.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { LogRecord } from '#base/io/record-log/record-log.ts'
 import { encodeFrame } from '#cluster/feed/codec/frame.ts'
@@ -19,11 +18,13 @@ import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import type { StoreStartBlock } from '#store/identity.ts'
+import { isReorgedOut } from '#store/retained-blocks.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { copyFeedCheckpoints } from './feed-checkpoints.ts'
 
-/** They are undone in one transaction. */
+/** Limits the reorged blocks that a reset keeps, because it undoes them in one transaction. */
 const ORPHANS_MAX = 32
 
 /** Everything that the store needs from a `rebase` record. */
@@ -60,14 +61,15 @@ export function resetStore(
   })
   const storeView = store.view()
   const { sequence, compress } = storeView
-  const orphans = countOrphans(storeView, rebase)
+  const start = { header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow }
+  const orphans = countOrphans(storeView, start)
   let removed: readonly Frame[] = []
   const keepCheckpoints = copyFeedCheckpoints(storeView) // the feed may lose this very record
   storeView.release()
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
     removed = Array.from({ length: orphans }, () => writer.undo())
-    writer.restartAt({ header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow })
+    writer.restartAt(start)
     writer.setFinality({ safe, finalized, verified: base })
     writer.setMachine(position + 1, progress)
   })
@@ -85,15 +87,12 @@ export function resetStore(
  * Counts the store's newest blocks that a reorg has removed during the gap. Subscribers must be notified of their logs,
  * and a node that has restarted no longer has them.
  */
-function countOrphans(storeView: StoreView, { base, startBlock: { hashesBelow } }: Rebase): number {
+function countOrphans(storeView: StoreView, start: StoreStartBlock): number {
   const { heads, historyFrom, catchingUpTo } = storeView
   if (catchingUpTo !== undefined) return 0
   const floor = Math.max(historyFrom, heads.finalized.number, heads.head.number - ORPHANS_MAX)
-  const isOrphan = (number: number): boolean => {
-    const at = hashesBelow.length - 32 * (base.number - number)
-    const hash = at >= 0 && number < base.number ? toHex(hashesBelow.subarray(at, at + 32)) : undefined
-    return hash !== undefined && hash !== storeView.hashAt(number)
-  }
+  const isOrphan = (number: number): boolean =>
+    number < start.header.number && isReorgedOut(start, number, storeView.hashAt(number))
   let number = heads.head.number
   while (number > floor && isOrphan(number)) number--
   return heads.head.number - number
