@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, type TestContext, test } from 'node:test'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
-import { type KeyValue, reading, type Table } from '#base/io/storage/key-value.ts'
+import { type KeyValue, reading, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
@@ -253,6 +253,43 @@ for (const durable of [false, true])
       assert.ok(found > 30, `only ${found} faults were found`)
     },
   )
+
+/** Each takes its own path through lmdb's bindings, with its own handling of errors. */
+const OPERATIONS: Record<keyof WriteTx, (tx: WriteTx, key: Uint8Array) => unknown> = {
+  get: (tx, key) => tx.get('code', key)?.length,
+  seek: (tx, key) => tx.seek('code', key)?.value.length,
+  seekBefore: (tx, key) => tx.seekBefore('code', key)?.value.length,
+  next: (tx, key) => [tx.seek('code', key)?.value.length, tx.next('code')?.value.length],
+  put: (tx, key) => tx.put('code', key, key),
+  insert: (tx, key) => tx.insert('code', key, key),
+  append: (tx, key) => tx.append('code', key, key),
+  remove: (tx, key) => tx.remove('code', key),
+  clear: (tx) => tx.clear('code'),
+}
+
+for (const [name, operation] of Object.entries(OPERATIONS))
+  test(`${name} is right or reports the damage, whichever page is damaged`, WITH_CHECKSUMS, async () => {
+    const [original, keys] = [newStore(), Array.from({ length: 30 }, (_, i) => keyOf(i))]
+    const first = open(original, { durable: true })
+    first.write((tx) => keys.forEach((key, i) => i % 3 && tx.put('code', key, new Uint8Array(i * 100))))
+    await first.close()
+    const image = imageOf(original)
+    const run = async (page?: number): Promise<unknown> => {
+      const path = newStore(image)
+      await using stack = new AsyncDisposableStack()
+      const kv = stack.adopt(open(path, { durable: true }), (each) => each.close())
+      if (page !== undefined) flipBit(path, page * PAGE_BYTES + 100)
+      return kv.write((tx) => keys.map((key) => operation(tx, key)))
+    }
+    const expected = await run()
+    let found = 0
+    for (let page = 2; page < image.length / PAGE_BYTES; page++)
+      await run(page).then(
+        (outcome) => assert.deepEqual(outcome, expected, `page ${page}`),
+        (error) => (found++, assert.equal(faultCode(error), 'store/damaged', `page ${page}: ${error}`)),
+      )
+    assert.ok(found > 1)
+  })
 
 test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {
   const [path, value] = [newStore(), createPrng(5).bytes(32)]

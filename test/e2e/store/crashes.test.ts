@@ -5,6 +5,7 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after, before } from 'node:test'
+import { dataFile, PAGE_BYTES } from '#store/lmdb/data-file.ts'
 import { markIfCrashing, repairReason, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'drover-crashes-'))
@@ -54,6 +55,15 @@ test('a store is set aside at the second crash within it, in any kind of access'
     setAsideIfDamaged(path)
     assert.equal(reason(), undefined, 'the new store')
   }
+})
+
+test('any crash counts once a read has met a damaged page, because the error may have caused it', () => {
+  const path = newStore()
+  const damage = `const fs = await import('node:fs'), file = '${dataFile(path)}'
+    fs.writeFileSync(file, fs.readFileSync(file).fill(0, ${2 * PAGE_BYTES}), { flag: 'r+' })
+    assert.throws(() => kv.read().get('logs', key)); arm(); process.umask(0)`
+  assert.equal(crash(path, 'fault', damage), 'SIGSEGV')
+  assert.ok(existsSync(join(path, 'crashes')))
 })
 
 test('a crash outside a store, or a signal that is sent during a read, does not count', () => {
