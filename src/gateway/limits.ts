@@ -2,6 +2,7 @@
 import type { LimitTable } from '#base/lib/limit.ts'
 import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
 import { filterLimits } from '#cluster/link/filter-records.ts'
+import { OUTAGE_WAIT_MS } from '#cluster/link/requests.ts'
 import { STAND_IN_DELAY_MS } from '#gateway/head/feed-view.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
@@ -20,7 +21,7 @@ export const gatewayLimits = {
     over: 'rejected with -32005 and 503. Otherwise it waits until --request-timeout',
   },
   outageWaitMaxMs: {
-    value: 5_000, // enough for a process to restart
+    value: OUTAGE_WAIT_MS,
     unit: 'ms',
     what: 'time for which requests wait once replicas or nodes have become unreachable, or the gateway has no head',
     over: 'requests that need them are rejected with -32005 and 503',

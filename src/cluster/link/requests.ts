@@ -38,6 +38,8 @@ const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
 /** A request that is pending for this long counts as slow, and only then is its abort signal watched. */
 export const SLOW_REQUEST_MS = 20
+/** How long a gateway holds requests for members that have become unreachable. It is enough for a process to restart. */
+export const OUTAGE_WAIT_MS = 5_000
 /** A message that follows this many requests, or such a body, may take long to be read. */
 const BACKLOG = { requests: 8, bodyBytes: 65_536 }
 

@@ -74,6 +74,22 @@ for (const [how, call] of READS)
     assert.equal(json, '"0x1"')
   })
 
+test('a search for a block goes on after a node has responded with null', async (t) => {
+  const { forwarder, limits, clock, first, second } = await setUp(t)
+  Object.assign(second, { client: first.client }).changed()
+  await clock.advance(200)
+  let calls = 0
+  for (const master of [first, second])
+    master.respond = async () =>
+      calls++ === 0 ? { result: null } : (await clock.sleep(10), { result: '0x1' })
+  const response = forwarder.request(
+    { method: 'eth_getHeaderByHash', params: [HASH], search: 'recent' },
+    limits,
+  )
+  await clock.advance(1_000)
+  assert.equal((await response)?.json, '"0x1"')
+})
+
 test('a call with side effects stays with its stalled master', async (t) => {
   const { forwarder, limits, swap, second } = await setUp(t)
   void forwarder.request({ method: 'eth_sendBundle', params: [{}] }, limits)

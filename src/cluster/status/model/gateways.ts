@@ -2,6 +2,7 @@
 import type { Gateway } from '#cluster/status/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#cluster/status/gateway-report.ts'
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
+import { OUTAGE_WAIT_MS } from '#cluster/link/requests.ts'
 import { sumSelfChecks } from '#cluster/link/self-check-report.ts'
 import { COLLECT_TIMEOUT_MS } from '#cluster/status/reports/collect.ts'
 import { sum } from './traffic.ts'
@@ -12,8 +13,8 @@ const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
 /** A wallet can do nothing without these, however many reads succeed. */
 const WALLET_METHODS = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
 const FORWARDED_MAX = 5
-/** A gateway holds a transaction this long for a master to return (`outageWaitMaxMs`), so a shorter outage fails none. */
-const OUTAGE_WAIT_SECONDS = 5
+/** A gateway holds a transaction this long for a master to return, so a shorter outage fails none. */
+const OUTAGE_WAIT_SECONDS = OUTAGE_WAIT_MS / 1_000
 
 /** Lists the gateways by name. One without a current status is `unknown`. */
 export function describeGateways({ peers }: Reachability): Gateway[] {
