@@ -4,8 +4,8 @@ import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '#tools/release/bundle.ts'
 
-/** It moves with each release, and until 0.3.0 with each change of format (docs/internals/releasing.md#the-baseline). */
-export const BASELINE = '6f627a65d0c7c54c1cde28ed5a1ea67f1b8d9866'
+/** The commit of the latest release, 0.3.0 (docs/internals/releasing.md#the-baseline). */
+export const BASELINE = '0ce3472521270680df08a7124e2fe229f2d3b255'
 
 /** Returns the reason why a commit cannot be built here, or undefined if it can. */
 export function whyMissing(commit: string): string | undefined {
