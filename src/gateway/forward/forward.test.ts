@@ -80,8 +80,11 @@ test('a search for a block goes on after a node has responded with null', async 
   await clock.advance(200)
   let calls = 0
   for (const master of [first, second])
-    master.respond = async () =>
-      calls++ === 0 ? { result: null } : (await clock.sleep(10), { result: '0x1' })
+    master.respond = async () => {
+      if (calls++ === 0) return { result: null }
+      await clock.sleep(10)
+      return { result: '0x1' }
+    }
   const response = forwarder.request(
     { method: 'eth_getHeaderByHash', params: [HASH], search: 'recent' },
     limits,

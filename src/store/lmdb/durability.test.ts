@@ -286,9 +286,12 @@ for (const [name, operation] of Object.entries(OPERATIONS))
     for (let page = 2; page < image.length / PAGE_BYTES; page++)
       await run(page).then(
         (outcome) => assert.deepEqual(outcome, expected, `page ${page}`),
-        (error) => (found++, assert.equal(faultCode(error), 'store/damaged', `page ${page}: ${error}`)),
+        (error) => {
+          assert.equal(faultCode(error), 'store/damaged', `page ${page}: ${error}`)
+          found++
+        },
       )
-    assert.ok(found > 1)
+    assert.ok(found > 1, `only ${found} faults were found`)
   })
 
 test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {

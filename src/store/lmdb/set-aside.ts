@@ -71,7 +71,7 @@ export function markIfUnreadable(path: string): void {
   }
 }
 
-/** Marks a store within whose code SIGSEGV or SIGABRT keeps ending processes (vendor/lmdb/crashes.h). */
+/** Marks a store if processes keep crashing within LMDB, or after meeting a damaged page (vendor/lmdb/crashes.h). */
 export function markIfCrashing(path: string, unixMs = Date.now()): void {
   const hint = join(path, 'crashes')
   const times = ifPossible(() => readFileSync(hint)) ?? Buffer.of()

@@ -49,7 +49,11 @@ export interface BlockReader {
   unanswered(): number
 }
 
-/** @param onOutage whether a read of a block that nobody has fails, or waits for a member that is away */
+/**
+ * Creates a reader whose reads end when `signal` is aborted.
+ *
+ * @param onOutage whether a read fails or waits if no available member has the block, and another is unavailable
+ */
 export function createBlockReader(
   { request, clock, hasOutage }: { request: BodyRequester; clock: Clock; hasOutage?: () => boolean },
   signal: AbortSignal,
