@@ -18,6 +18,7 @@ import {
 import type { Caller } from '#cluster/link/requests.ts'
 import { SingleFlight } from '#cluster/link/single-flight.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { keyOf } from '#ethereum/rpc/methods/cache-rules.ts'
 import { type NamedHash, type Need, needOf } from '#ethereum/rpc/methods/need.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { numberNamedBy, type Outcome } from '#ethereum/rpc/client/revealed-head.ts'
@@ -27,7 +28,6 @@ import type { MasterMetrics } from '#master/metrics.ts'
 import {
   type HistoryCall,
   isAbsent,
-  keyOf,
   mayBeIncomplete,
   resourcesBehind,
   retains,

@@ -1,0 +1,65 @@
+/**
+ * The rules that a master's history cache and a gateway's response cache share: which of a node's results are
+ * permanent for their block, and which requests are the same.
+ */
+import { textKey } from '#ethereum/chain/codec/map-key.ts'
+import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { CLIENT_TRACERS, PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
+import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
+import { hasTrait, methodOf } from './method-table.ts'
+
+interface ListedCall {
+  readonly method: string
+  readonly params: readonly unknown[]
+}
+
+const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
+
+/** Returns true if a call may have another result for the same block later. */
+export function isImpermanent(call: ListedCall): boolean {
+  if (hasTrait(call.method, 'impermanent')) return true
+
+  // A script may read the clock.
+  return clientTracersOf(call).some(
+    (name) => !CLIENT_TRACERS.has(name) || CLIENT_TRACERS.get(name)?.isJavaScript,
+  )
+}
+
+/**
+ * Returns true if a part of a result has failed. A trace of several transactions reports a timeout or missing state in
+ * the item of the one that it concerns.
+ */
+export function hasFailedItem(result: unknown, isItem = false): boolean {
+  if (Array.isArray(result)) return result.some((item) => hasFailedItem(item, true))
+  if (!isPlainObject(result)) return false
+  const { error, action } = result as Readonly<Record<string, unknown>>
+  // The error of a call frame is usually the EVM's.
+  return error != null && ((isItem && action === undefined) || INTERRUPTED.test(JSON.stringify(error)))
+}
+
+/**
+ * Returns a key that is the same for the usual spellings of a request.
+ *
+ * @param number the canonical block that the call names by its hash, which then has the key of the call by number
+ */
+export function keyOf({ method, params }: ListedCall, number?: number): string {
+  const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
+  const [only] = methodOf(method)?.blocks ?? []
+  // No replica has validated the parameters of a pass-through method.
+  const isRenamed =
+    number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
+  if (isRenamed) given[only.index] = `0x${number.toString(16)}`
+  const key = `${isRenamed ? method.replace('Hash', 'Number') : method} ${JSON.stringify(given, normalize)}`
+  return textKey(key)
+}
+
+function normalize(_: string, value: unknown): unknown {
+  if (typeof value === 'string') return /^0x[\da-fA-F]*$/.test(value) ? value.toLowerCase() : value
+  if (!isPlainObject(value)) return value
+  const entries = Object.entries(value)
+  // Go takes the last of the keys that differ only in case, so their order matters.
+  const names = new Set(entries.map(([name]) => name.toLowerCase().toUpperCase()))
+  return names.size < entries.length
+    ? value
+    : Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
+}
