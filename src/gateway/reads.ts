@@ -1,6 +1,6 @@
 /** Assembles the sources of reads: replicas (`routing/`), nodes and upstreams (`forward/`), and their `cache/`. */
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
-import { createResponses } from './cache/responses.ts'
+import { Responses } from './cache/responses.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { EarlierHead } from './forward/earlier-head.ts'
 import { Endpoint } from './forward/endpoint.ts'
@@ -30,7 +30,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
       (url, index) => new Endpoint(url, { kind, index }, { ...outside, clock, log, metrics }),
     ) ?? []
   const upstreams = endpoints('upstream').map((one) => new Upstream(one, { links, clock, log, metrics }))
-  const responses = createResponses(options.cacheBytes ?? 0)
+  const responses = new Responses(options.cacheBytes ?? 0)
   const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })

@@ -6,7 +6,7 @@ import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
-import { createResponses } from './responses.ts'
+import { Responses } from './responses.ts'
 
 async function rig(respond: StubHandler, cacheBytes = 1_000_000) {
   const stage = await openHarness({ replicas: [{ respond }], cacheBytes })
@@ -166,7 +166,7 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let requests = 0
-  const forward = coalesceForwards(createResponses(1_000), createVirtualClock())('node', async () => ({
+  const forward = coalesceForwards(new Responses(1_000), createVirtualClock())('node', async () => ({
     kind: 'answer',
     value: { kind: 'result', json: String(++requests) },
   }))
@@ -257,4 +257,32 @@ test('a lenient request shares the cache entry of the canonical one, and is unch
     assert.deepEqual((await stage.post(rpc('eth_getHeaderByNumber', ['0x01']))).json.result, expected)
     assert.equal(stage.replicas[0]?.received.length, lenientParams ? 2 : 3)
   }
+})
+
+test('a response that is cached across heads is not served with other trust or in another trace format', async () => {
+  let requests = 0
+  const forward = coalesceForwards(new Responses(100_000), createVirtualClock())('node', async () => ({
+    kind: 'answer',
+    value: { kind: 'result', json: String(++requests) },
+  }))
+  const limits = { untilMs: 1_000, caller: new AbortController() }
+  const results: unknown[] = []
+
+  for (const more of [{}, { isTrusted: true }, { traceFormat: 'geth' }, { mayStream: true }] as const)
+    results.push((await forward({ method: 'trace_block', blockKey: 'key', ...more }, limits)).value?.json)
+
+  assert.deepEqual(results, ['1', '2', '3', '1'])
+})
+
+test("a response about finalized blocks is left to the master's cache", async () => {
+  let requests = 0
+  const forward = coalesceForwards(new Responses(100_000), createVirtualClock())('node', async () => ({
+    kind: 'answer',
+    value: { kind: 'result', json: String(++requests), isHistory: true },
+  }))
+  const limits = { untilMs: 1_000, caller: new AbortController() }
+
+  for (let i = 0; i < 2; i++) await forward({ method: 'trace_block', blockKey: 'key' }, limits)
+
+  assert.equal(requests, 2)
 })

@@ -8,11 +8,10 @@
  * The fingerprint only decides whether a call is parsed; responses are shared by parsed method and parameters
  * alone.
  */
-import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
-import type { Responses } from './responses.ts'
+import { isSameHead, type Responses } from './responses.ts'
 import { SingleFlight } from '#cluster/link/single-flight.ts'
 import {
   responseFor,
@@ -50,7 +49,6 @@ export class ResponseCache {
    * slower.
    */
   readonly #flights = Array<InFlightCall | undefined>(FINGERPRINTS).fill(undefined)
-  #head: HeadContext | undefined
   readonly #responses: Responses
 
   constructor(responses: Responses, deps: CacheDeps) {
@@ -68,7 +66,7 @@ export class ResponseCache {
     const head = isShared ? router.boundNow(options) : undefined
     if (head === undefined || router.isSuspect(head, scan.needs, scan.body))
       return router.route(scan.body, options)
-    if (!isSameHead(head, this.#head)) this.#moveTo(head)
+    this.#responses.moveTo(head)
     const print = fingerprint(scan, head)
     const existing = this.#flights[print % FINGERPRINTS]
     const first = existing?.print === print ? existing : undefined
@@ -103,8 +101,8 @@ export class ResponseCache {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own
       const shared = call && toSharedResponse(call, routed)
-      if (call && shared?.isCacheable && isSameHead(shared.head, this.#head))
-        this.#responses.set(call.key, shared)
+      if (call && shared?.isCacheable && isSameHead(shared.head, this.#responses.head))
+        this.#responses.set(call.key, shared, 'head')
       flight.complete(shared)
       return routed
     })
@@ -131,17 +129,6 @@ export class ResponseCache {
     if (cached === undefined || !('rest' in cached) || !isCurrent(cached)) return undefined
     return this.#deps.head.holders().includes(cached.from.address) ? cached : undefined
   }
-
-  #moveTo(head: HeadContext): void {
-    this.#head = head
-    this.#responses.clear()
-  }
-}
-
-function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean {
-  if (a === b) return true
-  if (a.position !== b?.position) return false
-  return sameBlock(a.head, b.head) && sameBlock(a.safe, b.safe) && sameBlock(a.finalized, b.finalized)
 }
 
 const OPEN = '['.charCodeAt(0)

@@ -1,64 +1,96 @@
 /**
- * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
- * only for blocks without trusted rules, where a node serves every call, and only until the head moves.
+ * Coalesces identical concurrent calls to masters and upstreams, and caches the responses of nodes.
+ *
+ * A response that depends only on its blocks is shared across heads (forward/block-key.ts). Any other is cached only
+ * for a block without trusted rules, where a node serves every call, and only until the head moves.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
+import { isAbsent } from '#gateway/forward/transaction-lookup.ts'
 import { SingleFlight } from '#cluster/link/single-flight.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
+import { hasFailedItem } from '#ethereum/rpc/methods/cache-rules.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
+import { traceOptionsOf } from '#ethereum/rpc/node-load/trace-options.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Responses } from './responses.ts'
 import { compareHeads, headId } from '#ethereum/chain/block/decided-head.ts'
-import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 
-/** The same limit as for a replica's response. */
-const RESPONSE_CHARACTERS_MAX = 1024 * 1024
+/** A node's response is unproven, so it must not long outlast a repair or an upgrade of that node. */
+const LIFETIME_MS = 10 * 60_000
 
 /** Returns the function that makes the identical calls to one source share their responses. */
 export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
-  let newest: HeadContext | undefined
-  const moveTo = (head: HeadContext): void => {
-    if (newest !== undefined && compareHeads(head, newest) <= 0) return
-    responses.clear()
-    newest = head
-  }
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
+
+  const find = (
+    key: string,
+    { isCacheable, blockKey, head }: ForwardRequest,
+  ): ForwardResponse | undefined => {
+    if (!isCacheable && blockKey === undefined) return undefined
+
+    const newest = responses.head
+    if (head !== undefined && (newest === undefined || compareHeads(head, newest) > 0)) responses.moveTo(head)
+
+    const entry = responses.get(key)
+    return entry && 'response' in entry && clock.nowMs() < entry.expiresAtMs ? entry.response : undefined
+  }
+
+  const store = (key: string, call: ForwardRequest, response: ForwardResponse): void => {
+    const scope = scopeOf(call, response)
+    if (scope === undefined || response.json.length > responses.entryBytesMax) return
+    if (!isComplete(call, response)) return
+
+    const expiresAtMs = clock.nowMs() + LIFETIME_MS
+    responses.set(key, { response: { ...response, isShared: true }, expiresAtMs }, scope)
+  }
+
   const coalesce =
     (source: string, ask: Ask): Ask =>
     async (call, limits) => {
-      const { method, params, at, held, head } = call
-      // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
-      if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
-        return ask(call, limits)
-      const key = textKey(JSON.stringify([method, params, at, call.isTrusted, call.mayStream]))
-      if (call.isCacheable && head !== undefined) moveTo(head)
-      const cached = call.isCacheable ? responses.get(key) : undefined
-      if (cached !== undefined && !('rest' in cached)) {
+      const key = sharedKeyOf(call)
+      if (key === undefined) return ask(call, limits)
+
+      const cached = find(key, call)
+      if (cached !== undefined) {
         limits.caller.explain?.("from the cache of the node's responses")
         return { kind: 'answer', value: cached }
       }
-      const running = flights.get(source + key)
+
+      // A flight shares its failures too, so its key also has what may cause one.
+      const flightKey = textKey(JSON.stringify([source, key, call.mayStream, traceOptionsOf(call)?.timeout]))
+      const running = flights.get(flightKey)
       if (running !== undefined) {
         const shared = await running.join(limits.caller)
         if (shared === 'left') return { kind: 'lost' }
         return shared === undefined ? coalesce(source, ask)(call, limits) : asJoined(shared, call, limits)
       }
+
       const flight = new SingleFlight<Reply<ForwardResponse>>(limits.caller)
-      flights.set(source + key, flight)
+      flights.set(flightKey, flight)
       let reply: Reply<ForwardResponse> | undefined
       try {
         reply = await ask(call, { untilMs: limits.untilMs, caller: flight })
-        if (call.isCacheable && isCacheable(reply)) responses.set(key, { ...reply.value, isShared: true })
+        if (reply.kind === 'answer' && reply.value !== undefined) store(key, call, reply.value)
         return reply
       } finally {
-        flights.delete(source + key)
+        flights.delete(flightKey)
         // The others may have more time than the first caller had.
         const wasCut = flight.signal.aborted || clock.nowMs() >= limits.untilMs
         flight.complete(wasCut || isStreamed(reply) ? undefined : reply)
       }
     }
   return coalesce
+}
+
+/** Returns the key of the calls that have the same result, or undefined if a call must not be shared. */
+function sharedKeyOf(call: ForwardRequest): string | undefined {
+  const { method, params, at, held, blockKey, isTrusted, traceFormat } = call
+  const isPinned = (blockKey ?? at ?? held) !== undefined && call.reportHeadFrom === undefined
+  // A later read of the pool must see later transactions.
+  if (!isPinned || hasTrait(method, 'readsPool')) return undefined
+
+  return textKey(JSON.stringify([blockKey ?? [method, params, at], isTrusted, traceFormat]))
 }
 
 /** A failure is shared too, or each caller would repeat it at a source that is already in trouble. */
@@ -80,9 +112,20 @@ function isStreamed(reply: Reply<ForwardResponse> | undefined): boolean {
   return reply?.value?.streamed !== undefined
 }
 
-function isCacheable(reply: Reply<ForwardResponse>): reply is typeof reply & { value: ForwardResponse } {
-  if (reply.kind !== 'answer' || reply.value === undefined) return false
-  const { kind, json, errorKind, isUpstream, streamed } = reply.value
-  if (isUpstream || streamed || json.length > RESPONSE_CHARACTERS_MAX) return false
-  return kind === 'result' ? json !== 'null' : errorKind === 'reverted'
+/** Returns for how long a response may be cached, if at all. */
+function scopeOf(call: ForwardRequest, response: ForwardResponse): 'head' | 'block' | undefined {
+  if (response.isUpstream || response.isOwn || response.streamed) return undefined
+  // Leave finalized blocks to the master's cache, so that a scan of the history does not evict the recent ones.
+  if (call.blockKey !== undefined && !response.isHistory) return 'block'
+  return call.isCacheable ? 'head' : undefined
+}
+
+/** Returns true if a retry would not get a better response. */
+function isComplete({ method }: ForwardRequest, response: ForwardResponse): boolean {
+  const { kind, json, errorKind } = response
+  if (kind === 'error') return errorKind === 'reverted'
+  if (hasTrait(method, 'raw') ? isAbsent(response) : json === 'null') return false
+
+  // Parse the result only if it may have failed, because a trace can take megabytes.
+  return !json.includes('"error"') || !hasFailedItem(JSON.parse(json))
 }

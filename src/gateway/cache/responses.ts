@@ -1,20 +1,85 @@
 /**
- * The cached responses of replicas and of nodes. They share one `--cache-size`, because either kind may
- * be nearly all of them, and both expire when the head moves.
+ * The cached responses of replicas and of nodes. They share one `--cache-size` and one LRU order, because either kind
+ * may be nearly all of them. An entry lasts until the head moves, unless its key names the blocks that it depends on.
  */
+import { LRUCache } from 'lru-cache'
+import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
-import { Generations } from '#base/lib/generations.ts'
 import type { SharedResponse } from './shared-response.ts'
 
-export type Responses = Generations<SharedResponse | ForwardResponse>
+/** Memory overhead of one entry. */
+const ENTRY_BYTES = 256
+/** The largest share for one response. By default, that is about as much as in a replica's trace cache. */
+const ENTRY_SHARE = 1 / 2
+const NOT_ASCII = /\P{ASCII}/u
 
-/** @param bytesMax 0 disables the cache */
-export function createResponses(bytesMax: number): Responses {
-  return new Generations(bytesMax, bytesOf)
+/** A node's response, and the time at which it expires. */
+interface NodeResponse {
+  readonly response: ForwardResponse
+  readonly expiresAtMs: number
 }
 
-function bytesOf(response: SharedResponse | ForwardResponse): number {
-  if (!('rest' in response)) return 2 * response.json.length
-  const { rest } = response
-  return (typeof rest === 'string' ? 2 : 1) * rest.length
+type Entry = SharedResponse | NodeResponse
+
+/** Holds responses by key, in at most `bytesMax` bytes. 0 disables the cache. */
+export class Responses {
+  readonly bytesMax: number
+  /** A larger response is not cached. */
+  readonly entryBytesMax: number
+  readonly #entries: LRUCache<string, Entry>
+  /** The keys of the entries that last until the head moves. */
+  readonly #ofHead = new Set<string>()
+  #head: HeadContext | undefined
+
+  constructor(bytesMax: number) {
+    this.bytesMax = bytesMax
+    this.entryBytesMax = Math.max(1, Math.floor(ENTRY_SHARE * bytesMax))
+    this.#entries = new LRUCache({
+      maxSize: Math.max(1, Math.floor(bytesMax)),
+      maxEntrySize: this.entryBytesMax,
+      sizeCalculation: (entry, key) => ENTRY_BYTES + 2 * key.length + bytesOf(entry),
+      dispose: (_, key) => this.#ofHead.delete(key),
+    })
+  }
+
+  get head(): HeadContext | undefined {
+    return this.#head
+  }
+
+  get(key: string): Entry | undefined {
+    return this.#entries.get(key)
+  }
+
+  set(key: string, entry: Entry, scope: 'head' | 'block'): void {
+    this.#entries.set(key, entry)
+    if (scope === 'head' && this.#entries.has(key)) this.#ofHead.add(key)
+  }
+
+  /** Drops the entries of the previous head, if this is another one. */
+  moveTo(head: HeadContext): void {
+    if (isSameHead(head, this.#head)) return
+
+    this.#head = head
+    for (const key of this.#ofHead) this.#entries.delete(key)
+  }
+
+  clear(): void {
+    this.#entries.clear()
+  }
+}
+
+/** Returns true if two heads have the same feed position and the same blocks. */
+export function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean {
+  if (a === b) return true
+  if (a.position !== b?.position) return false
+  return sameBlock(a.head, b.head) && sameBlock(a.safe, b.safe) && sameBlock(a.finalized, b.finalized)
+}
+
+/** A string takes two bytes per character, unless it is known to be ASCII. */
+function bytesOf(entry: Entry): number {
+  if ('rest' in entry) return (typeof entry.rest === 'string' ? 2 : 1) * entry.rest.length
+
+  const { json } = entry.response
+  return (NOT_ASCII.test(json) ? 2 : 1) * json.length
 }

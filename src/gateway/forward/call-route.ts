@@ -47,6 +47,7 @@ import { needOf, partReadBy } from '#ethereum/rpc/methods/need.ts'
 import { type ForwardItem, type ResponseItem, textOf } from '#ethereum/rpc/server/response.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { blockKeyOf } from './block-key.ts'
 import { type Call, inTraceFormat, ownCall } from './calls.ts'
 import { bestReport, type Forwarder, type ForwardOptions } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
@@ -470,7 +471,15 @@ export class CallRoute {
     }
     const pinned = pin(limited, this.searched, lack.blocks)
     const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
-    return mayBeReverted ? this.#atDevNode(limited, pinned, send) : send(pinned)
+    if (mayBeReverted) return this.#atDevNode(limited, pinned, send)
+    return send({ ...pinned, blockKey: this.#blockKeyOf(pinned, lack) })
+  }
+
+  #blockKeyOf(pinned: ForwardRequest, { blocks }: Lack): string | undefined {
+    const { masters, settings } = this.#deps
+    // A dev node can change a block's state, and a suspect state may be the node's.
+    if (this.#isSuspect || masters.alive().some(({ member }) => member.isDevNode)) return undefined
+    return blockKeyOf(pinned, { head: this.head, known: blocks, callGasMax: settings().callGasMax })
   }
 
   async #readHeader(): Promise<unknown> {

@@ -42,6 +42,8 @@ export interface ForwardRequest {
   readonly reportHeadFrom?: number | undefined
   /** Set if the gateway may cache the response until the head moves. */
   readonly isCacheable?: boolean
+  /** Set if the gateway may cache the response across heads. See block-key.ts. */
+  readonly blockKey?: string | undefined
   /** Set if the operator has allowed the caller work that the server cannot bound. */
   readonly isTrusted?: true | undefined
   /** A server whose trace_* has another format counts as lacking those methods. */

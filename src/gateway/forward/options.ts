@@ -96,7 +96,7 @@ export const routeOptions = {
     default: '32MiB',
     min: 0,
     group: 'Routing',
-    help: 'Size of the response cache, which is valid until the head changes; 0 disables it',
+    help: "Size of the cache of responses, including the node's traces of recent blocks. One response may take half of it; 0 disables it",
     over: 'the least recently used entries are evicted',
   },
 } as const satisfies OptionTable

@@ -34,6 +34,8 @@ interface HarnessOptions {
   readonly masters?: readonly StubHandler[]
   /** Returns the node subscriptions of the master with this index. */
   readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
+  /** Set if the masters follow dev nodes. */
+  readonly isDevNode?: boolean
   readonly preconfirmations?: boolean
   readonly sends?: SendOptions
   readonly upstream?: readonly StubHandler[]
@@ -99,7 +101,11 @@ export async function openHarness(config: HarnessOptions) {
   for (const [i, response] of (config.masters ?? []).entries())
     masters.push(
       Object.assign(
-        await startStubMaster(`m${i}:1`, { ...deps, subscribe: config.subscribeAt?.(i, clock) }),
+        await startStubMaster(`m${i}:1`, {
+          ...deps,
+          subscribe: config.subscribeAt?.(i, clock),
+          isDevNode: config.isDevNode ?? false,
+        }),
         { respond: response },
       ),
     )

@@ -1,0 +1,51 @@
+/**
+ * The cache key of a forwarded call whose response depends only on blocks of the served chain, such as a trace.
+ *
+ * A replica resolves the call's numbers, tags and transaction hashes at each request's head, and the key has the hash
+ * that it has found. So a reorg invalidates nothing: the same request gets another key.
+ */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { isImpermanent, keyOf } from '#ethereum/rpc/methods/cache-rules.ts'
+import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
+import { isExplicit, type Need } from '#ethereum/rpc/methods/need.ts'
+import { traceOptionsOf, withTraceOptions } from '#ethereum/rpc/node-load/trace-options.ts'
+import type { ForwardRequest } from './master-request.ts'
+import { type KnownBlocks, needAt } from './pin.ts'
+
+interface Context {
+  readonly head: HeadContext
+  readonly known: KnownBlocks
+  /** The endpoint's gas cap. It is not in the parameters if it is the node's own. */
+  readonly callGasMax: number
+}
+
+/**
+ * Returns a key that is the same at every head, and for the usual spellings of a call. Returns undefined if the
+ * response may change, or if the replica does not know the call's blocks.
+ *
+ * @param request from `pin`
+ */
+export function blockKeyOf(
+  request: ForwardRequest,
+  { head, known, callGasMax }: Context,
+): string | undefined {
+  const { method, params } = request
+  if (!Array.isArray(params) || hasTrait(method, 'readsPool') || isImpermanent({ method, params }))
+    return undefined
+
+  const need = needAt(request, head, known)
+  const hash = newestHash(need, known)
+  if (hash === undefined) return undefined
+
+  // Use the options as a master sends them, but without the timeout, which has no effect on a complete trace.
+  const sent = traceOptionsOf(request) ? withTraceOptions(request, { timeout: undefined }) : params
+  return `${hash} ${callGasMax} ${keyOf({ method, params: sent }, need.named && need.range?.to)}`
+}
+
+/** Returns the hash of the newest block that a call reads, which determines all the earlier ones. */
+function newestHash(need: Need, known: KnownBlocks): BlockHash | undefined {
+  const { range } = need
+  if (range === undefined || !isExplicit(need)) return undefined
+  return known.find((block) => block?.number === range.to)?.hash
+}
