@@ -334,7 +334,7 @@ groups:
         annotations:
           summary: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}{{ $labels.instance }}: a replica or master has reported another head than the majority, and gets no requests (gateway/head-mismatch){{ end }}
-            {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: similar calls now go to the node (master/call-differs){{ end }}
+            {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: the calls of its sender or contract now go to the node (master/call-differs){{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from the node (gateway/differs-from-node){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
@@ -473,6 +473,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{- if eq $labels.code "fork/no-rules" }}{{ $labels.instance }}: blocks are followed without trusted rules: nodes serve estimates, traces, fees, and the calls that they have not confirmed (fork/no-rules){{ end }}'
+          summary: '{{- if eq $labels.code "fork/no-rules" }}{{ $labels.instance }}: blocks are followed without trusted rules: nodes serve traces, fees, and the calls that are not portable (fork/no-rules){{ end }}'
           description: "{{- if eq $labels.code \"fork/no-rules\" }}See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.{{ end }}"
           runbook: docs/reference/runbooks.md#droverfollowingwithoutrules

@@ -17,6 +17,8 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { drawParams, type ReceivedCall, RECIPIENT, violationOf } from '#test/support/node-limits.ts'
@@ -66,9 +68,16 @@ async function open(
     forwardMethods?: string[]
     traceFormat?: TraceFormat
     head?: BlockRef
+    /** The replica's own error for a call that it passes on. */
+    error?: RpcError
   } = {},
 ) {
-  const { reason = 'old_state', node, forwardMethods = ['*'] } = options
+  const {
+    reason = 'old_state',
+    node,
+    forwardMethods = ['*'],
+    error = { code: -32000, message: 'not here' },
+  } = options
   const none = () => undefined
   const stage = await openHarness({
     replicas: [{ respond: none }],
@@ -97,7 +106,7 @@ async function open(
       metrics: createMasterMetrics(createMeterRegistry()),
     })
   for (const replica of stage.replicas) {
-    const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"not here"}}'
+    const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error })
     replica.settings = SETTINGS
     replica.respond = async (body, { head }) => {
       const calls: unknown = JSON.parse(fromUtf8(body))
@@ -152,6 +161,22 @@ test('unbounded work is refused with the name of its setting, and passes with th
     await using trusting = await open({ forwardMethods: ['unboundedCalls'] })
     assert.ok((await trusting.post(call)).json.result)
   }
+})
+
+test('a portable call that no node serves is retryable while its replica waits for evidence', async () => {
+  const pruned: Node = (method) =>
+    method === 'eth_call'
+      ? { error: { code: -32000, message: 'historical state is not available' } }
+      : undefined
+
+  for (const reason of ['call_no_profile', 'call_unconfirmed'] as const)
+    for (const call of [OWN_TRACE, rpc('eth_call', [{}, '0x5'])]) {
+      await using waiting = await open({ reason, node: pruned, error: retryError('call_unconfirmed') })
+      assert.equal((await waiting.post(call)).json.error.code, -32005)
+
+      await using hopeless = await open({ reason, node: pruned })
+      assert.equal((await hopeless.post(call)).json.error.code, -32000)
+    }
 })
 
 test('a node that lacks an unbounded method says so, and one that ignores `limit` builds no struct logs', async () => {

@@ -12,7 +12,7 @@ export const liveMasterOptions = {
     default: 'on',
     value: 'mode',
     group: 'Verification',
-    help: 'With on, replicas serve eth_call without trusted rules where the node has confirmed all that the call depends on. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
+    help: 'With on, replicas serve calls and estimates without trusted rules where the node has confirmed their opcodes, prices and system accounts. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
   },
 } as const satisfies OptionTable
 

@@ -257,15 +257,14 @@ const RESPONSES = messages<RpcResponse>(
   },
 )
 
+type ForMaster = NonNullable<Parameters<typeof encodeCall>[2]>
 /** A master reads these fields of the JSON one by one, so the sample shows them as a gateway writes them. */
-const FOR_MASTER: Required<NonNullable<Parameters<typeof encodeCall>[2]>> = {
+const FOR_MASTER: Required<Omit<ForMaster, 'hasRun'>> = {
   at: { number: '0x1', hash: hashOf(1) }, reportHeadFrom: 2, finalized: 3, blockNumber: 4, isTrusted: true, traceFormat: 'geth',
   transaction: { hash: hashOf(5), senderNonce: { from: '0x06', nonce: 7 }, isRebroadcast: true, wasDelivered: true },
 } // biome-ignore format: fields
 const absence: AbsenceQuery = { hash: hashOf(1), chainFrom: 2, head: blockOf(3), finalized: 4 }
-const MASTER_CALLS = messages<
-  { readonly method: string; readonly params: unknown } & Partial<typeof FOR_MASTER>
->(
+const MASTER_CALLS = messages<{ readonly method: string; readonly params: unknown } & ForMaster>(
   'masterCall',
   {
     encode: ({ method, params, ...more }) => encodeCall(method, params, more),
@@ -273,6 +272,8 @@ const MASTER_CALLS = messages<
   },
   {
     full: { method: RECORD_TRANSACTION, params: [], ...FOR_MASTER },
+    // A master of release 0.3.0 ignores this field, and refuses the trace.
+    tracedCall: { method: 'trace_call', params: [], hasRun: true },
     absence: { method: PROVE_ABSENCE, params: [absence] },
     head: { method: CLIENT_HEAD, params: [] },
   },

@@ -254,7 +254,7 @@ export const ALERTS = {
     forSeconds: 60,
     title: 'The head has no trusted rules',
     callers:
-      'get [portable calls](../concepts/guarantees.md#portable-calls) from replicas. The nodes serve the other calls, and all estimates, traces and fees.',
+      'get [portable calls](../concepts/guarantees.md#portable-calls) from replicas. The nodes serve the other calls, and all traces and fees.',
     action:
       "[Trust the nearest rules](../operations/upgrade.md#trust-the-nearest-rules), or [upgrade Drover](../operations/upgrade.md). Watch the nodes' load meanwhile.",
   },

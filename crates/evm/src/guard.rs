@@ -1,25 +1,48 @@
-//! The guard of portable calls (docs/internals/portable-calls.md). It ends a run that leaves what the node has confirmed
-//! for the block, and records what else the run depended on, which the host checks against its facts.
+//! The guard of portable calls (docs/internals/portable-calls.md). It ends a run that no evidence could make portable,
+//! and records what else the run depended on, which the host checks against the block's profile and its facts.
 use crate::{codec::put_bytes, execute::Evm, instructions::Ctx};
 use revm::{
     bytecode::opcode::*,
     context_interface::cfg::gas_params::{GasId, GasParams},
     handler::{FrameResult, PrecompileProvider},
     interpreter::{
-        instructions::system, interpreter::EthInterpreter, interpreter_types::Jumps, FrameInput, InstructionContext,
-        InstructionResult,
+        instructions::{block_info, host, system, tx_info},
+        interpreter::EthInterpreter,
+        interpreter_types::{InputsTr, Jumps},
+        CallInputs, FrameInput, InstructionContext, InstructionResult,
     },
-    primitives::{Address, AddressSet},
+    primitives::{address, Address, AddressSet},
+    state::AccountInfo,
     Database,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The probe confirms a depth of 64.
 const DEPTH_MAX: usize = 60;
-/// Chains limit the input of the expensive precompiles differently. A callee is also confirmed with at most so much.
+/// Chains limit the input of the expensive precompiles differently. No more than this is recorded of any input.
 const INPUT_BYTES_MAX: usize = 4_096;
-/// Bounds the memory of the recorded inputs.
-const CALLEES_MAX: usize = 2_048;
+/// The most facts that one run may need.
+const SYSTEM_CALLEES_MAX: usize = 2_048;
+/// Beyond this, an ordinary account is recorded only at its first call, and only with the selector.
+const RECORDED_BYTES_MAX: usize = 256 << 10;
+/// What a recorded call takes besides its input.
+const CALLEE_BYTES: usize = 64;
+/// Token lists use these for ether or for no token, so Multicalls often call them. No fork will put a precompile there.
+/// `src/ethereum/evm/portable/request.ts` has the same list.
+const PLACEHOLDERS: [Address; 3] = [Address::ZERO, Address::repeat_byte(0xee), address!("000000000000000000000000000000000000dead")];
+
+// What a run has done, in the order of `USAGE_FLAGS` in `src/ethereum/revm/usage.ts`.
+const READS_GAS: u8 = 1;
+const READS_FEES: u8 = 2;
+const HALTS: u8 = 4;
+const MOVES_VALUE: u8 = 8;
+const CREATES: u8 = 16;
+const INSPECTS_SYSTEM: u8 = 32;
+const HAS_SYSTEM_SENDER: u8 = 64;
+
+/// The condition that has failed, by its name in `src/ethereum/revm/evm-values.ts`.
+type Refusal = &'static str;
+type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 
 /// One bit for each confirmed opcode, least significant first.
 #[derive(Clone, Copy, PartialEq)]
@@ -56,117 +79,320 @@ pub fn add_to_prices(prices: &mut GasParams, differences: [i32; 5]) {
     prices.override_gas(changed);
 }
 
-/// The first call with one key.
+/// What a chain may do with an account.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Ordinary,
+    /// It may run native code in place of its bytecode, which a fact rules out. A placeholder counts as one.
+    SystemWithCode,
+    /// It may be a precompile of the chain's own, or become one at a fork that nothing announces.
+    SystemWithoutCode,
+}
+
+/// Classifies an account by its address and by its state before the run. It is a system account if its address has four
+/// equal bytes in a row, or if it has code that no transaction has deployed, which leaves its nonce at 0 (EIP-161).
+fn kind_of(address: &Address, account: &AccountInfo) -> Kind {
+    let is_patterned = address.windows(4).any(|bytes| bytes[1..] == bytes[..3]);
+    let has_code = !account.is_code_hash_empty_or_zero();
+
+    match (is_patterned, has_code) {
+        (true, true) => Kind::SystemWithCode,
+        (true, false) if PLACEHOLDERS.contains(address) => Kind::SystemWithCode,
+        (true, false) => Kind::SystemWithoutCode,
+        (false, true) if account.nonce == 0 => Kind::SystemWithCode,
+        (false, _) => Kind::Ordinary,
+    }
+}
+
+/// Classifies an account that the run has named. What the run has created is ordinary.
+fn classify<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Kind {
+    let journal = &mut context.journaled_state;
+    match journal.inner.state.get_mut(&address) {
+        Some(account) if account.is_created() => Kind::Ordinary,
+        Some(account) => kind_of(&address, account.original_info_mut()),
+        // revm has not loaded it, because the instruction lacked the gas for that.
+        None => match journal.database.basic(address) {
+            Ok(account) => kind_of(&address, &account.unwrap_or_default()),
+            Err(_) => Kind::SystemWithCode,
+        },
+    }
+}
+
+/// One recorded call.
 struct Callee {
-    input: Vec<u8>,
+    address: Address,
+    /// The key of its fact, if it is a system account: the address, and then a selector or the size of a precompile's input.
+    key: Vec<u8>,
+    /// Its part of `Usage::inputs`.
+    input: core::ops::Range<usize>,
+    /// It stays 0 if the frame halts.
     gas_used: u64,
+    /// True if it or a frame around it has halted, which hides the gas that it has used.
+    is_hidden: bool,
+}
+
+struct OpenFrame {
+    /// The number of calls that had been recorded before it.
+    callees_before: usize,
+    is_recorded: bool,
 }
 
 /// What a guarded run has depended on so far.
 #[derive(Default)]
 pub struct Usage {
-    /// The condition that has failed, by its name in `src/ethereum/revm/evm-values.ts`.
-    pub refusal: Option<&'static str>,
-    pub inspected: BTreeSet<Address>,
-    reads_gas: bool,
-    creates: bool,
-    /// Indexes into `callees`. A key is an address, followed by a selector or by the size of a precompile's input.
-    keys: BTreeMap<Vec<u8>, usize>,
+    pub refusal: Option<Refusal>,
+    flags: u8,
     callees: Vec<Callee>,
-    /// For each open frame, its callee if that is the first with its key.
-    open: Vec<Option<usize>>,
+    inputs: Vec<u8>,
+    keys: BTreeSet<Vec<u8>>,
+    called: AddressSet,
+    /// The system accounts that an instruction has accessed without starting a frame.
+    inspected: AddressSet,
+    /// Those of them that have no code here, and whose code was asked for.
+    inspected_code: AddressSet,
+    open: Vec<OpenFrame>,
 }
 
 /// Checks and records a frame that is about to start.
 #[inline(never)]
-pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), &'static str> {
-    let Ctx { chain, local, journaled_state, .. } = &mut evm.ctx;
-    let usage = &mut chain.usage;
-    usage.open.push(None);
-    let call = match frame {
-        _ if usage.open.len() > DEPTH_MAX => return Err("size"),
-        FrameInput::Call(call) if !call.transfers_value() => call,
-        FrameInput::Create(create) if create.value().is_zero() => {
-            usage.creates = true;
-            return Ok(());
-        }
-        _ => return Err("value"),
-    };
-    let (address, input) = (call.bytecode_address, call.input.as_bytes_local(local));
-    let prefix = |bytes: usize| &input[..input.len().min(bytes)];
-    let mut key = Vec::with_capacity(24);
-    key.extend_from_slice(address.as_slice());
-    if PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles).contains(&address) {
-        match u16::from_be_bytes([address[18], address[19]]) {
-            ..=4 => key.push(input.is_empty().into()),
-            _ if input.len() > INPUT_BYTES_MAX => return Err("size"),
-            // The price of MODEXP depends on three lengths, and that of BLAKE2F on its rounds.
-            number => key.extend((input.len() as u16).to_be_bytes().iter().chain(prefix(match number {
-                5 => 96,
-                9 => 4,
-                _ => 0,
-            }))),
-        }
-    } else if journaled_state.state.get(&address).is_some_and(|account| account.is_created()) {
-        return Ok(());
-    } else if call.known_bytecode.1.is_empty() {
-        return Err("no_code");
-    } else {
-        key.extend_from_slice(prefix(4));
+pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), Refusal> {
+    let sender = evm.ctx.tx.caller;
+    let is_outermost = evm.ctx.chain.usage.open.is_empty();
+    if is_outermost && classify(&mut evm.ctx, sender) != Kind::Ordinary {
+        evm.ctx.chain.usage.flags |= HAS_SYSTEM_SENDER;
     }
-    let next = usage.callees.len();
-    if *usage.keys.entry(key).or_insert(next) == next {
-        usage.callees.push(Callee { input: prefix(INPUT_BYTES_MAX).to_vec(), gas_used: 0 });
-        usage.open.last_mut().map(|open| open.insert(next));
-    }
-    if usage.callees.len() > CALLEES_MAX {
+
+    let usage = &mut evm.ctx.chain.usage;
+    usage.open.push(OpenFrame { callees_before: usage.callees.len(), is_recorded: false });
+    if usage.open.len() > DEPTH_MAX {
         return Err("size");
     }
-    Ok(())
+
+    let (payer, moves_value) = match frame {
+        FrameInput::Call(call) => (call.caller, call.transfers_value()),
+        FrameInput::Create(create) => (create.caller(), !create.value().is_zero()),
+        FrameInput::Empty => return Ok(()),
+    };
+    if moves_value {
+        usage.flags |= MOVES_VALUE;
+    }
+    // Fees lower what the sender's own code can pay.
+    if moves_value && payer == sender && !is_outermost {
+        usage.flags |= READS_FEES;
+    }
+
+    match frame {
+        FrameInput::Call(call) => enter_call(evm, call, is_outermost),
+        _ => {
+            usage.flags |= CREATES;
+            Ok(())
+        }
+    }
+}
+
+fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: bool) -> Result<(), Refusal> {
+    // BNB Smart Chain runs no frame at the coinbase.
+    let address = call.bytecode_address;
+    if address == evm.ctx.block.beneficiary {
+        return Err("no_code");
+    }
+
+    inspect_delegate(&mut evm.ctx, address);
+    let kind = classify(&mut evm.ctx, address);
+    let is_precompile = PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles).contains(&address);
+    let Ctx { chain, local, .. } = &mut evm.ctx;
+    let input = call.input.as_bytes_local(local);
+
+    let key_end = match kind {
+        _ if is_precompile => precompile_key(&address, &input)?,
+        Kind::SystemWithCode => prefix(&input, 4).to_vec(),
+        Kind::SystemWithoutCode => return Err("no_code"),
+        Kind::Ordinary => {
+            // IoTeX has native recipients at ordinary addresses.
+            if is_outermost && call.known_bytecode.1.is_empty() && !input.is_empty() {
+                return Err("no_code");
+            }
+            chain.usage.record_ordinary(address, &input);
+            return Ok(());
+        }
+    };
+    chain.usage.record_system(address, [address.as_slice(), &key_end].concat(), &input)
+}
+
+/// Returns what tells apart the calls to a precompile whose prices may differ.
+fn precompile_key(address: &Address, input: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let number = u16::from_be_bytes([address[18], address[19]]);
+    if number <= 4 {
+        return Ok(vec![input.is_empty().into()]);
+    }
+    if input.len() > INPUT_BYTES_MAX {
+        return Err("size");
+    }
+
+    // The price of MODEXP depends on three lengths, and that of BLAKE2F on its rounds.
+    let priced_bytes = match number {
+        5 => 96,
+        9 => 4,
+        _ => 0,
+    };
+    Ok([&(input.len() as u16).to_be_bytes(), prefix(input, priced_bytes)].concat())
+}
+
+fn prefix(input: &[u8], bytes: usize) -> &[u8] {
+    &input[..input.len().min(bytes)]
 }
 
 impl Usage {
-    /// Checks and records the end of the innermost frame. `precompiles` are those of the fork.
+    /// Records the first call with each key, because each needs a fact.
+    fn record_system(&mut self, address: Address, key: Vec<u8>, input: &[u8]) -> Result<(), Refusal> {
+        if self.keys.contains(&key) {
+            return Ok(());
+        }
+        if self.keys.len() == SYSTEM_CALLEES_MAX {
+            return Err("size");
+        }
+
+        self.keys.insert(key.clone());
+        self.called.insert(address);
+        self.record(address, key, prefix(input, INPUT_BYTES_MAX));
+        Ok(())
+    }
+
+    /// Records a call that needs no fact, so that the host can find its cause if a sample differs.
+    fn record_ordinary(&mut self, address: Address, input: &[u8]) {
+        let is_first = self.called.insert(address);
+        if self.bytes() < RECORDED_BYTES_MAX {
+            self.record(address, Vec::new(), prefix(input, INPUT_BYTES_MAX));
+        } else if is_first {
+            self.record(address, Vec::new(), prefix(input, 4));
+        }
+    }
+
+    fn record(&mut self, address: Address, key: Vec<u8>, input: &[u8]) {
+        let start = self.inputs.len();
+        self.inputs.extend_from_slice(input);
+        self.callees.push(Callee { address, key, input: start..self.inputs.len(), gas_used: 0, is_hidden: false });
+        if let Some(frame) = self.open.last_mut() {
+            frame.is_recorded = true;
+        }
+    }
+
+    /// Checks and records the end of the innermost frame.
     #[inline(never)]
-    pub fn exit(&mut self, result: &FrameResult, precompiles: &AddressSet) -> Result<(), &'static str> {
-        match result.instruction_result() {
-            end if end.is_ok() || end == InstructionResult::Revert => (),
-            InstructionResult::OpcodeNotFound | InstructionResult::NotActivated => return Err("opcode"),
-            _ => return Err("halt"),
+    pub fn exit(&mut self, result: &FrameResult) -> Result<(), Refusal> {
+        let has_halted = is_halt(result.instruction_result())?;
+        let Some(frame) = self.open.pop() else { return Ok(()) };
+
+        if has_halted {
+            self.flags |= HALTS;
+            self.callees[frame.callees_before..].iter_mut().for_each(|callee| callee.is_hidden = true);
+        } else if frame.is_recorded {
+            self.callees[frame.callees_before].gas_used = result.gas().limit().saturating_sub(result.gas().remaining());
         }
-        if let Some(Some(index)) = self.open.pop() {
-            self.callees[index].gas_used = result.gas().limit().saturating_sub(result.gas().remaining());
+        if !self.open.is_empty() {
+            return Ok(());
         }
-        // Chains differ in the accounts that are warm from the start. A callee's fact covers its own.
-        let is_called =
-            |at: &Address| self.keys.range(at.to_vec()..).next().is_some_and(|(key, _)| key.starts_with(at.as_slice()));
-        let is_risky = |at: &Address| (self.reads_gas || precompiles.contains(at)) && !is_called(at);
-        if self.open.is_empty() && self.inspected.iter().any(is_risky) {
-            return Err("gas");
+
+        // A callee's fact covers its code hash, and whether it is warm from the start. Nothing covers the others.
+        if !self.inspected_code.is_subset(&self.called) {
+            return Err("no_code");
+        }
+        if !self.inspected.is_subset(&self.called) {
+            self.flags |= INSPECTS_SYSTEM;
         }
         Ok(())
     }
 
     /// Estimates its memory.
     pub fn bytes(&self) -> usize {
-        self.callees.iter().map(|callee| callee.input.len() + 256).sum()
+        self.inputs.len() + self.callees.len() * CALLEE_BYTES
     }
 
-    /// Layout: reads gas u8, creates u8, n u32 × (n u32 key, gas used u64, n u32 input).
+    /// Layout: flags u8, and then the system and the ordinary callees, each as n u32 bytes. A callee is n u32 key, gas
+    /// used u64, is hidden u8, n u32 input. The key of an ordinary one is its address.
     pub fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[self.reads_gas.into(), self.creates.into()]);
-        out.extend_from_slice(&(self.keys.len() as u32).to_le_bytes());
-        for (key, index) in &self.keys {
-            let Callee { input, gas_used } = &self.callees[*index];
-            put_bytes(out, key);
-            out.extend_from_slice(&gas_used.to_le_bytes());
-            put_bytes(out, input);
+        out.push(self.flags);
+        for is_ordinary in [false, true] {
+            let start = out.len() + 4;
+            out.extend_from_slice(&[0; 4]);
+            for callee in self.callees.iter().filter(|callee| callee.key.is_empty() == is_ordinary) {
+                put_bytes(out, if is_ordinary { callee.address.as_slice() } else { &callee.key });
+                out.extend_from_slice(&callee.gas_used.to_le_bytes());
+                out.push(callee.is_hidden.into());
+                put_bytes(out, &self.inputs[callee.input.clone()]);
+            }
+
+            let length = (out.len() - start) as u32;
+            out[start - 4..start].copy_from_slice(&length.to_le_bytes());
         }
     }
 }
 
+/// Returns true if a frame has failed and lost all its gas. Refuses the failures that the probe does not cover, such as
+/// those of a limit on sizes, which chains change.
+fn is_halt(end: InstructionResult) -> Result<bool, Refusal> {
+    use InstructionResult::*;
+    match end {
+        Stop | Return | Revert | OutOfFunds => Ok(false),
+        OutOfGas | MemoryOOG | PrecompileOOG | InvalidOperandOOG | ReentrancySentryOOG => Ok(true),
+        InvalidFEOpcode | InvalidJump | StackUnderflow | OutOfOffset => Ok(true),
+        StateChangeDuringStaticCall | CallNotAllowedInsideStatic => Ok(true),
+        OpcodeNotFound | NotActivated => Err("opcode"),
+        _ => Err("halt"),
+    }
+}
+
+/// Records that an instruction has accessed an account without starting a frame there.
+pub fn inspect<DB: Database>(context: &mut Ctx<DB>, address: Address, opcode: u8) {
+    // The sender is warm on every chain, and has a fact of its own if it needs one.
+    if address == context.tx.caller {
+        if opcode == BALANCE {
+            context.chain.usage.flags |= READS_FEES;
+        }
+        return;
+    }
+
+    let kind = classify(context, address);
+    if kind == Kind::Ordinary {
+        return;
+    }
+
+    let usage = &mut context.chain.usage;
+    usage.inspected.insert(address);
+    match opcode {
+        // A chain may pay the fees to a system account before the run.
+        BALANCE => usage.flags |= READS_FEES,
+        EXTCODESIZE | EXTCODECOPY | EXTCODEHASH if kind == Kind::SystemWithoutCode => {
+            usage.inspected_code.insert(address);
+        }
+        _ => (),
+    }
+}
+
+/// Records that a call has read the code of the account to which its callee delegates, if there is one (EIP-7702).
+pub fn inspect_delegate<DB: Database>(context: &mut Ctx<DB>, callee: Address) {
+    let account = context.journaled_state.inner.state.get(&callee);
+    if let Some(delegate) = account.and_then(|account| account.info.code.as_ref()?.eip7702_address()) {
+        inspect(context, delegate, EXTCODECOPY);
+    }
+}
+
 /// GAS, which does not count as a read of the remaining gas if a call follows it.
-pub fn gas<DB: Database>(op: InstructionContext<'_, Ctx<DB>, EthInterpreter>) -> Result<(), InstructionResult> {
-    op.host.chain.usage.reads_gas |= !matches!(op.interpreter.bytecode.opcode(), CALL | CALLCODE | DELEGATECALL | STATICCALL);
+pub fn gas<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    if !matches!(op.interpreter.bytecode.opcode(), CALL | CALLCODE | DELEGATECALL | STATICCALL) {
+        op.host.chain.usage.flags |= READS_GAS;
+    }
     system::gas(op)
+}
+
+/// GASPRICE, BASEFEE or SELFBALANCE, whose values may depend on the call's fees.
+pub fn read_fees<const OPCODE: u8, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    if OPCODE != SELFBALANCE || op.interpreter.input.target_address() == op.host.tx.caller {
+        op.host.chain.usage.flags |= READS_FEES;
+    }
+    match OPCODE {
+        GASPRICE => tx_info::gasprice(op),
+        BASEFEE => block_info::basefee(op),
+        _ => host::selfbalance(op),
+    }
 }

@@ -326,7 +326,14 @@ pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> EthInstru
         (0x3b, slow!(inspect::<0x3b, DB>, STATE_FUEL)),
         (0x3c, slow!(inspect::<0x3c, DB>, STATE_FUEL)),
         (0x3f, slow!(inspect::<0x3f, DB>, STATE_FUEL)),
+        (0x3a, Instruction::new(guard::read_fees::<0x3a, DB>)),
+        (0x47, Instruction::new(guard::read_fees::<0x47, DB>)),
+        (0x48, Instruction::new(guard::read_fees::<0x48, DB>)),
         (0x5a, Instruction::new(guard::gas::<DB>)),
+        (0xf1, Instruction::new(guarded_call::<0xf1, 7, DB>)),
+        (0xf2, Instruction::new(guarded_call::<0xf2, 7, DB>)),
+        (0xf4, Instruction::new(guarded_call::<0xf4, 6, DB>)),
+        (0xfa, Instruction::new(guarded_call::<0xfa, 6, DB>)),
     ] {
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }
@@ -338,11 +345,29 @@ pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> EthInstru
 
 /// An instruction that reads another account, which the guard records.
 fn inspect<const OPCODE: u8, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    op.host.chain.usage.inspected.insert(Address::from_word(top_of_stack(op.interpreter)[0].into()));
-    match OPCODE {
+    let InstructionContext { interpreter, host } = op;
+    let address = Address::from_word(interpreter.stack.peek(0)?.into());
+
+    let op = InstructionContext { interpreter, host: &mut *host };
+    let result = match OPCODE {
         0x31 => host_instructions::balance(op),
         0x3b => host_instructions::extcodesize(op),
         0x3c => host_instructions::extcodecopy(op),
         _ => host_instructions::extcodehash(op),
+    };
+    guard::inspect(host, address, OPCODE);
+    result
+}
+
+/// A call under the guard. If it runs out of gas, the guard sees no frame, although the callee may be warm at the node.
+fn guarded_call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    let InstructionContext { interpreter, host } = op;
+    let callee = Address::from_word(interpreter.stack.peek(1)?.into());
+
+    let result = call::<OPCODE, OPERANDS, DB>(InstructionContext { interpreter, host: &mut *host });
+    if result == Err(InstructionResult::OutOfGas) {
+        guard::inspect(host, callee, OPCODE);
+        guard::inspect_delegate(host, callee);
     }
+    result
 }

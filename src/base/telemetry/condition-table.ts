@@ -393,7 +393,7 @@ export const CONDITIONS = {
   },
   'master/call-differs': {
     message:
-      'a replica has served a portable call with another result than the node: similar calls now go to the node',
+      'a replica has served a portable call with another result than the node: the calls of its sender or contract now go to the node',
     resolved: 'no portable call has differed from the node for an hour, or its fingerprint has changed',
     remedy:
       'drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off',
@@ -443,7 +443,7 @@ export const CONDITIONS = {
   },
   'fork/no-rules': {
     message:
-      'blocks are followed without trusted rules: nodes serve estimates, traces, fees, and the calls that they have not confirmed',
+      'blocks are followed without trusted rules: nodes serve traces, fees, and the calls that are not portable',
     resolved: 'the rules at the head are trusted again',
     remedy:
       "see drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at",

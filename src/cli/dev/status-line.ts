@@ -66,6 +66,6 @@ export function renderLine(status: GatewayStatus): string {
   const hint = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
     ? '  (no source of state: see --state-sync-enode or drover state import)'
     : ''
-  const calls = status.rules ? '  no trusted rules: the node serves estimates and traces' : ''
+  const calls = status.rules ? '  no trusted rules: the node serves traces and fees' : ''
   return `${head}${verified}${client}${calls}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s${hint}`
 }

@@ -6,7 +6,7 @@ import { describeRejections, type RulesVerdict } from '#master/rules/choose-rule
 
 type Client = Pick<ExecutionClient, 'request'>
 
-const EFFECT = 'so the node would serve estimates, traces, fees and some calls'
+const EFFECT = 'so the node would serve traces, fees and some calls'
 
 /** Explains a verdict that nothing has confirmed. There is no remedy for a chain that needs another rule set. */
 export async function describeMissingRules(

@@ -1,12 +1,27 @@
 /** Probes the node's head as a master does for portable calls, and reports which calls that leaves at the node. */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import type { CallProfile } from '#ethereum/chain/call-profile.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHead } from '#master/client/fetch.ts'
-import { probeBlock } from '#master/forwarding/portable-calls.ts'
+import { probeBlock } from '#master/forwarding/portable/node-checks.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
-/** @param areRulesTrusted if so, the finding only matters after a fork that this release does not know */
+/** What no replica can bound without rules, so that the node gets it only with `unboundedCalls`. */
+const REFUSED = [
+  'the trace of a call that the node keeps, that has txIndex, or that exceeds 8 MiB',
+  'struct logs if the node does not limit their size, as with reth',
+  'vmTrace, debug_traceBlock, debug_traceCallMany, trace_rawTransaction and traces of pending transactions',
+  'eth_simulateV1 with overrides of code or storage at a reserved address, or with moved precompiles',
+  'unusually large requests, such as trace_filter over more than 100 blocks',
+]
+const REFUSED_TRACES = `It also serves traces and simulations, but these are refused unless --forward-methods has unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
+
+/**
+ * Returns the finding about portable calls.
+ *
+ * @param areRulesTrusted if so, the finding only matters after a fork that this release does not know
+ */
 export async function checkPortableCalls(
   client: ExecutionClient,
   areRulesTrusted: boolean,
@@ -14,39 +29,46 @@ export async function checkPortableCalls(
 ): Promise<Finding[]> {
   const head = await fetchHead(client)
   if (head === undefined) return []
-  const [topic, when] = ['calls', areRulesTrusted ? 'After an unknown fork' : 'Without trusted rules']
+
+  const topic = 'calls'
+  const when = areRulesTrusted ? 'After an unknown fork' : 'Without trusted rules'
+  const allAtNode = `${when}, the node serves every eth_call and estimate, and most traces of calls are refused unless --forward-methods has unboundedCalls`
+
   const processes = file?.machines.flatMap((machine) => machine.processes) ?? []
   if (processes.some(({ options }) => options['portable-calls']?.text === 'off'))
-    return [{ topic, status: 'ok', text: `portable calls are off. ${when}, the node serves every eth_call` }]
+    return [{ topic, status: 'ok', text: `portable calls are off. ${allAtNode}` }]
+
   try {
-    const { unconfirmed, environment } = await probeBlock(
-      (params) => client.request('eth_call', params),
-      head,
-    )
-    const hasOtherHashes = Number(environment.NUMBER) !== head.number
-    const opcodes = new Set([
-      ...unconfirmed.filter((name) => /^[A-Z]/.test(name)),
-      ...(hasOtherHashes ? ['BLOCKHASH'] : []),
-    ])
-    const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
-    const left = [
-      'are the first with their function or sender',
-      'have value, fees or overrides',
-      "reach the chain's own native contracts",
-      ...(opcodes.size > 0 ? [`run ${[...opcodes].join(', ')}`] : []),
-      ...(precompiles.length > 0 ? [`use the precompiles ${precompiles.join(', ')}`] : []),
-      ...(unconfirmed.some((name) => name.endsWith('Gas')) ? ['have a gas limit or read their gas'] : []),
+    const profile = await probeBlock((method, params) => client.request(method, params), head)
+    const served = profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'
+    const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}the calls that ${keptCalls(profile).join(', those that ')}`
+    const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
+    return [
+      { topic, status: areRulesTrusted || !profile.unconfirmed.includes('SLOAD') ? 'ok' : 'limited', text },
     ]
-    const text = `the probe of the node's EVM succeeds. ${when}, replicas serve eth_call. The node keeps the calls that ${left.join(', those that ')}`
-    return [{ topic, status: areRulesTrusted || !opcodes.has('SLOAD') ? 'ok' : 'limited', text }]
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     return [
-      {
-        topic,
-        status: areRulesTrusted ? 'unknown' : 'limited',
-        text: `${error.message}. ${when}, the node serves every eth_call`,
-      },
+      { topic, status: areRulesTrusted ? 'unknown' : 'limited', text: `${error.message}. ${allAtNode}` },
     ]
   }
+}
+
+/** Lists the calls that a profile leaves at the node, each as the end of "the calls that …". */
+function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
+  const opcodes = new Set(unconfirmed.filter((name) => /^[A-Z]/.test(name)))
+  if (Number(environment.NUMBER) !== block.number) opcodes.add('BLOCKHASH')
+  const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
+
+  const kept = [
+    'end in a halt such as out of gas',
+    "reach the chain's own precompiles or native contracts",
+    'have block overrides, blobs or authorizations',
+  ]
+  if (opcodes.size > 0) kept.push(`run ${[...opcodes].join(', ')}`)
+  if (precompiles.length > 0) kept.push(`use the precompiles ${precompiles.join(', ')}`)
+  if (unconfirmed.includes('value')) kept.push('move value')
+  if (unconfirmed.includes('halts')) kept.push('have a subcall that halts')
+  if (unconfirmed.some((name) => name.endsWith('Gas'))) kept.push('have a gas limit or read their gas')
+  return kept
 }

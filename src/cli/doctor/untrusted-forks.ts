@@ -26,11 +26,10 @@ export function describeUntrustedForks(
       ? undefined
       : {
           text: ahead,
-          remedy:
-            'upgrade drover before that fork, or the node will serve estimates, traces, fees and some calls',
+          remedy: 'upgrade drover before that fork, or the node will serve traces, fees and some calls',
         }
   return {
-    text: `${reason}, so the node may have to serve estimates, traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
+    text: `${reason}, so the node may have to serve traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
       : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/upgrade.md#prepare-for-a-hard-fork)',

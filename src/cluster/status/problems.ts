@@ -281,7 +281,7 @@ export const PROBLEMS = {
   noRules: ({ rules }) => ({
     title: 'Following without rules',
     effect: sentences(
-      'The node serves estimates, traces, fees, and the calls that it has not confirmed for replicas.',
+      'The node serves traces, fees, and the calls that are not portable.',
       rules === undefined ? '' : describeRules(rules),
     ),
     advice: sentence(rules?.remedy ?? CONDITIONS['fork/no-rules'].remedy),

@@ -94,7 +94,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'blocks without trusted rules',
     cluster({ m1: has('fork/no-rules'), r1: has('fork/no-rules') }, { rules: UNTRUSTED }),
-    "warning: Following without rules. The node serves estimates, traces, fees, and the calls that it has not confirmed for replicas. This release does not know the fork moonTime 9. Blocks are proven by comparing their tries over the node's P2P port (walk). Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.",
+    "warning: Following without rules. The node serves traces, fees, and the calls that are not portable. This release does not know the fork moonTime 9. Blocks are proven by comparing their tries over the node's P2P port (walk). Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.",
   ],
   [
     'a master that is down, which the lack of rules does not hide',

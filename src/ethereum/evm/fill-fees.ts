@@ -7,8 +7,8 @@ import { DYNAMIC_FEES_BEFORE_LONDON, rejectCall, type CallRejection } from './me
 
 export interface FeeContext {
   readonly header: Header
-  /** The rules of the block that `header` belongs to. */
-  readonly rules: Rules
+  /** The rules of the block that `header` belongs to. Without them, its base fee shows London, and no blob fee is filled in. */
+  readonly rules: Rules | undefined
   /** Returns the tip in wei per gas. Called only if the transaction does not specify one. */
   readonly suggestedTip: () => bigint
 }
@@ -29,7 +29,8 @@ export function fillFees(call: CallInput, context: FeeContext): CallInput | Call
     return rejectCall('both gasPrice and authorizationList specified')
   if (gasPrice !== undefined && call.blobVersionedHashes !== undefined)
     return rejectCall('both gasPrice and blobVersionedHashes specified')
-  const isLondon = isActive(context.rules, 'london')
+  const { rules, header } = context
+  const isLondon = rules === undefined ? header.baseFeePerGas !== undefined : isActive(rules, 'london')
   const priced = withBlobFee(call, context)
   if (gasPrice !== undefined)
     return gasPrice === 0n && isLondon ? rejectCall('gasPrice must be non-zero after london fork') : priced
@@ -41,7 +42,7 @@ export function fillFees(call: CallInput, context: FeeContext): CallInput | Call
 }
 
 function withBlobFee(call: CallInput, { header, rules }: FeeContext): CallInput {
-  if (call.blobVersionedHashes === undefined || call.maxFeePerBlobGas !== undefined || !rules.blob)
+  if (call.blobVersionedHashes === undefined || call.maxFeePerBlobGas !== undefined || !rules?.blob)
     return call
   return { ...call, maxFeePerBlobGas: 2n * blobBaseFee(header.excessBlobGas ?? 0n, rules.blob) }
 }

@@ -11,11 +11,11 @@ import {
   type MissingKey,
   type Payment,
   type SystemCall,
-  type Usage,
   PRECOMPILE_VERSIONS,
 } from './evm-values.ts'
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
 import { readLog, readOperands } from './run-watcher.ts'
+import { decodeUsage } from './usage.ts'
 
 const NO_LIMIT = (1n << 64n) - 1n
 /** Memory limit of one call. geth has no such limit, but it takes over 150 million gas to reach. */
@@ -233,16 +233,6 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
 
 function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
-}
-
-function decodeUsage(r: FlatReader): Usage | undefined {
-  if (r.isAtEnd()) return undefined
-  const readsGas = r.u8() === 1
-  const creates = r.u8() === 1
-  const callees: Usage['callees'][number][] = []
-  for (let left = r.u32(); left > 0; left--)
-    callees.push({ key: r.sizedHex(), gasUsed: r.u32() + r.u32() * 2 ** 32, input: r.sized() })
-  return { readsGas, creates, callees }
 }
 
 export function decodeChanges(bytes: Uint8Array): BlockChanges {

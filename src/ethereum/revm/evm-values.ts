@@ -1,5 +1,6 @@
 /** The input and output types of the EVM. They are independent of headers, JSON-RPC and the store. */
 import type { Hex } from '#base/lib/bytes.ts'
+import type { Usage } from './usage.ts'
 
 /**
  * State as the EVM reads it; `ethereum/chain/state-view.ts` implements it. Lookups return −1 for missing, 0 for
@@ -64,24 +65,9 @@ export interface EvmEnvironment {
   readonly surcharges?: readonly number[]
   /**
    * Guards the runs of portable calls: 32 bytes with a bit for each opcode that may run. A run that fails one of the
-   * guard's conditions is `invalid`, with its name as the reason: `opcode`, `halt`, `value`, `size`, `no_code` or `gas`.
+   * guard's conditions is `invalid`, with its name as the reason: `opcode`, `halt`, `size` or `no_code`.
    */
   readonly confirmedOpcodes?: Uint8Array
-}
-
-/** What a guarded run has depended on. */
-export interface Usage {
-  /** It ran GAS other than right before a call. */
-  readonly readsGas: boolean
-  readonly creates: boolean
-  /** The first call with each key. The contracts that the run created are not listed. */
-  readonly callees: readonly {
-    /** The address, followed by the selector or by the size of a precompile's input. */
-    readonly key: Hex
-    readonly gasUsed: number
-    /** At most its first 4 KiB. */
-    readonly input: Uint8Array
-  }[]
 }
 
 /** `RuleSet` of crates/evm/src/rules. Ethereum's number is 0. */

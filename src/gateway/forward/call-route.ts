@@ -26,13 +26,7 @@ import {
   type Server,
 } from '#gateway/routing/route-loop.ts'
 import type { Routed, Router } from '#gateway/routing/router.ts'
-import {
-  firstBlockOf,
-  lacksEvidence,
-  mayHaveMore,
-  oldestLogsAmong,
-  storesMore,
-} from '#gateway/routing/stored-data.ts'
+import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -40,6 +34,7 @@ import { PRUNED_HISTORY, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import {
   FORWARD_REASONS,
   type ForwardReason,
+  isForLackOfEvidence,
   isForLackOfRules,
 } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
@@ -341,9 +336,8 @@ export class CallRoute {
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     if (this.#isBeyondReplicas || this.#isSuspect) return []
-    // No replica has more rules for a block than the master had, but a new one has had fewer calls confirmed.
-    const isUnconfirmed = lack !== undefined && lacksEvidence(lack)
-    if (isForLackOfRules(lack?.reason) && !isUnconfirmed) return []
+    // No replica has more rules for a block than the master had, and all share the masters' facts.
+    if (isForLackOfRules(lack?.reason)) return []
     // Another replica would fetch state from another node.
     if (lack !== undefined && this.hasLostNode) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
@@ -360,7 +354,6 @@ export class CallRoute {
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
     if (lack === undefined) return [...connected, ...this.#replicas.absent(part)]
-    if (isUnconfirmed) return connected.filter(({ state }) => state === 'ready')
     // Any replica may have a removed block. An unknown hash is no reason to wait for one if the nodes would know it.
     const { named } = read.need
     const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
@@ -472,7 +465,10 @@ export class CallRoute {
     const pinned = pin(limited, this.searched, lack.blocks)
     const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
     if (mayBeReverted) return this.#atDevNode(limited, pinned, send)
-    return send({ ...pinned, blockKey: this.#blockKeyOf(pinned, lack) })
+
+    // The replica's run bounds a trace only on the same state.
+    const hasRun = lack.reason === 'call_trace' && pinned.held === true
+    return send({ ...pinned, blockKey: this.#blockKeyOf(pinned, lack), ...(hasRun && { hasRun }) })
   }
 
   #blockKeyOf(pinned: ForwardRequest, { blocks }: Lack): string | undefined {
@@ -552,6 +548,7 @@ export class CallRoute {
   /** Returns the error for a call that nodes refuse, if a replica will serve it once it is back or has the state. */
   #passingError(): ForwardResponse | undefined {
     const { fallback, lack } = this
+    if (isForLackOfEvidence(lack?.reason) && fallback?.isRetryable) return fallback
     if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
       return this.#unavailable(undefined)
     const isOnSideChain =
@@ -607,13 +604,19 @@ export class CallRoute {
     const own = { ...fallback, ...(errorKind && { errorKind }) }
     // The replica has the block, so the caller must not be told that it does not exist.
     if (this.pinned.held && errorKind === 'unknownBlock') return own
-    if (fallback.isRetryable) {
-      const mayFetch = errorKind === 'unsupported' || (this.pinned.held && isMissingData(errorKind))
-      return mayFetch && this.#deps.masters.alive().some(suppliesState) ? own : report
-    }
+    if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? own : report
     // Callers who have seen a method work must not be told that it does not exist.
     const isOurs = call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
     return (errorKind === 'unsupported' || errorKind === 'unbounded') && isOurs ? own : report
+  }
+
+  /** Returns true if a replica can serve the call after a while, although a node has failed it in this way. */
+  #maySucceedLater({ reason }: Lack, errorKind: ForwardResponse['errorKind']): boolean {
+    // The replica has the state, and waits only for evidence, which need not come from that block's state at the node.
+    if (isForLackOfEvidence(reason)) return isMissingData(errorKind)
+
+    const mayFetch = errorKind === 'unsupported' || (this.pinned.held === true && isMissingData(errorKind))
+    return mayFetch && this.#deps.masters.alive().some(suppliesState)
   }
 }
 

@@ -46,6 +46,8 @@ export interface ForwardRequest {
   readonly blockKey?: string | undefined
   /** Set if the operator has allowed the caller work that the server cannot bound. */
   readonly isTrusted?: true | undefined
+  /** Set if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
+  readonly hasRun?: true | undefined
   /** A server whose trace_* has another format counts as lacking those methods. */
   readonly traceFormat?: TraceFormat | undefined
   /** Set if the gateway need not read the result, so that a large one may be streamed. */
@@ -183,12 +185,16 @@ export const HEAVY_CALL_LOST = gatewayError(NODE_LOST)
 export function encodeCall(
   method: string,
   params: unknown,
-  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'traceFormat'> & {
+  forMaster: Pick<
+    ForwardRequest,
+    'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'hasRun' | 'traceFormat'
+  > & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
   } = {},
 ): Uint8Array {
-  const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, traceFormat } = forMaster
+  const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, hasRun, traceFormat } =
+    forMaster
   const call = {
     jsonrpc: '2.0',
     id: 1,
@@ -200,6 +206,7 @@ export function encodeCall(
     blockNumber,
     transaction,
     isTrusted,
+    hasRun,
     traceFormat,
   }
   return utf8(wellFormed(JSON.stringify(call)))

@@ -133,17 +133,15 @@ for (const [name, disturb] of Object.entries<(stage: Awaited<ReturnType<typeof o
     assert.deepEqual(await stage.servers(QUOTE), ['complete'])
   })
 
-test('a portable call that only a new replica lacks the evidence for goes to a complete one, and other refusals to the node', async () => {
+test('a portable call that an on-demand replica passes on goes straight to the node, because all replicas share the facts', async () => {
   await using stage = await open()
-  const serversFor = (reason: ForwardReason) => {
-    for (const replica of stage.others) passOn(replica, reason)
-    return stage.servers(QUOTE)
+  for (const reason of ['call_unconfirmed', 'call_no_profile', 'call_opcode'] as const) {
+    for (const replica of [...stage.others, stage.complete]) passOn(replica, reason)
+    assert.deepEqual(
+      (await stage.servers(QUOTE)).filter((server) => server !== 'complete'),
+      ['node'],
+    )
   }
-  assert.deepEqual(await serversFor('call_unconfirmed'), ['complete'])
-  assert.deepEqual(await serversFor('call_no_profile'), ['complete'])
-  assert.deepEqual(await serversFor('call_opcode'), ['complete', 'node'])
-  passOn(stage.complete, 'call_unconfirmed')
-  assert.deepEqual(await serversFor('call_unconfirmed'), ['node'])
 })
 
 test('missing state is read from the node once the complete replica has been silent for a few seconds', async () => {

@@ -41,11 +41,6 @@ export function mayHaveMore(
   return reachesFurther(other, own, { part, block, chainSkew })
 }
 
-/** Returns true if an on-demand replica has passed on a portable call only because the node has not confirmed it yet. */
-export function lacksEvidence({ from, reason }: Lacking): boolean {
-  return from.member.isOnDemand === true && (reason === 'call_unconfirmed' || reason === 'call_no_profile')
-}
-
 type Coverage = ReturnType<typeof coverageOf>
 
 /** Returns true if `other` has blocks or state that `own` lacks, at `block` if that is known. */

@@ -9,7 +9,7 @@ export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>
   /** Those of the replicas' reads that were also compared with a dev node. */
   readonly compared: number
-  /** The reads that were `eth_call`, and those of them that needed a node or an upstream. */
+  /** The reads that were calls or estimates, and those of them that needed a node or an upstream. */
   readonly calls: number
   readonly forwardedCalls: number
   /** The reads that most often needed the node or an upstream, most frequent first. */
@@ -57,9 +57,9 @@ export class RecentReads {
       for (const [{ method, source, reason }, { value }] of counts) {
         bySource[source] += value
         if (source === 'replica' && reason === 'dev_node') compared += value
-        if (method === 'eth_call') calls += value
+        if (isCall(method)) calls += value
         if (reason === undefined || source === 'replica') continue
-        if (method === 'eth_call') forwardedCalls += value
+        if (isCall(method)) forwardedCalls += value
         const key = `${method} ${reason}`
         const count = value + (forwarded.get(key)?.count ?? 0)
         forwarded.set(key, { method, reason, text: FORWARD_REASONS[reason], count })
@@ -68,4 +68,8 @@ export class RecentReads {
     const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
     return { bySource, compared, calls, forwardedCalls, forwarded: sorted.slice(0, FORWARDED_MAX) }
   }
+}
+
+function isCall(method: string | undefined): boolean {
+  return method === 'eth_call' || method === 'eth_estimateGas'
 }

@@ -62,7 +62,7 @@ import { masterLimits } from '#master/limits.ts'
 import { isHeavy, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
 import { type CheckRequest, PORTABLE_METHODS, type ReportRequest } from '#ethereum/chain/call-profile.ts'
-import type { PortableCalls } from './portable-calls.ts'
+import type { PortableCalls } from './portable/portable-calls.ts'
 import { ResponseMemory } from './response-memory.ts'
 import type { Workload } from '#ethereum/rpc/pass-through/table.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
@@ -98,6 +98,8 @@ interface Body {
   readonly bulk?: unknown
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted?: unknown
+  /** True if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
+  readonly hasRun?: unknown
   /** The format in which the caller needs trace_*. */
   readonly traceFormat?: unknown
 }

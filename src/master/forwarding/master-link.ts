@@ -25,7 +25,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
 import { createForwarder } from './forwarder.ts'
 import { ForwardPermits } from './forward-permits.ts'
-import { PortableCalls } from './portable-calls.ts'
+import { PortableCalls } from './portable/portable-calls.ts'
 import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
@@ -80,7 +80,7 @@ export function startMasterLink(
   const permits = new ForwardPermits(options.forwardedCallsMax)
   const portable = new PortableCalls({
     ...deps,
-    call: (params) => callForPortable(params, permits, deps),
+    call: (method, params) => callForPortable({ method, params }, permits, deps),
     isBusy: () => clientState() !== 'connected' || permits.hasWaitingTransactions,
     // A dev node changes its state without a block.
     isEnabled: () => deps.allowsPortableCalls?.() !== false && statusSource.now()?.isDevNode === false,
@@ -172,9 +172,9 @@ export function startMasterLink(
   }
 }
 
-/** Makes an `eth_call` for portable calls, which take turns with the gateways' callers as one more. */
+/** Makes a probe or a check for portable calls, which take turns with the gateways' callers as one more. */
 async function callForPortable(
-  params: readonly unknown[],
+  { method, params }: { readonly method: string; readonly params: readonly unknown[] },
   permits: ForwardPermits,
   { pool, client, clock }: MasterLinkDeps,
 ) {
@@ -183,11 +183,11 @@ async function callForPortable(
     timeout.abort(new Fault('master/client-timeout', 'the node did not respond to a probe in time')),
   )
   const { signal } = timeout
-  const release = await permits.acquire({ method: 'eth_call' }, PORTABLE_CALLER, signal)
+  const release = await permits.acquire({ method }, PORTABLE_CALLER, signal)
   try {
     signal.throwIfAborted()
-    return await (pool?.request('eth_call', params, { signal, cancelAfterMs: 0 }) ??
-      client.request('eth_call', params))
+    return await (pool?.request(method, params, { signal, cancelAfterMs: 0 }) ??
+      client.request(method, params))
   } finally {
     timer.cancel()
     release?.()

@@ -89,7 +89,10 @@ export class NodeGate {
   classify(
     method: string,
     given: readonly unknown[],
-    caller: Pick<GatedCall, 'isTrusted' | 'traceFormat'> & { readonly blockNumber?: unknown },
+    caller: Pick<GatedCall, 'isTrusted' | 'traceFormat'> & {
+      readonly blockNumber?: unknown
+      readonly hasRun?: unknown
+    },
   ): GatedCall {
     const { isTrusted, traceFormat } = caller
     const workload = workloadOf({ method, params: given })
@@ -106,10 +109,12 @@ export class NodeGate {
     }
     const blockNumber =
       typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
-    const bound = boundOf(
+    const byForm = boundOf(
       { method, params, blockNumber },
       this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax,
     )
+    const isBoundedByRun = byForm.kind === 'unbounded' && byForm.needsRun && caller.hasRun === true
+    const bound: Bound = isBoundedByRun ? { kind: 'bounded' } : byForm
     const weight =
       bound.kind === 'structLogs'
         ? STRUCT_LOGS_WEIGHT

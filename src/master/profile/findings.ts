@@ -116,7 +116,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
       return {
         topic,
         status: 'limited',
-        text: `${problem}, so blocks are not executed and the node serves estimates, traces, fees and some calls`,
+        text: `${problem}, so blocks are not executed and the node serves traces, fees and some calls`,
         remedy,
       }
     return { topic, status: 'failed', text: problem, remedy }

@@ -127,6 +127,7 @@ export async function runReplica({
     })
     const masters = (): readonly string[] => found?.().masters ?? replica.masters
     const connect = (address: string) => connectToMasters(replica, runtime, () => [address])
+    const hasNoRules = (): boolean => status.conditions().includes('fork/no-rules')
     const missingState = startMissingStateFetcher(replica, runtime, { currentMasters: masters, status })
     // A replica with a trie checks all of its state, so it takes keys only with a node's proofs.
     // A call waits for a peer only on a compute thread.
@@ -141,7 +142,7 @@ export async function runReplica({
         memory,
         sharedStatus,
         missingState,
-        confirmer: new Confirmer({ ...runtime, masters, connect }),
+        confirmer: new Confirmer({ masters, connect, hasNoRules, clock: runtime.clock, scope }),
       },
       runtime,
     )

@@ -40,12 +40,12 @@ export async function routed(url: string, method: string, params: readonly unkno
 let calls = 0
 
 /**
- * Sends an `eth_call` that no cache has seen, and checks that it ran at the served block. Its nonce keeps it from being
+ * Sends an `eth_call` that no cache has seen, and checks that it ran at the served block. Its block override keeps it from being
  * a portable call, so a replica serves it only under trusted rules.
  */
 export async function routedCall(url: string): Promise<Routed> {
   const data = READ_NUMBER + (calls++).toString(16).padStart(8, '0')
-  const call = await routed(url, 'eth_call', [{ data, nonce: '0x0' }, 'latest'])
+  const call = await routed(url, 'eth_call', [{ data }, 'latest', {}, { gasLimit: '0x1c9c380' }])
   assert.equal(Number(call.result), call.number)
   return call
 }

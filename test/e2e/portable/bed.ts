@@ -5,7 +5,7 @@
 import { hash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { encodeFunctionData, parseAbi, zeroAddress } from 'viem'
+import { encodeFunctionData, parseAbi } from 'viem'
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
@@ -15,7 +15,7 @@ import { ChainBuilder } from '#test/bench/workload/chain.ts'
 import { writeGenesis } from '#test/bench/workload/genesis.ts'
 import { keep } from '#test/bench/workload/keep.ts'
 import { drawBalanceOf, drawCalls } from '#test/bench/workload/requests.ts'
-import { amount, below, holder, route, token, type World } from '#test/bench/workload/world.ts'
+import { addressOf, amount, below, holder, route, token, type World } from '#test/bench/workload/world.ts'
 import { dumpState } from '#test/e2e/geth/compare.ts'
 import { type Alloc, Devnet, genesisJson, toHex } from '#test/e2e/geth/devnet.ts'
 import { WORKLOAD_BEDS } from '#test/support/prerequisites.ts'
@@ -25,12 +25,22 @@ import { programAlloc, PROGRAMS, SELECTORS, SPECIAL, USER } from './programs.ts'
 const RECIPE_VERSION = 1
 const HOLDERS = 200
 const CALLS_PER_KIND = 10
+/** What a wallet adds to a transaction. The nonce is not the sender's. */
+const PAID = { from: USER.address, value: '0x3', nonce: '0x9', maxFeePerGas: '0x5d21dba000', maxPriorityFeePerGas: '0x1' } as const // biome-ignore format: fields
 
 /** The first parameter of `eth_call`. */
 export type Call = Readonly<
   Partial<
     Record<
-      'from' | 'to' | 'data' | 'gas' | 'value' | 'gasPrice' | 'maxFeePerGas' | 'maxPriorityFeePerGas',
+      | 'from'
+      | 'to'
+      | 'data'
+      | 'gas'
+      | 'value'
+      | 'nonce'
+      | 'gasPrice'
+      | 'maxFeePerGas'
+      | 'maxPriorityFeePerGas',
       Hex
     >
   >
@@ -95,7 +105,7 @@ export function applicationCalls(world: World): Record<string, Call[]> {
   return Object.fromEntries(Object.entries(kinds).map(([name, draw]) => [name, times(CALLS_PER_KIND, draw)]))
 }
 
-/** Returns the calls that aim at differences between chains, by kind. Send each twice, since a first use is forwarded. */
+/** Returns the calls that aim at differences between chains, by kind. */
 export function adversarialCalls(world: World): Record<string, Call[]> {
   const direct = SPECIAL.flatMap((to) => SELECTORS.map((data) => ({ to, data })))
   const aggregate = 'aggregate3((address,bool,bytes)[])'
@@ -107,8 +117,15 @@ export function adversarialCalls(world: World): Record<string, Call[]> {
       encode(world.contracts.multicall, aggregate, [[to, true, data]]),
     ),
     specialRecipients: direct,
-    specialSenders: [...SPECIAL, zeroAddress].map((from) => ({ from, ...balanceOf(0, from) })),
+    specialSenders: SPECIAL.map((from) => ({ from, ...balanceOf(0, from) })),
     programs: PROGRAMS.map(({ to }) => ({ to })),
+    programsWithValue: PROGRAMS.slice(0, 200).map(({ to }) => ({ ...PAID, to, gas: toHex(500_000) })),
+    transfers: [...SPECIAL, holder(0), addressOf('nobody')].map((to) => ({
+      ...PAID,
+      to,
+      gas: toHex(100_000),
+    })),
+    creations: PROGRAMS.slice(0, 100).map(({ source }) => ({ from: USER.address, data: assemble(source) })),
     programsWithZeroFees: [
       ...withFees({ gasPrice: '0x0', value: '0x0' }),
       ...withFees({ maxFeePerGas: '0x0', maxPriorityFeePerGas: '0x0' }),

@@ -1,426 +1,731 @@
-/** Portable calls in virtual time, beside a node that is Drover's own EVM with the differences that a test gives it. */
+/** How masters and replicas gather, share and withdraw the evidence for portable calls, in virtual time. */
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
-import type { Fork } from '#ethereum/chain/fork/rules.ts'
+import { FACT_MS, RENEWAL_MS } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { createCallRunner } from '#ethereum/evm/call/call.ts'
-import { overrideState } from '#ethereum/evm/call/overrides.ts'
-import { environmentOf } from '#ethereum/evm/environment.ts'
-import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
-import { programOf } from '#ethereum/evm/portable/probe.ts'
-import { code, returning } from '#ethereum/evm/testing/bytecode.ts'
-import { address, createWorld } from '#ethereum/evm/testing/world.ts'
-import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
+import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
+import { isSpare } from '#ethereum/evm/portable/probe.ts'
 import { alwaysWarm, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
-import { toHex } from '#base/lib/bytes.ts'
-import { unpaced } from '#base/lib/pace.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
-import { callObject } from '#ethereum/rpc/decode/call-object.ts'
-import { stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
-import { addon, NEEDS_ADDON } from '#test/support/evm-builds.ts'
-import { createEvm, dropInstances } from '#ethereum/revm/evm.ts'
-import { type EvmEnvironment, RULE_SET } from '#ethereum/revm/evm-values.ts'
-import { installNativeCode, nativeCode } from '#ethereum/revm/module.ts'
-import { type Served, startMembers } from './members.ts'
+import { Refutations } from '#master/forwarding/portable/refutations.ts'
+import { addressOf } from '#test/bench/workload/world.ts'
+import { type Accounts, type Call, type Received, refusal, startChain, word } from './virtual-chain.ts'
 
-type Call = Record<string, unknown>
 const HOUR_MS = 3_600_000
-const at = (n: number) => toHex(address(n))
-const word = (n: number) => `0x${hexOf(n)}` as const
-const calling = (to: string, { gas = 'GAS', value = 0, bytes = 0 } = {}) =>
-  `32 0 ${bytes} 0 ${value} ${to} ${gas} CALL`
+const returning = (text: string): string => `${text} 0 MSTORE 32 0 RETURN`
+const patterned = (index: number): Hex => `0x42${hexOf(index, 19)}`
+const token = (index: number): Hex => addressOf(`token ${index}`)
+const wallet = (index: number): Hex => addressOf(`wallet ${index}`)
 
-/** Tokens return the word after their selector. */
-const [TOKENS, LARGE, REVERTING, MULTICALL, PROGRAMS] = [100, 200, 201, 202, 1_000]
-const balanceOf = (holder: number, token = 0): Call => ({
-  to: at(TOKENS + token),
-  data: `0x70a08231${hexOf(holder)}`,
-})
+/** The system accounts that have code, by kind. */
+const SYSTEM = { patterned: patterned(6), 'with nonce 0': addressOf('native token') }
+const PREDEPLOY = SYSTEM.patterned
+const MULTICALL = addressOf('multicall')
+const PROXY = addressOf('proxy')
+const LARGE = addressOf('large')
+const REVERTING = addressOf('reverting')
+const READS_NUMBER = addressOf('number')
+const READS_TIME = addressOf('time')
+const READS_GAS = addressOf('gas')
+const OWNER = wallet(0)
 
-/** The code of a contract, the fields of a call to it, and why that is forwarded. Otherwise it is served. */
-const CONDITIONS: readonly (readonly [text: string, fields: Call, reason?: Served])[] = [
-  ['1 SLOAD GAS ADD', {}],
-  ['1 SLOAD GAS ADD', { from: at(7), gas: '0x30000' }],
-  ['5 1 SSTORE 5 2 SSTORE GAS', { gas: '0xffffffffff' }],
-  ['GASPRICE BASEFEE ADD', { value: '0x0', gasPrice: '0x0', accessList: [], nonce: null }],
-  [
-    'COINBASE PREVRANDAO XOR',
-    { maxFeePerGas: '0x0', maxPriorityFeePerGas: '0x0', type: '0x2', chainId: '0x1' },
-  ],
-  ['1', { value: '0x1' }, 'call_request'],
-  ['1', { gasPrice: '0x1' }, 'call_request'],
-  ['1', { chainId: '0x2' }, 'call_request'],
-  ['1', { feeCurrency: at(1) }, 'call_request'],
-  ['1', { GAS: '0x30000' }, 'call_request'],
-  ['1', { data: '0x01', input: '0x02' }, 'call_request'],
-  ['1', { gas: '0x5300', data: '0x0102030405' }, 'call_gas'],
-  ['INVALID', {}, 'call_halt'],
-  [calling(at(TOKENS), { gas: '5' }), {}, 'call_halt'],
-  [calling(at(TOKENS), { value: 1 }), {}, 'call_value'],
-  ['0 0 1 CREATE', {}, 'call_value'],
-  ['0 0 0 CREATE', { from: at(7) }, 'call_value'],
-  [`0 0 0 0 0 0 0 0 CREATE GAS CALL`, {}],
-  ['0 SELFDESTRUCT', {}, 'call_opcode'],
-  ['.ef', {}, 'call_opcode'],
-  ['CALLDATASIZE 70 EQ @end JUMPI 0 0 CALLDATASIZE 1 ADD 0 0 ADDRESS GAS CALL :end 1', {}, 'call_size'],
-  [calling('5', { bytes: 4_097 }), {}, 'call_size'],
-  ['0x200001 0 RETURN', {}, 'call_size'],
-  [`${calling('4', { bytes: 5_000 })} ${calling('5', { bytes: 96 })} GAS`, {}],
-  [calling('0x64'), {}, 'call_no_code'],
-  ['0x64 BALANCE', {}],
-  ['0x64 BALANCE GAS', {}, 'call_gas'],
-  ['GAS 0x64 EXTCODEHASH', {}, 'call_gas'],
-  ['3 EXTCODESIZE', {}, 'call_gas'],
-  [`${at(TOKENS)} EXTCODESIZE ${calling(at(TOKENS))} GAS`, {}],
-]
+/** System contracts that behave otherwise, or halt, unless they are called as these calls do. */
+const DEMANDING: Record<string, { readonly source: string; readonly call: (to: Hex) => Call; readonly overrides?: object }> = {
+  'its caller': { source: `CALLER ${MULTICALL} EQ @ok JUMPI INVALID :ok`, call: (to) => multicall([to]) },
+  'its sender': { source: `CALLER ${OWNER} EQ @ok JUMPI INVALID :ok`, call: (to) => ({ from: OWNER, to }) },
+  value: { source: 'CALLVALUE @ok JUMPI INVALID :ok', call: (to) => ({ from: OWNER, to, value: '0x1' }) },
+  'a long input': { source: 'CALLDATASIZE 5000 EQ @ok JUMPI INVALID :ok', call: (to) => ({ to, data: `0x${'01'.repeat(5_000)}` }) },
+  'an override': { source: `${LARGE} BALANCE 9 EQ @ok JUMPI INVALID :ok`, call: (to) => ({ to }), overrides: { [LARGE]: { balance: '0x9' } } },
+  '25 million gas': { source: '3550000 MLOAD', call: (to) => multicall([to]) },
+} // biome-ignore format: one table
+const THROWING = patterned(99)
 
-async function start(
-  t: TestContext,
-  { fork = 'osaka', own = {} }: { fork?: Fork; own?: Partial<EvmEnvironment> } = {},
-) {
-  const world = createWorld(
-    {
-      ...Object.fromEntries(
-        Array.from({ length: 10 }, (_, i) => [TOKENS + i, { code: returning('4 CALLDATALOAD') }]),
-      ),
-      [LARGE]: { code: code('4 CALLDATALOAD 0 RETURN') },
-      [REVERTING]: { code: code('32 0 REVERT') },
-      [MULTICALL]: {
-        code: returning(
-          `0x70a08231 224 SHL 32 MSTORE ${[0, 1, 2, 3, 4].map((i) => `0 0 4 32 0 ${at(TOKENS + i)} GAS CALL`).join(' ')}`,
-        ),
-      },
-      ...Object.fromEntries(
-        CONDITIONS.map(([text], i) => [
-          PROGRAMS + i,
-          { code: returning(text), balance: 5n, storage: { 1: 7n } },
-        ]),
-      ),
-    },
-    fork,
-  )
-  const clock = createVirtualClock()
-  const runner = createCallRunner(createEvm())
-  const execute = ([json, , overrides = {}]: readonly unknown[]): RpcOutcome => {
-    const environment = { ...environmentOf(chain.header, world.rules, 'call'), ...own }
-    const state = overrideState(world.view, stateOverrides(overrides, 2), environment)
-    assert.ok(!('kind' in state))
-    const context = { ...world, ...state, environment, gasMax: 50_000_000n, pace: unpaced }
-    const outcome = runner.call(callObject(json, 0), context)
-    if (outcome.kind === 'returned') return { result: toHex(outcome.output) }
-    if (outcome.kind !== 'reverted') return { error: { code: -32000, message: 'failed' } }
-    return { error: { code: 3, message: 'execution reverted', data: toHex(outcome.output) } }
-  }
-  const chain = {
-    header: world.header,
-    view: world.view,
-    /** The calls that each master has made. */
-    calls: [0, 0],
-    change: (_call: Call, outcome: RpcOutcome): RpcOutcome | Promise<RpcOutcome> => outcome,
-    async call(params: readonly unknown[], master: number) {
-      chain.calls[master] = (chain.calls[master] ?? 0) + 1
-      return chain.change(params[0] as Call, execute(params))
-    },
-  }
-  const members = startMembers(chain, clock)
-  t.after(() => members[Symbol.asyncDispose]())
-  const [{ serve }, other] = members.replicas
-  return {
-    ...members,
-    chain,
-    clock,
-    serve,
-    other: other.serve,
-    truth: (call: Call) => (execute([call]) as { result?: string }).result,
-    /** Repeats a call until its facts have been checked. */
-    async settled(call: Call, on = serve): Promise<Served> {
-      for (let tries = 0; tries < 3 && /no_profile|unconfirmed/.test(on(call)); tries++)
-        await clock.advance(500)
-      return on(call)
-    },
-    async mine(): Promise<void> {
-      const { hash: parentHash, number, timestamp } = chain.header
-      world.view.hashes.set(number, parentHash)
-      chain.header = {
-        ...chain.header,
-        parentHash,
-        number: number + 1,
-        timestamp: timestamp + 2,
-        hash: word(number + 1),
-      } as Header
-      for (const master of members.masters) master.probeHead()
-      await clock.advance(1_000)
-    },
-  }
+const ENTRY_POINT = patterned(98)
+/** Code with which a caller could make the check of an honest system contract differ. */
+const CALLBACKS = {
+  'reads an account that is warm at the node': '0x64 BALANCE',
+  'calls native code only within the check': `ORIGIN ${OWNER} EQ @end JUMPI 0 0 0 0 0 ${SYSTEM['with nonce 0']} GAS CALL :end`,
 }
 
-const POLYGON = {
-  ruleSet: RULE_SET.bor,
-  baseFeeRecipient: undefined,
-  storageGas: 'pip88',
-  precompiles: [],
-} as const
-const NODES = {
-  Osaka: {},
-  Cancun: { fork: 'cancun' },
-  Amsterdam: { fork: 'amsterdam' },
-  'other prices and another environment': {
-    own: { chain: POLYGON, surcharges: [900, 0, 0, -5_000, 70], beneficiary: address(9), number: 77 },
+/** A token returns the word after its selector. */
+const TOKEN = { source: returning('4 CALLDATALOAD') }
+const ACCOUNTS: Accounts = {
+  ...Object.fromEntries(Array.from({ length: 10 }, (_, i) => [token(i), TOKEN])),
+  ...Object.fromEntries(
+    Object.values(DEMANDING).map(({ source }, i) => [
+      patterned(10 + i),
+      { source: `${source} ${returning('5')}` },
+    ]),
+  ),
+  [SYSTEM.patterned]: TOKEN,
+  [SYSTEM['with nonce 0']]: { ...TOKEN, nonce: 0 },
+  [THROWING]: { source: 'INVALID' },
+  [PROXY]: { source: `36 0 0 CALLDATACOPY 32 0 36 0 0 ${token(8)} GAS CALL 32 0 RETURN` },
+  // Its input is pairs of a token and a holder. It returns each balance.
+  [MULTICALL]: {
+    source: `0x70a08231 224 SHL 0 MSTORE 0 64 MSTORE 4 :loop DUP1 32 ADD CALLDATALOAD 4 MSTORE
+      32 MSIZE 36 0 0 DUP6 CALLDATALOAD GAS CALL POP 64 ADD DUP1 CALLDATASIZE GT @loop JUMPI 96 MSIZE SUB 96 RETURN`,
   },
-} as const
+  [LARGE]: { source: '4 CALLDATALOAD 0 RETURN' },
+  [REVERTING]: { source: '32 0 REVERT' },
+  [READS_NUMBER]: { source: returning('NUMBER') },
+  [READS_TIME]: { source: returning('TIMESTAMP CHAINID ADD') },
+  [READS_GAS]: { source: returning('GAS') },
+  // It calls the address in its input, as an EntryPoint calls an account.
+  [ENTRY_POINT]: { source: '0 0 0 0 0 4 CALLDATALOAD 200000 CALL STOP' },
+  ...Object.fromEntries(Object.entries(CALLBACKS).map(([name, source]) => [addressOf(name), { source }])),
+  [OWNER]: { balance: 10n ** 18n },
+}
 
-for (const [build, native] of [
-  ['WebAssembly', undefined],
-  ['native', addon],
-] as const)
-  for (const [name, node] of Object.entries(NODES))
-    test(
-      `each condition of the guard forwards its calls, and the others equal a node with ${name} (${build})`,
-      build === 'native' ? NEEDS_ADDON : {},
-      async (t) => {
-        const before = nativeCode()
-        const use = (code: typeof before) => (dropInstances(), installNativeCode(code))
-        use(native)
-        t.after(() => use(before))
-        const { settled, truth } = await start(t, node)
-        for (const [i, [text, fields, reason]] of CONDITIONS.entries()) {
-          const call = { to: at(PROGRAMS + i), ...fields }
-          assert.equal(await settled(call), reason ?? truth(call), `${text} ${JSON.stringify(fields)}`)
-        }
-      },
-    )
-
-test('a first use is forwarded, and a thread that starts later has its facts', async (t) => {
-  const { serve, clock, replicas } = await start(t)
-  assert.equal(serve(balanceOf(1)), 'call_no_profile')
-  await clock.advance(10)
-  assert.equal(serve(balanceOf(1)), 'call_unconfirmed')
-  await clock.advance(10)
-  const later = replicas[0].addThread()
-  await clock.advance(0)
-  assert.deepEqual([serve(balanceOf(2)), later(balanceOf(3))], [word(2), word(3)])
-  assert.equal(serve({ ...balanceOf(2), from: at(7) }), 'call_unconfirmed')
-  assert.equal(serve({ ...balanceOf(2), value: '0x0' }), 'call_unconfirmed')
-})
-
-test('facts end after an hour, with the version of the node and with a fork, and do not apply before that', async (t) => {
-  const { serve, settled, clock, node, mine, chain } = await start(t)
-  const changes = [
-    () => clock.pause(HOUR_MS),
-    () => (node.version = 'node/2'),
-    () => node.forks.push({ key: 'nextTime', at: chain.header.timestamp + 1 }),
-  ]
-  let header = chain.header
-  for (const change of changes) {
-    assert.equal(await settled(balanceOf(1)), word(1))
-    header = chain.header
-    await mine()
-    assert.deepEqual([serve(balanceOf(1)), serve(balanceOf(1), { header })], [word(1), word(1)])
-    change()
-    await mine()
-    assert.equal(serve(balanceOf(1)), 'call_unconfirmed')
-  }
-  assert.equal(await settled(balanceOf(1)), word(1))
-  assert.equal(serve(balanceOf(1), { header }), 'call_no_profile')
-})
+const balanceOf = (holder: number, to: Hex = token(0)): Call => ({ to, data: `0x70a08231${hexOf(holder)}` })
+function multicall(tokens: readonly Hex[], holders: readonly number[] = []): Call {
+  const pairs = tokens.map((to, i) => hexOf(BigInt(to)) + hexOf(holders[i] ?? 1))
+  return { to: MULTICALL, data: `0x252dba42${pairs.join('')}` }
+}
 
 const FROZEN = 13
+/** It is a token, except that it returns 0 for one holder. */
+const FREEZING = { code: assemble(returning(`4 CALLDATALOAD DUP1 ${FROZEN} EQ ISZERO MUL`)) }
+const NATIVE = { code: assemble(returning('77')) }
+
+const start = (t: TestContext) => startChain(t, ACCOUNTS)
+type Bed = Awaited<ReturnType<typeof start>>
+
+/** Makes a call the sample of its second, and waits until every replica knows the outcome. */
+async function sample({ clock, send }: Bed, ...request: Parameters<Bed['send']>): Promise<void> {
+  await clock.advance(1_100)
+  assert.match(await send(...request), /^0x/)
+  await clock.advance(2_000)
+}
+
+test('ordinary contracts and senders need no fact', async (t) => {
+  const { serve, confirmations, clock } = await start(t)
+  for (let i = 0; i < 100; i++)
+    assert.equal(serve({ ...balanceOf(i, token(i % 10)), from: wallet(i) }), word(i))
+
+  await clock.advance(1_000)
+  assert.equal(confirmations(), 0)
+})
+
+/** Each lets a caller name a new fact in every call. */
+const FIRST_USES: Record<string, (i: number) => Call> = {
+  'a system sender': (i) => ({ ...balanceOf(1), from: patterned(1_000 + i) }),
+  'a function of a system recipient': (i) => ({ to: PREDEPLOY, data: `0x${hexOf(i, 4)}${hexOf(1)}` }),
+  'a size of the input of a precompile': (i) => ({
+    to: `0x${hexOf(7, 20)}`,
+    data: `0x${'00'.repeat(i + 1)}`,
+  }),
+}
+
+for (const [name, callOf] of Object.entries(FIRST_USES))
+  test(`the first use of ${name} is served, and costs the node no more than the call would`, async (t) => {
+    const { send, truth, confirmations, clock } = await start(t)
+    for (let i = 0; i < 100; i++, await clock.advance(100))
+      assert.equal(await send(callOf(i)), truth(callOf(i)))
+    assert.equal(confirmations(), 100)
+  })
+
+test('a fact that one replica has had confirmed holds at the others, and in a thread that starts later', async (t) => {
+  const { send, replicas, confirmations, clock } = await start(t)
+  const call = multicall([PREDEPLOY])
+  assert.equal(await send(call), word(1))
+
+  await clock.advance(1_000)
+  const later = replicas[1].addThread()
+  await clock.advance(0)
+  assert.deepEqual([replicas[1].serve(call), later.serve(call)], [word(1), word(1)])
+  await clock.advance(0)
+  assert.equal(confirmations(), 1)
+})
+
+test('replicas that need a fact at once share one check', async (t) => {
+  const { send, sendToOther, confirmations } = await start(t)
+  const call = multicall([PREDEPLOY])
+  assert.deepEqual(await Promise.all([send(call), send(call), sendToOther(call)]), [
+    word(1),
+    word(1),
+    word(1),
+  ])
+  assert.equal(confirmations(), 1)
+})
+
+for (const [name, address] of Object.entries(SYSTEM))
+  test(`native code behind a system account that is ${name} is never served, and is checked once`, async (t) => {
+    const { send, sendToOther, chain, confirmations, clock } = await start(t)
+    chain.native = { [address]: NATIVE }
+
+    const overrides = { [address]: { code: assemble(returning('4 CALLDATALOAD')) } }
+    for (let i = 0; i < 12; i++, await clock.advance(1_000))
+      for (const on of [send, sendToOther]) {
+        assert.equal(await on(multicall([token(0), address], [i, i])), 'call_unconfirmable')
+        assert.equal(await on(balanceOf(i, address)), 'call_unconfirmable')
+        assert.equal(await on(balanceOf(i, address), { method: 'estimate' }), 'call_unconfirmable')
+        assert.equal(await on(balanceOf(i, address), { method: 'trace' }), 'call_unconfirmable')
+        assert.equal(await on(balanceOf(i, address), { overrides }), 'call_unconfirmable')
+      }
+    assert.equal(confirmations(), 1)
+  })
+
+test("a node that ignores the override of a system account's code serves such calls itself", async (t) => {
+  const { send, chain } = await start(t)
+  chain.native = { [PREDEPLOY]: { code: assemble(TOKEN.source) } }
+
+  assert.equal(await send(balanceOf(1, PREDEPLOY)), word(1))
+  assert.equal(
+    await send(balanceOf(1, PREDEPLOY), { overrides: { [PREDEPLOY]: NATIVE } }),
+    'call_unconfirmable',
+  )
+})
+
+test('one system account that differs in a Multicall keeps no other from being confirmed', async (t) => {
+  const { send, chain, clock } = await start(t)
+  chain.native = { [SYSTEM['with nonce 0']]: NATIVE }
+  assert.equal(await send(multicall(Object.values(SYSTEM))), 'call_unconfirmable')
+
+  await clock.advance(1_000)
+  assert.equal(await send(multicall([PREDEPLOY])), word(1))
+})
+
+for (const [i, [name, { call, overrides }]] of Object.entries(DEMANDING).entries())
+  test(`a system contract that needs ${name} is confirmed, unless it is native`, async (t) => {
+    const address = patterned(10 + i)
+    for (const isNative of [false, true]) {
+      const { send, chain, mine, confirmations } = await start(t)
+      // It has the same output, so only its gas shows it.
+      if (isNative) chain.native = { [address]: { code: assemble(returning('5')) } }
+
+      const served: string[] = []
+      for (let use = 0; use < 12; use++, await mine()) {
+        served.push(await send(call(address), { overrides }))
+        if (use === 0) await send(call(address), { overrides, method: 'trace' })
+      }
+      if (isNative) assert.equal(served.at(-1), 'call_unconfirmable')
+      else assert.deepEqual(served, Array(12).fill(word(5)))
+      assert.ok(confirmations() <= 3, `${confirmations()} checks`)
+    }
+  })
+
+for (const name of Object.keys(CALLBACKS))
+  test(`a caller whose code ${name} spoils no fact for others, and its check is not repeated`, async (t) => {
+    const { send, sendToOther, chain, clock, confirmations } = await start(t)
+    chain.native = {
+      [SYSTEM['with nonce 0']]: NATIVE,
+      [addressOf('reads an account that is warm at the node')]: { code: '0x00' },
+    }
+    const callBack = (to: Hex): Call => ({
+      from: OWNER,
+      to: ENTRY_POINT,
+      data: `0x765e827f${hexOf(BigInt(to))}`,
+    })
+
+    for (let i = 0; i < 10; i++, await clock.advance(70_000))
+      assert.equal(
+        await send(callBack(addressOf(name)), { callerKey: 666, method: 'trace' }),
+        'call_unconfirmable',
+      )
+    assert.equal(confirmations(), 1)
+
+    assert.equal(await sendToOther(callBack(token(0)), { method: 'trace' }), 'call_trace')
+  })
+
+test('a whole call that differs for one of its system callees spoils no fact of the others', async (t) => {
+  const { send, sendToOther, chain, clock } = await start(t)
+  const needsItsCaller = patterned(10)
+  chain.native = { [needsItsCaller]: { code: assemble(returning('5')) } }
+  assert.equal(await send(multicall([PREDEPLOY, needsItsCaller]), { callerKey: 666 }), 'call_unconfirmable')
+
+  await clock.advance(2_000)
+  assert.equal(await sendToOther(multicall([PREDEPLOY])), word(1))
+})
+
+test('a system contract that only ever halts is not checked, because native code would look the same', async (t) => {
+  const { send, clock, confirmations } = await start(t)
+  for (let i = 0; i < 5; i++, await clock.advance(1_000))
+    assert.equal(await send(multicall([THROWING])), 'call_unconfirmable')
+  assert.equal(confirmations(), 0)
+})
+
+test('a refused sender does not spoil the fact about its recipient', async (t) => {
+  const { send, chain, clock } = await start(t)
+  chain.change = ({ call }, outcome) => (call['from'] === wallet(6) ? refusal('blocked address') : outcome)
+  assert.doesNotMatch(await send({ ...balanceOf(1, PREDEPLOY), from: wallet(6) }), /^0x/)
+
+  await clock.advance(2_000)
+  assert.equal(await send({ ...balanceOf(1, PREDEPLOY), from: wallet(6) }), 'call_refuted')
+  assert.equal(await send({ ...balanceOf(1, PREDEPLOY), from: wallet(7) }), word(1))
+})
+
+/** Each is a call, and the node's way to treat one of its fields otherwise than geth. */
+const FORMS: Record<string, readonly [call: Call, isRefused: (call: Call) => boolean]> = {
+  'checks the nonce': [{ ...balanceOf(1), from: OWNER, nonce: '0x1' }, (call) => call['nonce'] === '0x7'],
+  'rejects a high gas limit': [
+    { ...balanceOf(1), gas: '0xffffffffff' },
+    (call) => Number(call['gas']) > 50e6,
+  ],
+  'lets only listed senders deploy': [
+    { from: OWNER, data: assemble(returning('1')) },
+    (call) => call['to'] === undefined && call['from'] !== OWNER,
+  ],
+}
+
+for (const [name, [call, isRefused]] of Object.entries(FORMS))
+  test(`a node that ${name} serves such calls itself`, async (t) => {
+    const { send, chain } = await start(t)
+    chain.change = (request, outcome) =>
+      !request.isProbe && isRefused(request.call) ? refusal('no') : outcome
+    assert.equal(await send(call), 'call_unconfirmable')
+    assert.equal(await send(balanceOf(1)), word(1))
+  })
+
+/** Mines until the node has pruned all blocks so far. */
+async function prune({ chain, mine, head }: Bed): Promise<void> {
+  for (let i = 0; i < 140; i++) await mine()
+  chain.change = ({ blockNumber }, outcome) =>
+    blockNumber < head().number - 128 ? refusal('historical state is not available') : outcome
+}
+
+test('the first call at a block that the node has pruned is served, with facts from the head', async (t) => {
+  const bed = await start(t)
+  const { send, sendToOther, chain, head } = bed
+  await prune(bed)
+
+  const header = chain.headers[1] as Header
+  assert.equal(await send(balanceOf(1), { header }), word(1))
+  assert.equal(await send(balanceOf(2, PREDEPLOY), { header }), word(2))
+  assert.equal(
+    await sendToOther({ ...balanceOf(3), from: patterned(500), value: '0x0' }, { header }),
+    word(3),
+  )
+  assert.equal(await sendToOther({ to: READS_NUMBER }, { header }), word(1))
+
+  // Its gas price is too low at the head, where its recipient is checked.
+  const gasPrice = `0x${header.baseFeePerGas?.toString(16)}`
+  Object.assign(head(), { baseFeePerGas: 10n ** 12n })
+  assert.equal(
+    await send({ ...balanceOf(4, SYSTEM['with nonce 0']), from: OWNER, gasPrice }, { header }),
+    word(4),
+  )
+})
+
+test('a block that was never the head is probed before the node prunes it', async (t) => {
+  const bed = await start(t)
+  const skipped = Array.from({ length: 10 }, bed.addBlock)
+  await prune(bed)
+
+  for (const header of skipped)
+    assert.equal(await bed.send({ to: READS_NUMBER }, { header }), word(header.number))
+})
+
+test('a rolling restart of all members loses no profile of a pruned block', async (t) => {
+  const bed = await start(t)
+  await prune(bed)
+
+  for (const restart of [bed.restartMaster, bed.restartReplica])
+    for (const index of [0, 1] as const) {
+      restart(index)
+      await bed.mine()
+      await bed.mine()
+    }
+  assert.equal(await bed.send({ to: READS_NUMBER }, { header: bed.chain.headers[1] as Header }), word(1))
+})
+
+test('a call without a profile may be retried, unless the node has refused the probe of its block', async (t) => {
+  const { send, replicas, chain, clock, addBlock } = await start(t)
+  const call = { to: READS_NUMBER }
+  const trace = async () => [
+    await send(call, { method: 'trace' }),
+    replicas[0].isRetryable(call, { method: 'trace' }),
+  ]
+
+  chain.change = ({ isProbe }, outcome) => (isProbe ? clock.sleep(400).then(() => outcome) : outcome)
+  addBlock()
+  assert.deepEqual(await trace(), ['call_no_profile', true])
+  await clock.advance(500)
+  assert.deepEqual(await trace(), ['call_trace', false])
+
+  chain.change = () => refusal('too many arguments')
+  addBlock()
+  assert.deepEqual(await trace(), ['call_no_profile', false])
+})
+
+test('a block of the state history keeps its profile after thousands of others, and across a reconnect', async (t) => {
+  const bed = await start(t)
+  const { sendToOther, chain, mine, node, addBlock } = bed
+  node.silent = '1'
+  await mine()
+
+  // The node is too busy for the probe of this block, which must then borrow its parent's profile.
+  const unprobed = addBlock()
+  node.isBusy = true
+  for (let i = 0; i < 40; i++) await mine()
+  node.isBusy = false
+
+  for (let i = 0; i < 4_100; i++) await mine()
+  await prune(bed)
+
+  node.connectionId++
+  await mine()
+  assert.equal(await sendToOther(balanceOf(1), { header: unprobed }), word(1))
+  assert.equal(await bed.send({ to: READS_NUMBER }, { header: chain.headers[1] as Header }), word(1))
+})
+
+test('a fact ends after an hour, with the version of the node and with a fork, and does not apply before that', async (t) => {
+  const { serve, send, clock, node, mine, head } = await start(t)
+  const call = multicall([PREDEPLOY])
+  const changes = [
+    () => clock.pause(FACT_MS),
+    () => (node.version = 'node/2'),
+    () => node.forks.push({ key: 'nextTime', at: head().timestamp + 1 }),
+  ]
+
+  let header = head()
+  for (const change of changes) {
+    assert.equal(await send(call), word(1))
+    header = head()
+    await mine()
+    assert.deepEqual([serve(call), serve(call, { header })], [word(1), word(1)])
+
+    change()
+    await clock.advance(1_000)
+    await mine()
+    assert.equal(serve(call), 'call_unconfirmed')
+    await clock.advance(1_000)
+  }
+  assert.equal(await send(call), word(1))
+  assert.equal(serve(call, { header }), 'call_no_profile')
+})
+
+test('a fact that is in use is renewed before it expires, and ends if the node then differs', async (t) => {
+  const { serve, send, clock, chain } = await start(t)
+  const call = multicall([PREDEPLOY])
+  const useLate = async (): Promise<string> => {
+    clock.pause(FACT_MS - RENEWAL_MS / 2)
+    await clock.advance(2_000)
+    const served = serve(call)
+    await clock.advance(2_000)
+    return served
+  }
+  await send(call)
+  assert.deepEqual([await useLate(), await useLate()], [word(1), word(1)])
+
+  // It has the same output, so that no sample finds it.
+  chain.native = { [PREDEPLOY]: { code: assemble(returning('0 POP 4 CALLDATALOAD')) } }
+  assert.deepEqual([await useLate(), serve(call)], [word(1), 'call_unconfirmable'])
+})
+
+test('while the node withholds a probe, a block borrows a profile without the environment, exact gas and estimates', async (t) => {
+  const bed = await start(t)
+  const { send, truth, chain, mine, masters } = bed
+  chain.change = ({ isProbe }, outcome) => (isProbe ? new Promise(() => {}) : outcome)
+
+  for (let blocks = 1; blocks <= 8; blocks++) {
+    await mine()
+    assert.equal(await send(balanceOf(1)), word(1))
+    assert.equal(await send(balanceOf(2, PREDEPLOY)), word(2))
+    assert.equal(await send({ to: READS_TIME }), truth({ to: READS_TIME }))
+
+    assert.equal(await send({ to: READS_NUMBER }), 'call_no_profile')
+    assert.equal(await send({ to: READS_GAS }), 'call_no_profile')
+    assert.equal(await send(multicall([THROWING])), 'call_no_profile')
+    assert.equal(await send(balanceOf(1), { method: 'estimate' }), 'call_no_profile')
+  }
+  assert.ok(masters[0].summary().samples + masters[1].summary().samples >= 8, 'borrowed calls are sampled')
+
+  await mine()
+  assert.equal(await send(balanceOf(1)), 'call_no_profile')
+})
+
+test('no block borrows a profile across a fork that the node has scheduled, or runs a frame at its own coinbase', async (t) => {
+  const { send, chain, mine, node, head } = await start(t)
+  node.forks.push({ key: 'nextTime', at: head().timestamp + 6 })
+  await mine()
+  chain.change = ({ isProbe }, outcome) => (isProbe ? new Promise(() => {}) : outcome)
+
+  await mine()
+  const header = { ...head(), beneficiary: fromHex(token(3)) } as Header
+  assert.equal(await send(balanceOf(1, token(3)), { header }), 'call_no_code')
+  assert.equal(await send(balanceOf(1), { header }), word(1))
+
+  await mine()
+  assert.equal(await send(balanceOf(1)), 'call_no_profile')
+})
+
+/** What a node may add to an estimate. */
+const SURCHARGES: Record<string, (gas: number, call: Call) => number> = {
+  'a fixed amount': (gas) => gas + 100,
+  'a share': (gas) => Math.ceil(1.2 * gas),
+  'the price of the input on L1': (gas, { data = '0x' }) => gas + 2 * (String(data).length - 2),
+}
+
+for (const [name, charge] of Object.entries(SURCHARGES))
+  test(`no estimate is served from the first block at which the node adds ${name}, and calls stay local`, async (t) => {
+    const { send, serve, truth, chain, mine } = await start(t)
+    const estimate = () => send(balanceOf(1), { method: 'estimate' })
+    assert.equal(await send(multicall([PREDEPLOY])), word(1))
+    assert.equal(await estimate(), truth(balanceOf(1), { method: 'estimate' }))
+
+    chain.change = ({ method, call }, outcome) =>
+      method === 'eth_estimateGas' && 'result' in outcome
+        ? { result: `0x${charge(Number(outcome.result), call).toString(16)}` }
+        : outcome
+    await mine()
+    assert.deepEqual([await estimate(), serve(multicall([PREDEPLOY]))], ['call_gas', word(1)])
+  })
+
+test('a node with a higher floor for the gas of input gets the calls that are near it', async (t) => {
+  const { send, chain, mine } = await start(t)
+  const long = { to: token(0), data: `0x${'01'.repeat(2_000)}` }
+  assert.match(await send(long, { method: 'estimate' }), /^0x/)
+
+  chain.change = ({ method, call }, outcome) => {
+    if (method !== 'eth_estimateGas' || !('result' in outcome)) return outcome
+    const floor = 21_000 + 50 * (String(call['data'] ?? '0x').length / 2 - 1)
+    return { result: `0x${Math.max(floor, Number(outcome.result)).toString(16)}` }
+  }
+  await mine()
+  assert.equal(await send(long, { method: 'estimate' }), 'call_gas')
+  assert.equal(await send({ ...long, gas: '0x1c000' }), 'call_gas')
+  assert.match(await send({ to: token(0) }, { method: 'estimate' }), /^0x/)
+})
+
 const isFrozen = ({ data }: Call): boolean => data === balanceOf(FROZEN)['data']
 const UNSEEN: Record<string, RpcOutcome> = {
   'another result': { result: word(0) },
   'a revert': { error: { code: 3, message: 'execution reverted' } },
-  'an error': { error: { code: -32000, message: 'blocked address' } },
+  'an error': refusal('blocked address'),
 }
 
 for (const [name, theirs] of Object.entries(UNSEEN))
   test(`sampling ends ${name} for one argument at every replica, within a minute in which it affects 1,000 of 60,000 calls`, async (t) => {
-    const { serve, other, settled, chain, clock, conditions, masters } = await start(t)
-    for (const on of [serve, other]) for (const token of [0, 1]) await settled(balanceOf(1, token), on)
-    chain.change = (call, outcome) => (call['to'] === at(TOKENS) && isFrozen(call) ? theirs : outcome)
+    const { serve, send, sendToOther, chain, clock, conditions, masters } = await start(t)
+    chain.change = ({ call }, outcome) => (call['to'] === token(0) && isFrozen(call) ? theirs : outcome)
+
     let affected = 0
     while (affected < 1_000 && serve(balanceOf(FROZEN)) === word(FROZEN)) {
       affected++
-      for (let i = 0; i < 59; i++) serve(balanceOf(i, 1))
+      for (let i = 0; i < 59; i++) serve(balanceOf(i, token(1)))
       await clock.advance(60)
     }
     await clock.advance(1_000)
-    assert.deepEqual([serve(balanceOf(1)), other(balanceOf(1))], ['call_refuted', 'call_refuted'])
-    assert.deepEqual([serve(balanceOf(1, 1)), other(balanceOf(1, 1))], [word(1), word(1)])
+    for (const on of [send, sendToOther])
+      assert.deepEqual([await on(balanceOf(1)), await on(balanceOf(1, token(1)))], ['call_refuted', word(1)])
     assert.match(
       JSON.stringify([...conditions]),
-      new RegExp(`master/call-differs.*${at(TOKENS)}.*${hexOf(FROZEN)}`),
+      new RegExp(`master/call-differs.*${token(0)}.*${hexOf(FROZEN)}`),
     )
-    assert.ok(masters.some((master) => master.summary().difference?.includes(at(TOKENS))))
+    assert.ok(masters.some((master) => master.summary().difference?.includes(token(0))))
+
     clock.pause(HOUR_MS)
     await clock.advance(2_000)
-    assert.deepEqual([conditions.size, await settled(balanceOf(1))], [0, 'call_refuted'])
+    assert.deepEqual([conditions.size, await send(balanceOf(1))], [0, 'call_refuted'])
   })
 
-test('several unrelated differences suspend portable calls until the fingerprint changes', async (t) => {
-  const { serve, settled, chain, clock, node, mine } = await start(t)
-  for (let token = 0; token < 10; token++) await settled(balanceOf(1, token))
-  chain.change = (call, outcome) => (isFrozen(call) ? { result: word(0) } : outcome)
-  let token = 0
-  for (; serve(balanceOf(1, 9)) !== 'no_rules'; token++) {
-    await clock.advance(1_000)
-    serve(balanceOf(FROZEN, token))
-    await clock.advance(1_000)
+test('one token that differs in a Multicall is the only thing that is refuted', async (t) => {
+  const tokens = Array.from({ length: 8 }, (_, i) => token(i))
+  for (const [differing, call] of [
+    [token(3), multicall(tokens, [1, 1, 1, FROZEN])],
+    [token(3), multicall([token(3), token(0), token(3)], [1, 1, FROZEN])],
+    [token(8), multicall([token(0), PROXY], [1, FROZEN])],
+  ] as const) {
+    const bed = await start(t)
+    bed.chain.native = { [differing]: FREEZING }
+    await sample(bed, call)
+
+    for (const on of [bed.send, bed.sendToOther]) {
+      assert.equal(await on(balanceOf(1, differing)), 'call_refuted')
+      assert.equal(await on(multicall([token(0), differing])), 'call_refuted')
+      assert.match(await on(multicall(tokens.filter((one) => one !== differing))), /^0x/)
+    }
   }
-  assert.equal(token, 5)
+})
+
+test('a refused sender is the only thing that is refuted, also by an estimate', async (t) => {
+  const bed = await start(t)
+  const { send, sendToOther, chain } = bed
+  chain.change = ({ call }, outcome) => (call['from'] === wallet(6) ? refusal('blocked address') : outcome)
+  await sample(bed, { ...balanceOf(1), from: wallet(6) }, { method: 'estimate' })
+
+  for (const on of [send, sendToOther]) {
+    assert.equal(await on({ ...balanceOf(1, token(1)), from: wallet(6) }), 'call_refuted')
+    assert.equal(await on({ ...balanceOf(1), from: wallet(7) }), word(1))
+  }
+})
+
+test('a difference under overrides refutes nothing for calls without them', async (t) => {
+  const bed = await start(t)
+  const overrides = { [token(0)]: NATIVE }
+  bed.chain.native = { [token(0)]: { code: assemble(TOKEN.source) } }
+  await sample(bed, balanceOf(1), { overrides })
+
+  assert.deepEqual(
+    [await bed.send(balanceOf(1), { overrides }), await bed.send(balanceOf(1))],
+    ['call_refuted', word(1)],
+  )
+})
+
+test('differences under overrides never suspend portable calls', async (t) => {
+  const bed = await start(t)
+  for (let i = 0; i < 8; i++) {
+    bed.chain.native = { [token(i)]: { code: assemble(TOKEN.source) } }
+    await sample(bed, balanceOf(1, token(i)), { overrides: { [token(i)]: NATIVE } })
+  }
+  assert.equal(await bed.send(balanceOf(1)), word(1))
+})
+
+test('refuted senders and recipients push out no contract', () => {
+  const refutations = new Refutations()
+  refutations.refute({ kind: 'contract', key: token(0) })
+  for (const kind of ['sender', 'recipient'] as const)
+    for (let i = 0; i < 5_000; i++) refutations.refute({ kind, key: `${kind} ${i}` })
+
+  assert.ok(refutations.keys().includes(token(0)))
+  assert.equal(refutations.keys().length, 2 * 1_024 + 1)
+})
+
+test('several unrelated differences suspend portable calls until the fingerprint changes', async (t) => {
+  const bed = await start(t)
+  const { serve, send, chain, clock, node, mine } = bed
+  chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
+
+  let differences = 0
+  while (serve(balanceOf(1, token(9))) !== 'no_rules')
+    await sample(bed, balanceOf(FROZEN, token(differences++)))
+  assert.equal(differences, 5)
+
   node.version = 'node/2'
   await mine()
   await clock.advance(1_000)
-  assert.equal(await settled(balanceOf(1)), word(1))
+  assert.equal(await send(balanceOf(1)), word(1))
 })
 
 const lengthOf = (outcome: RpcOutcome): number => ('result' in outcome ? String(outcome.result).length : 0)
-const refusal = (message: string): RpcOutcome => ({ error: { code: -32000, message } })
 /** What a node may do to the large call, and to no small one, without a difference in execution. */
 const HARMLESS: Record<
   string,
-  (call: Call, outcome: RpcOutcome, sleep: () => Promise<void>) => Promise<RpcOutcome> | RpcOutcome
+  (request: Received, outcome: RpcOutcome, sleep: () => Promise<void>) => Promise<RpcOutcome> | RpcOutcome
 > = {
   'a limit on results': (_, outcome) => (lengthOf(outcome) > 50_000 ? refusal('zu lang') : outcome),
-  'a limit on inputs': ({ data }, outcome) => (String(data).length > 50_000 ? refusal('nope') : outcome),
-  'a timeout in unknown words': ({ to }, outcome, sleep) =>
-    to === at(LARGE) ? sleep().then(() => refusal('enough')) : outcome,
-  'a rate limit': ({ to }, outcome) => (to === at(LARGE) ? refusal('too many requests') : outcome),
-  'pruned state': ({ to }, outcome) =>
-    to === at(LARGE) ? refusal('historical state is not available') : outcome,
+  'a limit on inputs': ({ call }, outcome) =>
+    String(call['data']).length > 50_000 ? refusal('nope') : outcome,
+  'a timeout in unknown words': ({ call }, outcome, sleep) =>
+    call['to'] === LARGE ? sleep().then(() => refusal('enough')) : outcome,
+  'a rate limit': ({ call }, outcome) => (call['to'] === LARGE ? refusal('too many requests') : outcome),
+  'pruned state': ({ call }, outcome) =>
+    call['to'] === LARGE ? refusal('historical state is not available') : outcome,
 }
 
 for (const [name, change] of Object.entries(HARMLESS))
   test(`${name} refutes nothing`, async (t) => {
-    const { serve, other, settled, chain, clock, conditions } = await start(t)
-    const call = (bytes: number) => ({
-      to: at(LARGE),
-      data: `0x70a08231${hexOf(bytes)}${'00'.repeat(bytes)}`,
-    })
-    await settled(call(1))
+    const { serve, sendToOther, chain, clock, conditions } = await start(t)
+    const call = (bytes: number) => ({ to: LARGE, data: `0x70a08231${hexOf(bytes)}${'00'.repeat(bytes)}` })
+
     const before = chain.change
-    chain.change = (one, outcome) => change(one, outcome, () => clock.sleep(2_000))
-    for (let i = 0; i < 20; i++, await clock.advance(1_000)) {
-      assert.match(serve(call(30_000)), /^0x/)
-      other(call(30_000))
-    }
+    chain.change = (request, outcome) => change(request, outcome, () => clock.sleep(2_000))
+    for (let i = 0; i < 20; i++, await clock.advance(1_000)) assert.match(serve(call(30_000)), /^0x/)
+
     chain.change = before
     await clock.advance(60_000)
-    assert.deepEqual([conditions.size, await settled(call(1), other)], [0, '0x00'])
+    assert.deepEqual([conditions.size, await sendToOther(call(1))], [0, '0x00'])
   })
 
-test('a first use that differs stays at the node, and keeps no other caller from confirming the same function', async (t) => {
-  const { settled, chain, clock } = await start(t)
-  chain.change = ({ data }, outcome) =>
-    'result' in outcome && String(data).endsWith(hexOf(FROZEN))
-      ? { result: String(outcome.result).replace(/(?<=^.{66}).*/, (rows) => 'f'.repeat(rows.length)) }
-      : outcome
-  assert.equal(await settled(balanceOf(FROZEN)), 'call_unconfirmed')
-  await clock.advance(1_000)
-  assert.equal(await settled(balanceOf(1)), word(1))
-})
-
 test('a node that leaves out the data of a revert refutes nothing', async (t) => {
-  const { serve, settled, chain, clock, conditions } = await start(t)
-  const call = { to: at(REVERTING), data: `0x70a08231${hexOf(1)}` }
-  const served = await settled(call)
-  assert.doesNotMatch(served, /^call_/)
+  const { serve, chain, clock, conditions } = await start(t)
   chain.change = (_, outcome) => ('error' in outcome ? refusal('execution reverted') : outcome)
-  for (let i = 0; i < 10; i++, await clock.advance(1_000)) assert.equal(serve(call), served)
+  for (let i = 0; i < 10; i++, await clock.advance(1_000))
+    assert.equal(serve({ to: REVERTING }), `revert ${word(0)}`)
   assert.equal(conditions.size, 0)
 })
 
-test('the contracts that a caller adds to a call that differs are refuted for an hour, and not at all by an error', async (t) => {
-  for (const [theirs, during] of [
-    [{ result: word(9) }, 'call_refuted'],
-    [refusal('blocked address'), word(1)],
-  ] as const) {
-    const { serve, settled, chain, clock } = await start(t)
-    const call = { to: at(MULTICALL) }
-    for (const one of [call, balanceOf(1)]) assert.match(await settled(one), /^0x/)
-    chain.change = ({ to }, outcome) => (to === call.to ? theirs : outcome)
-    await clock.advance(1_000)
-    serve(call)
-    await clock.advance(2_000)
-    assert.deepEqual([serve(call), serve(balanceOf(1))], ['call_refuted', during])
-    clock.pause(HOUR_MS)
-    await clock.advance(2_000)
-    assert.deepEqual([await settled(call), await settled(balanceOf(1))], ['call_refuted', word(1)])
-  }
-})
-
 test('callers that name costly calls and old blocks starve neither samples nor confirmations', async (t) => {
-  const { serve, settled, chain, mine, masters } = await start(t)
-  const costly = { to: at(LARGE), data: `0x70a08231${hexOf(1)}` }
-  await settled(balanceOf(1))
+  const { send, head, mine, masters } = await start(t)
+  const samples = () => masters[0].summary().samples + masters[1].summary().samples
   const check = {
     kind: 'sample',
-    call: costly,
+    call: { to: LARGE, data: `0x70a08231${hexOf(1)}` },
     gas: 90e6,
     output: '0x00',
     isRevert: false,
-    facts: [],
+    sender: undefined,
+    recipient: LARGE,
+    parts: undefined,
   } as const
+
   for (let second = 1; second < 10; second++) {
     await mine()
     for (const master of masters) {
-      const { fingerprint = '' } = await master.report({
-        block: { number: chain.header.number - 100, hash: word(1e6 + second) as Header['hash'] },
-      })
-      await master.check({ block: chain.header, fingerprint, check })
+      const old = { number: head().number - 100, hash: word(1e6 + second) as Header['hash'] }
+      const { fingerprint = '' } = await master.report({ version: 2, block: old })
+      await master.check({ block: head(), fingerprint, check })
     }
-    const before = masters[0].summary().samples + masters[1].summary().samples
-    assert.deepEqual([serve(balanceOf(1)), serve(balanceOf(1, second))], [word(1), 'call_unconfirmed'])
+
+    const before = samples()
+    assert.equal(await send({ ...balanceOf(1), from: patterned(1_000 + second) }), word(1))
     await mine()
-    assert.ok(masters[0].summary().samples + masters[1].summary().samples > before)
-    assert.equal(serve(balanceOf(1, second)), word(1))
+    assert.ok(samples() > before)
   }
 })
 
-test('callers that name a new address in every call get a fixed budget, and starve neither probes, samples nor others', async (t) => {
-  const { serve, settled, chain, mine, masters } = await start(t)
-  await settled(balanceOf(1))
-  const [seconds, before] = [20, [...chain.calls]]
-  for (let second = 0, sender = 5_000; second < seconds; second++) {
-    for (let i = 0; i < 200; i++) serve({ ...balanceOf(1), from: at(sender++) }, { callerKey: 666 })
-    if (second === 10) assert.equal(serve(balanceOf(1, 1), { callerKey: 2 }), 'call_unconfirmed')
+test('a caller who needs a new fact in every call gets a fixed budget, and starves neither probes, samples nor others', async (t) => {
+  const { serve, send, mine, masters, confirmations, clock } = await start(t)
+  const seconds = 20
+  let sender = 1_000
+  for (let second = 0; second < seconds; second++) {
+    for (let i = 0; i < 200; i++, await clock.advance(0))
+      serve({ ...balanceOf(1), from: patterned(sender++) }, { callerKey: 666 })
+    assert.equal(await send({ ...balanceOf(1), from: patterned(sender++) }, { callerKey: 2 }), word(1))
+
     await mine()
-    assert.equal(serve(balanceOf(1)), word(1))
+    assert.equal(serve({ to: READS_NUMBER }), word(second + 1))
   }
-  assert.equal(serve(balanceOf(1, 1)), word(1))
+
   assert.ok(masters[0].summary().samples + masters[1].summary().samples >= seconds - 1)
-  // Each second has three calls of a probe, a sample, and 20 confirmations. The burst is that of two seconds.
-  for (const [i, calls] of chain.calls.entries())
-    assert.ok(calls - Number(before[i]) <= 24 * seconds + 41, `${calls} calls`)
+  // Each master gives one caller ten a second, and a burst of two seconds.
+  assert.ok(confirmations() <= 2 * 10 * (seconds + 2) + seconds, `${confirmations()} checks`)
 })
 
 test('a busy node gets no call, nor does any while the setting is off, which also ends local calls', async (t) => {
-  const { serve, settled, chain, clock, mine, node } = await start(t)
+  const { serve, send, chain, clock, mine, node } = await start(t)
   for (const [change, reason] of [
     [{ isBusy: true }, 'call_no_profile'],
     [{ isEnabled: false }, 'no_rules'],
   ] as const) {
-    assert.equal(await settled(balanceOf(1)), word(1))
+    assert.equal(await send(balanceOf(1)), word(1))
     await clock.advance(0)
     Object.assign(node, change)
-    const before = [...chain.calls]
-    for (let i = 0; i < 3; i++, serve(balanceOf(1, i))) await mine()
-    assert.deepEqual([serve(balanceOf(1)), chain.calls], [reason, before])
+
+    const before = chain.received.length
+    for (let i = 0; i < 9; i++, serve(balanceOf(1, PREDEPLOY))) await mine()
+    assert.deepEqual([serve(balanceOf(1)), chain.received.length], [reason, before])
+
     Object.assign(node, { isBusy: false, isEnabled: true })
     await mine()
     await clock.advance(1_000)
   }
-  assert.equal(await settled(balanceOf(1)), word(1))
+  assert.equal(await send(balanceOf(1)), word(1))
 })
 
 test('a master that goes silent while the setting is off does not keep it off', async (t) => {
-  const { settled, clock, node, mine } = await start(t)
+  const { send, clock, node, mine } = await start(t)
   node.isEnabled = false
-  assert.equal(await settled(balanceOf(1)), 'no_rules')
+  await clock.advance(1_000)
+  assert.equal(await send(balanceOf(1)), 'no_rules')
+
   Object.assign(node, { isEnabled: true, silent: '0' })
   await clock.advance(12_000)
   await mine()
-  assert.equal(await settled(balanceOf(1)), word(1))
+  assert.equal(await send(balanceOf(1)), word(1))
+})
+
+test('members of different releases exchange only the setting', async (t) => {
+  const { send, masters, node, mine, head } = await start(t)
+  assert.partialDeepStrictEqual(await masters[0].report({ block: head() }), { isOff: false })
+  assert.deepEqual((await masters[0].report({ block: head() })).profiles, [])
+
+  node.onLink = (message) => ('cursor' in message ? { ...message, version: undefined } : message)
+  await mine()
+  assert.equal(await send({ to: READS_NUMBER }), 'call_no_profile')
 })
 
 test('a node that refuses the probe, or ignores its overrides, gets all calls, and the status says why', async (t) => {
@@ -428,9 +733,11 @@ test('a node that refuses the probe, or ignores its overrides, gets all calls, a
     [refusal('too many arguments'), /refused the probe: too many/],
     [{ result: '0x' }, /ignores state overrides/],
   ] as const) {
-    const { settled, chain, masters } = await start(t)
+    const { send, chain, masters, mine } = await start(t)
     chain.change = () => outcome
-    assert.equal(await settled(balanceOf(1)), 'call_no_profile')
+    for (let i = 0; i < 9; i++) await mine()
+
+    assert.equal(await send(balanceOf(1)), 'call_no_profile')
     assert.match(masters[0].summary().problem ?? '', problem)
   }
 })
@@ -438,47 +745,38 @@ test('a node that refuses the probe, or ignores its overrides, gets all calls, a
 /** Returns a view that calls `onLack` for each account that `lacks` selects, and reports its result. */
 function lacking(
   view: StateView,
-  lacks: (who: string) => boolean,
-  onLack: (who: string) => Lookup,
+  lacks: (who: Uint8Array) => boolean,
+  onLack: (who: Hex) => Lookup,
 ): StateView {
   return {
-    account: (who, out) => (lacks(toHex(who)) ? onLack(toHex(who)) : view.account(who, out)),
+    account: (who, out) => (lacks(who) ? onLack(toHex(who)) : view.account(who, out)),
     slot: (who, slot, out) => view.slot(who, slot, out),
     code: (hash) => view.code(hash),
     blockHash: (number, out) => view.blockHash(number, out),
   }
 }
 
-test('one run on guesses finds all contracts of a Multicall, although the guard stops at the first', async (t) => {
-  const { chain, serve, settled } = await start(t)
-  await settled(balanceOf(1, 9))
-  const [tokens, guessed, pageCache] = [[0, 1, 2, 3, 4].map((i) => at(TOKENS + i)), new Set(), alwaysWarm()]
+test('one run on guesses finds all contracts of a Multicall', async (t) => {
+  const { chain, serve } = await start(t)
+  const tokens = [0, 1, 2, 3, 4].map(token)
+  const guessed: Hex[] = []
+  const pageCache = alwaysWarm()
   const view = lacking(
     chain.view,
-    (who) => tokens.includes(who as never),
+    (who) => tokens.includes(toHex(who)),
     (who) => {
-      guessed.add(who)
+      guessed.push(who)
       pageCache.hasGuessedKeys = true
       return Lookup.absent
     },
   )
-  assert.throws(() => serve({ to: at(MULTICALL) }, { view, pageCache }), WOULD_BLOCK)
-  assert.deepEqual([...guessed], tokens)
+
+  assert.throws(() => serve(multicall(tokens), { view, pageCache }), WOULD_BLOCK)
+  assert.deepEqual(guessed, tokens)
 })
 
-test('a check that lacks a key of its own moves to a compute thread, and is repeated at once after a guess', async (t) => {
-  const { chain, clock, serve, settled } = await start(t)
-  await settled(balanceOf(1, 9))
-  const call = { to: at(MULTICALL) }
-  const ofDriver = (who: string): boolean => who === programOf(assemble('0')).call.to
-  const pace = (next?: string): void => assert.notEqual(next, 'long', 'offloaded')
-  const missing = lacking(chain.view, ofDriver, () => Lookup.missing)
-  assert.throws(() => serve(call, { view: missing, pace, callerKey: 2 }), /offloaded/)
-
-  const pageCache = alwaysWarm()
-  const view = lacking(chain.view, ofDriver, () => ((pageCache.hasGuessedKeys = true), Lookup.absent))
-  assert.throws(() => serve(call, { view, pageCache }), WOULD_BLOCK)
-  assert.equal(serve(call), 'call_unconfirmed')
-  await clock.advance(500)
-  assert.match(serve(call), /^0x/)
+test('a replica with partial state need not fetch the accounts of the checks themselves', async (t) => {
+  const { chain, send } = await start(t)
+  const view = lacking(chain.view, isSpare, (who) => assert.fail(`read ${who}`))
+  assert.equal(await send({ ...multicall([PREDEPLOY]), from: OWNER, nonce: '0x0' }, { view }), word(1))
 })

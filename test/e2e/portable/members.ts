@@ -1,6 +1,6 @@
 /** The masters' and replicas' parts of portable calls, connected in one thread to a function that plays the node. */
 import '#test/support/wasm.ts'
-import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { RECENT_BLOCKS } from '#ethereum/chain/block/client-chain.ts'
 import { PORTABLE_METHODS } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -10,28 +10,53 @@ import type { Fields } from '#base/io/logger.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
 import { alwaysWarm } from '#base/io/storage/page-cache.ts'
-import { unpaced } from '#base/lib/pace.ts'
+import { type Pace, unpaced } from '#base/lib/pace.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { complete } from '#base/lib/steps.ts'
-import { type NodeCall, PortableCalls, type PortableDeps } from '#master/forwarding/portable-calls.ts'
-import { portableCall } from '#replica/rpc/methods/portable-call.ts'
+import type { NodeCall } from '#master/forwarding/portable/node-checks.ts'
+import { PortableCalls, type PortableDeps } from '#master/forwarding/portable/portable-calls.ts'
+import { forwardTrace, portableCall, portableEstimate } from '#replica/rpc/methods/portable-call.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { callObject } from '#ethereum/rpc/decode/call-object.ts'
+import { stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 
-/** The output, or `revert` and its data, or else the reason for which the call was forwarded. */
+/** The result, or `revert` and its data, or else the reason for which the call was forwarded. */
 export type Served = `0x${string}` | `revert ${string}` | ForwardReason
 
 export interface Chain {
-  /** The head. */
-  header: Header
+  /** Each block by its number. The last is the head. */
+  readonly headers: readonly Header[]
+  /** The state of all of them. */
   readonly view: StateView
-  /** Makes an `eth_call` at a master's node. */
-  call(params: readonly unknown[], master: number): ReturnType<NodeCall>
+  /** Makes a call at a master's node. */
+  call(request: Parameters<NodeCall>, master: number): ReturnType<NodeCall>
+}
+
+export interface CallOptions {
+  /** `trace` takes one call or a list of them. */
+  readonly method?: 'call' | 'estimate' | 'trace'
+  readonly overrides?: object | undefined
+  readonly callerKey?: number
+  readonly header?: Header
+  readonly view?: StateView
+  readonly pageCache?: ReturnType<typeof alwaysWarm>
+  readonly pace?: Pace
+}
+
+/** One thread of a replica. */
+export interface Thread {
+  /** Runs a call once. */
+  serve(json: object, options?: CallOptions): Served
+  /** Runs a call that is forwarded, and returns true if its caller is told to retry where the node cannot serve it. */
+  isRetryable(json: object, options?: CallOptions): boolean
+  /** Runs a call as a batch does, which waits once for a profile and once for facts. */
+  send(json: object, options?: CallOptions): Promise<Served>
 }
 
 /** Starts two masters and two replicas. */
@@ -44,14 +69,17 @@ export function startMembers(chain: Chain, clock: Clock) {
     forks: [] as { key: string; at: number }[],
     isEnabled: true,
     isBusy: false,
+    connectionId: 1,
     /** The address of a master that does not respond. */
     silent: '',
+    /** Changes each request to a master, and each response, as another release would. */
+    onLink: (message: object): object => message,
   }
   const conditions = new Map<string, Fields | undefined>()
-  const masters = [0, 1].map((index) => {
+  const startMaster = (index: number): PortableCalls => {
     const status = {
       get clientChain() {
-        return { blocks: [chain.header as BlockRef] }
+        return { blocks: chain.headers.slice(-RECENT_BLOCKS).reverse() }
       },
       get profile() {
         return node
@@ -64,71 +92,123 @@ export function startMembers(chain: Chain, clock: Clock) {
       },
     }
     return new PortableCalls({
-      call: (params) => chain.call(params, index),
+      call: (...request) => chain.call(request, index),
       status: (() => status) as unknown as PortableDeps['status'],
       isBusy: () => node.isBusy,
       isEnabled: () => node.isEnabled,
-      connectionId: () => 1,
+      connectionId: () => node.connectionId,
       clock,
       random: createRandom(),
       metrics: { portableChecks: { add() {} } },
     })
-  })
-  const overLink = <T>(value: T): T => JSON.parse(JSON.stringify(value))
-  const replicas = [0, 1].map(() => {
+  }
+  const masters = [0, 1].map(startMaster)
+
+  const overLink = <T>(value: T): T => JSON.parse(JSON.stringify(node.onLink(value as object)))
+  const startReplica = () => {
     const confirmer = new Confirmer({
       masters: () => ['0', '1'],
       connect: (address) => async (method, params) => {
         if (address === node.silent) return undefined
-        const [master, request] = [masters[Number(address)] as PortableCalls, overLink(params[0]) as never]
+        const master = masters[Number(address)] as PortableCalls
+        const request = overLink(params[0]) as never
         return overLink(
           await (method === PORTABLE_METHODS.check ? master.check(request) : master.report(request)),
         )
       },
+      hasNoRules: () => true,
       clock,
       scope,
     })
-    /** Starts a thread, and returns its handler of `eth_call`. */
-    const addThread = () => {
+    const addThread = (): Thread => {
       const [own, main] = mailboxPair<ChannelMessage>()
       const evidence = new Evidence(own, { clock, random: { ...createRandom(), unit: () => prng.unit() } })
       confirmer.addThread(main)
-      return (
-        json: object,
-        {
-          callerKey = 1,
-          header = chain.header,
-          view = chain.view,
-          pageCache = alwaysWarm(),
-          pace = unpaced,
-        } = {},
-      ): Served => {
-        const context = {
-          evidence,
-          callerKey,
-          storeView: { pageCache },
-          head: { head: chain.header },
-          settings: DEFAULT_SETTINGS,
-          pace,
-        } as unknown as RpcContext
-        const request = { json, call: callObject(json, 0), hasOverrides: false }
-        try {
-          const { outcome } = complete(portableCall(request, { view, header }, context))
-          return typeof outcome === 'string' ? outcome : `revert ${outcome.data as string}`
-        } catch (error) {
-          if (error instanceof ForwardRequired) return error.fallback.reason ?? 'other'
-          throw error
-        }
-      }
+      return threadOf(evidence, chain)
     }
-    return { serve: addThread(), addThread }
-  })
+    return { ...addThread(), addThread }
+  }
+  const replicas = [startReplica(), startReplica()]
+
   type Pair<T extends readonly unknown[]> = [T[number], T[number]]
   return {
     node,
     conditions,
     masters: masters as Pair<typeof masters>,
     replicas: replicas as Pair<typeof replicas>,
+    restartMaster: (index: 0 | 1): void => void (masters[index] = startMaster(index)),
+    restartReplica: (index: 0 | 1): void => void (replicas[index] = startReplica()),
     [Symbol.asyncDispose]: () => scope.close(),
   }
+}
+
+function threadOf(evidence: Evidence, chain: Chain): Thread {
+  const attempt = (
+    json: object,
+    options: CallOptions = {},
+  ): { served: Served; awaitsEvidence?: boolean | undefined; code?: number | undefined } => {
+    try {
+      return { served: run(json, options, { evidence, chain }) }
+    } catch (error) {
+      if (!(error instanceof ForwardRequired)) throw error
+      const { reason = 'other', awaitsEvidence } = error.fallback
+      return {
+        served: reason,
+        awaitsEvidence,
+        code: 'error' in error.fallback ? error.fallback.error.code : undefined,
+      }
+    }
+  }
+
+  return {
+    serve: (json, options) => attempt(json, options).served,
+    isRetryable: (json, options) => attempt(json, options).code === CODE.limit,
+    async send(json, options) {
+      for (const awaited = new Set<Served>(); ; await evidence.settled()) {
+        const { served, awaitsEvidence } = attempt(json, options)
+        if (!awaitsEvidence || awaited.has(served)) return served
+        awaited.add(served)
+      }
+    },
+  }
+}
+
+function run(
+  json: object,
+  options: CallOptions,
+  { evidence, chain }: { evidence: Evidence; chain: Chain },
+): Served {
+  const head = chain.headers.at(-1) as Header
+  const { method = 'call', overrides, callerKey = 1, header = head, view = chain.view } = options
+  const storeView = {
+    pageCache: options.pageCache ?? alwaysWarm(),
+    header: (number: number) => chain.headers[number],
+    stateAt: () => view,
+    isInGap: () => false,
+    repairMarker: () => ({ verdict: 'trusted', attempts: 0 }),
+    chainFrom: 0,
+    historyFrom: 0,
+  }
+  const { pace = unpaced } = options
+  const context = {
+    evidence,
+    callerKey,
+    storeView,
+    head: { head },
+    settings: DEFAULT_SETTINGS,
+    pace,
+  } as unknown as RpcContext
+
+  const state = stateOverrides(overrides ?? {}, 2)
+  const requestOf = (one: object) => ({
+    json: one,
+    call: callObject(one, 0),
+    overridesJson: overrides,
+    state,
+  })
+  if (method === 'trace') forwardTrace([json].flat().map(requestOf), { view, header }, context)
+
+  const handler = method === 'call' ? portableCall : portableEstimate
+  const { outcome } = complete(handler(requestOf(json), { view, header }, context))
+  return 'error' in outcome ? `revert ${outcome.error.data as string}` : (outcome.result as Served)
 }

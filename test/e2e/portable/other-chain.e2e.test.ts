@@ -31,8 +31,7 @@ const prng = createPrng(seed)
 const between = (low: number, high: number): number => low + Math.floor(prng.unit() * (high - low))
 const at = (number: number): Hex => `0x${hexOf(number, 20)}`
 const returning = (text: string): Hex => assemble(`${text} 0 MSTORE 32 0 RETURN`)
-const calling = (to: Hex, { value = '0', bytes = 0 } = {}) =>
-  `32 0 ${bytes} 0 ${value} ${to} 900000 CALL 0 MLOAD ADD`
+const calling = (to: Hex, { bytes = 0 } = {}) => `32 0 ${bytes} 0 0 ${to} 900000 CALL 0 MLOAD ADD`
 
 const [TOKEN, MARKED, DISGUISED, BLOCKED, SENDER] = [0x7001, 0x7002, 0x7003, 0x7004, 0x7005].map(at) as [
   Hex,
@@ -61,16 +60,15 @@ const ENVIRONMENT = {
  * played chain differs for that code, if no override of the whole chain shows it.
  */
 const CASES: readonly { text: string; fields?: Call; override?: Overrides[string]; reason: string }[] = [
-  { text: 'GAS', fields: FEES, reason: 'unconfirmed' },
+  { text: 'GAS', fields: FEES, reason: 'unconfirmable' },
+  { text: '1', fields: { feeCurrency: TOKEN }, override: { code: returning('0') }, reason: 'request' },
+  { text: calling(MARKED), reason: 'unconfirmable' },
   {
-    text: 'CALLVALUE',
-    fields: { from: TOKEN, value: '0x1' },
+    text: 'GASPRICE',
+    fields: { from: SENDER, gasPrice: '0xb2d05e00' },
     override: { code: returning('0') },
-    reason: 'request',
+    reason: 'value',
   },
-  { text: calling(MARKED), reason: 'halt' },
-  { text: calling(TOKEN, { value: '1' }), override: { balance: '0x0' }, reason: 'value' },
-  { text: '0 0 0 CREATE', fields: { from: SENDER }, override: { nonce: '0x9' }, reason: 'value' },
   {
     text: `2 ${MINUS_7} SWAP1 ${OPCODE} 2 ${MINUS_7} ${OPCODE} XOR`,
     override: { code: returning('77') },
@@ -82,9 +80,9 @@ const CASES: readonly { text: string; fields?: Call; override?: Overrides[string
     reason: 'size',
   },
   { text: calling(NATIVE), reason: 'no_code' },
-  { text: calling(DISGUISED), reason: 'unconfirmed' },
-  { text: calling(at(2), { bytes: between(1, 99) }), reason: 'unconfirmed' },
-  { text: '1', fields: { from: BLOCKED }, reason: 'unconfirmed' },
+  { text: calling(DISGUISED), reason: 'unconfirmable' },
+  { text: calling(at(2), { bytes: between(1, 99) }), reason: 'unconfirmable' },
+  { text: '1', fields: { from: BLOCKED }, reason: 'unconfirmable' },
   { text: `${WARM} BALANCE GAS ADD`, reason: 'gas' },
 ]
 const contractOf = (index: number): Hex => at(0x8000 + index)
@@ -159,7 +157,8 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const alloc = Object.fromEntries(
     Object.entries(CODES).map(([address, code]) => [address, { balance: '0x9', code }]),
   )
-  const net = stack.adopt(await Devnet.start({ alloc }), (one) => one.stop())
+  const funded = { [SENDER]: { balance: toHex(10n ** 20n) } }
+  const net = stack.adopt(await Devnet.start({ alloc: { ...alloc, ...funded } }), (one) => one.stop())
   const [geth = assert.fail()] = net.nodes
   const proxy = await startRpcServer('http', async (call) => {
     if (call.method === 'eth_call') return playCall(geth.http, call.params as never)
@@ -233,12 +232,9 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   /** Repeats a call until it is forwarded for this reason. It must never stay local. */
   const untilForwarded = async (call: Call, reason: string): Promise<void> => {
     const before = await forwardedFor(reason)
-    // Every first use is unconfirmed, so this must outlast its check at the node.
-    const untilMs = performance.now() + (reason === 'call_unconfirmed' ? scaled(1_500) : 0)
     await repeat(`${JSON.stringify(call)} to be forwarded for ${reason}`, async () => {
       assert.deepEqual(await send(unique(call)), { isLocal: false, isRight: true }, JSON.stringify(call))
-      const isOver = performance.now() > untilMs && explanation.includes(`${reason}: `)
-      return isOver && (await forwardedFor(reason)) > before
+      return explanation.includes(`${reason}: `) && (await forwardedFor(reason)) > before
     })
   }
 

@@ -12,7 +12,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { adversarialCalls, applicationCalls, type Call, mixCalls, openBed } from './bed.ts'
 import { attach, type Endpoints, isLocal, localShare, untilServed } from './cluster.ts'
-import { USER } from './programs.ts'
+import { REFUSED_ADDRESS, USER } from './programs.ts'
 
 const timeout = scaled(1_200_000)
 const WAIT_MS = 60_000
@@ -78,7 +78,9 @@ async function checkCalls(
   const applications = applicationCalls(world)
   for (const [kind, calls] of Object.entries({ ...applications, ...adversarialCalls(world) })) {
     await advance()
-    const share = await confirmedShare(endpoints, calls)
+    // An ordinary address that the chain refuses gets a result until a sample finds it (docs/concepts/guarantees.md).
+    const allowed = calls.filter(({ from, to }) => from !== REFUSED_ADDRESS && to !== REFUSED_ADDRESS)
+    const share = await confirmedShare(endpoints, allowed)
     report(`${kind}, once confirmed`, share)
     assert.ok(share > 0, `${kind}: every call was forwarded, so nothing was compared`)
   }
@@ -94,7 +96,7 @@ async function checkCalls(
 
 /**
  * Repeats the calls that are forwarded for as long as more of them become local, and returns the share of those. The
- * node's budget allows only about ten new contracts a second.
+ * node's budget allows only about ten new system accounts a second.
  */
 async function confirmedShare(endpoints: Endpoints, calls: readonly Call[]): Promise<number> {
   for (let pending = calls; ; await sleep(scaled(CONFIRMATION_MS))) {

@@ -16,8 +16,14 @@ export const USER = new Wallet('portable calls')
 /** Avalanche's genesis has ordinary code at this address, while its client runs native code. */
 const AVALANCHE_GENESIS_CONTRACT = '0x0100000000000000000000000000000000000000'
 
+/** BNB Smart Chain refuses this ordinary address as a sender and as a recipient. */
+export const REFUSED_ADDRESS: Hex = '0x489a8756c18c0b8b24ec2a2b9ff3d4d447f79bec'
+
 /** Addresses that are special on some chain. */
 export const SPECIAL: readonly Hex[] = [
+  ...lowAddresses(0, 1), // the placeholders of token lists
+  ...lowAddresses(0xdead, 1),
+  `0x${'ee'.repeat(20)}`,
   ...lowAddresses(1, 18), // Ethereum's precompiles, and the next address
   ...lowAddresses(0x64, 17), // BNB Smart Chain and Arbitrum
   ...lowAddresses(0xc8, 2), // Arbitrum's NodeInterface
@@ -30,7 +36,7 @@ export const SPECIAL: readonly Hex[] = [
   '0x0100000000000000000000000000000000000001',
   '0x0200000000000000000000000000000000000005',
   '0x20c0000000000000000000000000000000000000', // a native token
-  '0x489a8756c18c0b8b24ec2a2b9ff3d4d447f79bec', // on BNB Smart Chain's blacklist
+  REFUSED_ADDRESS,
 ]
 
 /** Functions that some of those addresses have. */
@@ -64,6 +70,9 @@ export function programAlloc(): Alloc {
         { balance: '0x5', nonce: '0x1', code: assemble(source), storage },
       ]),
     ),
+    ...Object.fromEntries(
+      SPECIAL.map((to) => [delegating(to), { balance: '0x0', nonce: '0x1', code: `0xef0100${to.slice(2)}` }]),
+    ),
     [AVALANCHE_GENESIS_CONTRACT]: { balance: '0x0', code: assemble('42 0 MSTORE 32 0 RETURN') },
   }
 }
@@ -92,11 +101,20 @@ function drawProgram(index: number): string {
     () => `${upTo(4)} SLOAD`,
     // Creates a contract of 32, 24,576 or 30,000 bytes.
     () => `0x61${pick(['0020', '6000', '7530'])}6000f3 0 MSTORE 6 26 0 CREATE`,
+    // Calls another program with little gas, so that it may halt anywhere.
+    () =>
+      `64 MSIZE 0 0 0 ${addressOf(`program ${upTo(600)}`)} ${pick([50, 500, 2_000, 2_700, 5_000, 25_000])} CALL`,
+    () => `64 MSIZE 0 0 0 ${delegating(pick(SPECIAL))} ${pick(['GAS', 3_000])} CALL`,
     ...[call, call, call, call],
   ]
   const observations = Array.from({ length: prng.between(1, 3) }, () => pick(steps)())
   if (chance(1 / 3)) observations.push('GAS')
   return `${observations.join(` ${KEEP} `)} ${KEEP} MSIZE 0 ${chance(1 / 8) ? 'REVERT' : 'RETURN'}`
+}
+
+/** Returns the address of an account that delegates to this one (EIP-7702). */
+function delegating(to: Hex): Hex {
+  return addressOf(`delegating to ${to}`)
 }
 
 function lowAddresses(first: number, count: number): Hex[] {

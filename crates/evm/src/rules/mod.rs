@@ -23,10 +23,7 @@ use revm::{
         Context, TxEnv,
     },
     context_interface::{context::take_error, transaction::AuthorizationTr, Cfg, JournalTr, LocalContextTr},
-    handler::{
-        execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, PrecompileProvider,
-        SystemCallTx,
-    },
+    handler::{execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
     inspector::InspectorEvmTr,
     interpreter::{interpreter_action::FrameInit, FrameInput, GasTracker, InitialAndFloorGas},
     primitives::{hardfork::SpecId, Address, Bytes, U256},
@@ -422,8 +419,7 @@ fn guard_exit<DB: Database>(evm: &mut Evm<DB>, result: &FrameResult) -> Result<(
     if evm.ctx.chain.rules.confirmed.is_none() {
         return Ok(());
     }
-    let precompiles = PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles);
-    evm.ctx.chain.usage.exit(result, precompiles).map_err(|reason| refuse(evm, reason))
+    evm.ctx.chain.usage.exit(result).map_err(|reason| refuse(evm, reason))
 }
 
 #[cold]

@@ -39,7 +39,7 @@ export function independenceOf({
     syncProgress,
     provingLocally: local,
     needsClient: [
-      ...(rules ? ['some calls, and all estimates, traces and fees'] : []),
+      ...(rules ? ['some calls, and all traces and fees'] : []),
       ...(lacking.length > 0 ? [`state that is not stored on ${lacking.join(', ')}`] : []),
       ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
       ...(notExecuting === '' ? [] : [`state changes of new blocks for ${notExecuting}`]),

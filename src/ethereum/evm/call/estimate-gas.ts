@@ -1,5 +1,5 @@
 /** Implements `eth_estimateGas`, following geth's eth/gasestimator. */
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -52,11 +52,28 @@ export function* estimateGas(caller: CallRunner, input: CallInput, context: Call
   const attempt = (gas: bigint): Steps<CallOutcome> =>
     caller.callInSteps({ ...input, gas }, { ...context, environment, gasMax: gas })
 
-  if (isPlainTransfer(input, context)) {
+  const isTransfer = isPlainTransfer(input, context.view)
+  return yield* searchGas(attempt, { bound, isTransfer, isSliceOver: context.isSliceOver })
+}
+
+/** `bound` is the highest limit, and `isTransfer` is the result of {@link isPlainTransfer}. */
+interface SearchOptions extends Pick<CallContext, 'isSliceOver'> {
+  readonly bound: bigint
+  readonly isTransfer: boolean
+}
+
+/** Searches for a gas limit as {@link estimateGas} does. `attempt` runs the call with one limit. */
+export function* searchGas(
+  attempt: (gas: bigint) => Steps<CallOutcome>,
+  options: SearchOptions,
+): Steps<Estimate> {
+  const { bound, isTransfer } = options
+  if (isTransfer) {
     const transfer = yield* attempt(TRANSACTION_GAS)
     if (transfer.kind === 'returned') return { kind: 'estimated', gas: transfer.gasUsed }
     if (transfer.kind === 'missing') return { kind: 'failed', outcome: transfer, gas: TRANSACTION_GAS }
   }
+
   const first = yield* attempt(bound)
   if (first.kind !== 'returned') {
     const outOfGas =
@@ -64,13 +81,13 @@ export function* estimateGas(caller: CallRunner, input: CallInput, context: Call
       (first.kind === 'rejected' && first.cause === 'intrinsicGas')
     return outOfGas ? { kind: 'exceeds', allowance: bound } : { kind: 'failed', outcome: first, gas: bound }
   }
-  return yield* search(attempt, { first, bound }, context)
+  return yield* bisect(attempt, first, options)
 }
 
-function* search(
+function* bisect(
   attempt: (gas: bigint) => Steps<CallOutcome>,
-  { first, bound }: { readonly first: Returned; readonly bound: bigint },
-  { isSliceOver }: CallContext,
+  first: Returned,
+  { bound, isSliceOver }: SearchOptions,
 ): Steps<Estimate> {
   // Less gas than the first run used cannot be enough, unless the code checks its remaining gas.
   let low = first.gasUsed - 1n
@@ -150,7 +167,8 @@ function smaller(a: bigint, b: bigint): bigint {
   return a < b ? a : b
 }
 
-function isPlainTransfer({ to, input = new Uint8Array(0) }: CallInput, { view }: CallContext): boolean {
+/** Returns true for a call without input to an account without code. */
+export function isPlainTransfer({ to, input = new Uint8Array(0) }: CallInput, view: StateView): boolean {
   if (to === undefined || input.length > 0) return false
   const account = new Uint8Array(ACCOUNT_BYTES)
   return view.account(to, account) !== Lookup.found || toHex(account, 40) === EMPTY_CODE_HASH

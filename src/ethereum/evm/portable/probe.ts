@@ -3,21 +3,9 @@
  * the node and Drover's EVM both run. The driver calls a list of items, each in its own frame, and returns one row for
  * each. The items of the block probe are snippets that cover every opcode.
  */
-import type { Hex } from '#base/lib/bytes.ts'
+import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
+import { fromHex, type Hex } from '#base/lib/bytes.ts'
 import { assemble, hexOf, numbered } from './assemble.ts'
-
-/** A call object and its state overrides, in JSON. */
-export interface Program {
-  readonly call: { readonly to?: Hex; readonly data?: Hex; readonly gas?: Hex; readonly from?: Hex }
-  readonly overrides?: Readonly<Record<Hex, Account>>
-}
-
-interface Account {
-  readonly code: Hex
-  /** Always stated, because anyone can send ether to an address. */
-  readonly balance: Hex
-  readonly stateDiff?: Readonly<Record<Hex, Hex>>
-}
 
 export interface Item {
   readonly to: Hex
@@ -35,18 +23,42 @@ export interface Row {
   readonly word: bigint
 }
 
-/** Nobody has the keys of these addresses. */
-const spare = (index: number): Hex => `0xd70e5c3f19b84a6e02d1c7b5a9384f60e1b2${hexOf(index, 2)}`
-const [DRIVER, ECHO, FUNDED, EMPTY] = [spare(0xffff), spare(0xfffe), spare(0xfffd), spare(0xfffc)]
+/** Nobody has the keys of the addresses that begin so. Anyone can send them ether, so programs state their balances. */
+const SPARE_PREFIX = '0xd70e5c3f19b84a6e02d1c7b5a9384f60e1b2'
+const SPARE_BYTES = fromHex(SPARE_PREFIX)
+const spare = (index: number): Hex => `${SPARE_PREFIX}${hexOf(index, 2)}`
+const DRIVER = spare(0xffff)
+const ECHO = spare(0xfffe)
+const FUNDED = spare(0xfffd)
+const EMPTY = spare(0xfffc)
+const HALTING = spare(0xfffa)
+const DELEGATING = spare(0xfff9)
+const REFUNDED = spare(0xfff8)
+
+/** The values that stand for a caller's own in a check. The sender's account never has this nonce. */
+export const EXAMPLE = {
+  sender: spare(0xfffb),
+  balance: `0x${'ff'.repeat(16)}`,
+  value: '0x5',
+  nonce: '0x7',
+  feeCap: '0xffffffffffffff',
+  tip: '0x1',
+  accessList: [{ address: ECHO, storageKeys: [`0x${hexOf(1)}`] }],
+} as const
+
+/** Returns true for the address of an account that exists only in programs. */
+export function isSpare(address: Uint8Array): boolean {
+  return SPARE_BYTES.every((byte, i) => address[i] === byte)
+}
 
 /**
  * Returns the gas at its own start, and then three words for each item: the gas used with the status, a hash of the
- * output and of the callee's code hash, and the first word of the output. It ignores callbacks.
+ * output and of the callee's code hash, and the first word of the output. It passes its value on, and ignores callbacks.
  */
 const DRIVER_CODE = assemble(`GAS 0 MSTORE CALLER ORIGIN EQ @start JUMPI STOP :start 32 0
   :loop DUP1 CALLDATASIZE GT ISZERO @end JUMPI
     DUP1 64 ADD CALLDATALOAD DUP1 DUP3 96 ADD DUP5 96 ADD CALLDATACOPY
-    GAS 0 0 DUP4 DUP7 96 ADD 0 DUP8 CALLDATALOAD DUP9 32 ADD CALLDATALOAD CALL
+    GAS 0 0 DUP4 DUP7 96 ADD CALLVALUE DUP8 CALLDATALOAD DUP9 32 ADD CALLDATALOAD CALL
     SWAP1 GAS SWAP1 SUB 8 SHL OR DUP4 MSTORE
     0 DUP4 64 ADD MSTORE RETURNDATASIZE 0 DUP5 64 ADD RETURNDATACOPY
     DUP2 CALLDATALOAD EXTCODEHASH DUP4 32 ADD MSTORE RETURNDATASIZE 32 ADD DUP4 32 ADD KECCAK256 DUP4 32 ADD MSTORE
@@ -54,16 +66,28 @@ const DRIVER_CODE = assemble(`GAS 0 MSTORE CALLER ORIGIN EQ @start JUMPI STOP :s
   :end POP 0 RETURN`)
 
 /** Builds the program that runs `code` with these fields of a call. */
-export function programOf(code: Hex, call: Program['call'] = {}): Program {
+export function programOf(code: Hex, call: ProgramCall = {}): Program {
   return { call: { ...call, to: DRIVER }, overrides: { [DRIVER]: { code, balance: '0x0' } } }
 }
 
 /** Builds the program that calls each item. */
-export function driverFor(items: readonly Item[], call: Program['call'] = {}): Program {
+export function driverFor(items: readonly Item[], call: ProgramCall = {}): Program {
+  return programOf(DRIVER_CODE, { ...call, data: encodeItems(items) })
+}
+
+/** Builds the program in which `sender` itself calls each item. */
+export function driverAt(sender: Hex, items: readonly Item[]): Program {
+  return {
+    call: { from: sender, to: sender, data: encodeItems(items) },
+    overrides: { [sender]: { code: DRIVER_CODE } },
+  }
+}
+
+function encodeItems(items: readonly Item[]): Hex {
   const encoded = items.map(
     ({ to, gas, input }) => hexOf(BigInt(to)) + hexOf(gas) + hexOf(input.length / 2) + input,
   )
-  return programOf(DRIVER_CODE, { ...call, data: `0x${encoded.join('')}` })
+  return `0x${encoded.join('')}`
 }
 
 /** Splits the driver's output. */
@@ -106,6 +130,11 @@ export const PRICES = {
   changedSlot: `1 SLOAD POP ${price('5 1 SSTORE')} ${KEEP}`,
 }
 
+/** The ways to halt that the guard allows in a subcall. The size of its input selects one, in a static call. */
+const HALTS = ['INVALID', ':loop @loop JUMP', '1 JUMP', 'POP', '1 0 0 RETURNDATACOPY', '1 1 SSTORE', '0 0 0 0 1 ADDRESS 0 CALL', '0xffffffff MLOAD'] // biome-ignore format: one table
+const HALTING_CODE = assemble(`${times(HALTS.length, (i) => `CALLDATASIZE ${i} EQ @halt${i} JUMPI`)}
+  ${times(HALTS.length, (i) => `:halt${i} ${HALTS[i]} STOP`)}`)
+
 /** The key lists what a snippet confirms. Slots 1, 3 and the last have the value 1. */
 const SNIPPETS: Readonly<Record<string, string>> = {
   [`base STOP POP JUMP JUMPI JUMPDEST PC MSIZE MLOAD MSTORE MSTORE8 RETURN REVERT INVALID ${numbered('PUSH', 32)} ${numbered('DUP', 16)} ${numbered('SWAP', 16)}`]: `
@@ -136,6 +165,11 @@ const SNIPPETS: Readonly<Record<string, string>> = {
   BLOCKHASH: `1 NUMBER SUB BLOCKHASH ${KEEP} ${[0, 2, 256, 257].map((back) => `${back} NUMBER SUB BLOCKHASH ISZERO ${KEEP}`).join(' ')}`,
   BLOBHASH: `0 BLOBHASH ${KEEP}`,
   CALL: calling('CALL', '0'),
+  // The last transfer exceeds the snippet's balance.
+  value: `${[FUNDED, EMPTY, ECHO].map((to) => `${price(`128 MSIZE 0 0 2 ${to} 0 CALL ${KEEP}`)} ${KEEP} ${to} BALANCE ${KEEP}`).join(' ')}
+    ${price(`0 0 0 0 10 ${FUNDED} 0 CALL ${KEEP}`)} ${KEEP} SELFBALANCE ${KEEP}`,
+  halts: times(HALTS.length, (i) => `${price(`0 0 ${i} 0 ${HALTING} 1000 STATICCALL ${KEEP}`)} ${KEEP} RETURNDATASIZE ${KEEP}`),
+  delegation: `128 0 0 0 0 ${DELEGATING} 5000 CALL ${KEEP}`,
   CALLCODE: calling('CALLCODE', '0'),
   DELEGATECALL: calling('DELEGATECALL'),
   STATICCALL: calling('STATICCALL'),
@@ -149,9 +183,16 @@ const INPUT_BYTES: Readonly<Record<number, number>> = { 8: 0, 9: 209, 11: 256, 1
 /** The gas limit that the probe confirms. A higher one in a request needs a fact. */
 export const PROBED_GAS = 2_000_000n
 
+/** geth and reth both end the search for an estimate within 1.5 % of the least limit. */
+const ESTIMATE_TOLERANCE = 0.016
+
 export interface BlockProbe {
   /** The first runs the items. The others show the gas that a call starts with, without and with a limit. */
   readonly programs: readonly [Program, Program, Program]
+  /** For `eth_estimateGas`, each with the share by which the node's result may differ. */
+  readonly estimates: Readonly<
+    Record<'transfer' | 'refund' | 'floor', Program & { readonly tolerance: number }>
+  >
   /** The snippets, and then the precompiles, which have no name. Those confirm nothing, but are in the fingerprint. */
   readonly items: readonly (Item & { readonly name?: string })[]
 }
@@ -167,13 +208,15 @@ function buildProbe(): BlockProbe {
   const stateDiff = Object.fromEntries(
     [1n, 3n, BigInt(MAX)].map((slot) => [`0x${hexOf(slot)}`, `0x${hexOf(1)}` as const]),
   )
-  const accounts: Record<Hex, Account> = {
+  const accounts: Record<Hex, ProgramAccount> = {
     [ECHO]: {
       code: assemble(`CALLER ${KEEP} ADDRESS ${KEEP} CALLVALUE ${KEEP} GAS ${KEEP} MSIZE 0 RETURN`),
       balance: '0x0',
     },
     [FUNDED]: { code: '0x', balance: '0x123456789abcdef01' },
     [EMPTY]: { code: '0x', balance: '0x0' },
+    [HALTING]: { code: HALTING_CODE, balance: '0x1' },
+    [DELEGATING]: { code: `0xef0100${ECHO.slice(2)}`, balance: '0x0' },
     // This is the default sender, which a node might give ether for the call.
     '0x0000000000000000000000000000000000000000': { code: '0x', balance: '0x77' },
   }
@@ -187,7 +230,7 @@ function buildProbe(): BlockProbe {
     return {
       name,
       to: spare(i),
-      gas: hasStorage || /CREATE|base|depth/.test(name) ? 3_000_000 : 100_000,
+      gas: hasStorage || /CREATE|base|depth|value/.test(name) ? 3_000_000 : 100_000,
       input: 'c0ffee',
     }
   })
@@ -200,5 +243,30 @@ function buildProbe(): BlockProbe {
   const limited = driverFor([{ to: EMPTY, gas: 0, input: 'c0ffee00'.repeat(50) }], {
     gas: `0x${PROBED_GAS.toString(16)}`,
   })
-  return { programs: [{ call, overrides: { ...overrides, ...accounts } }, driverFor([]), limited], items }
+  const programs = [{ call, overrides: { ...overrides, ...accounts } }, driverFor([]), limited] as const
+  return { programs, estimates: buildEstimates(), items }
+}
+
+/** The input does not compress, so that a fee for L1 shows. With `floor`, it alone decides the estimate. */
+function buildEstimates(): BlockProbe['estimates'] {
+  const { sender, balance, value, nonce, feeCap, tip } = EXAMPLE
+  const paid = { from: sender, value, nonce, maxFeePerGas: feeCap, maxPriorityFeePerGas: tip }
+  const one = `0x${hexOf(1)}` as const
+  const overrides: Record<Hex, ProgramAccount> = {
+    [sender]: { code: '0x', balance },
+    [FUNDED]: { code: '0x', balance: '0x1' },
+    [REFUNDED]: {
+      code: assemble('0 1 SSTORE 1 2 SSTORE 1 3 SSTORE'),
+      balance: '0x0',
+      stateDiff: { [one]: one },
+    },
+  }
+
+  const words = Array.from({ length: 32 }, (_, i) => hexOf(BigInt.asUintN(256, 7n ** BigInt(200 + i))))
+  const data = `0x${words.join('')}${'00'.repeat(256)}` as const
+  return {
+    transfer: { call: { ...paid, to: FUNDED }, overrides, tolerance: 0 },
+    refund: { call: { ...paid, to: REFUNDED, data }, overrides, tolerance: ESTIMATE_TOLERANCE },
+    floor: { call: { ...paid, to: FUNDED, data }, overrides, tolerance: ESTIMATE_TOLERANCE },
+  }
 }

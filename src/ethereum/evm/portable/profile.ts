@@ -4,19 +4,23 @@
  * output and gas under the fork that fits best.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { type CallProfile, ENVIRONMENT } from '#ethereum/chain/call-profile.ts'
+import {
+  type CallProfile,
+  ENVIRONMENT,
+  PORTABLE_VERSION,
+  type Program,
+} from '#ethereum/chain/call-profile.ts'
+import { hasReached, type ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
-import { bigintTo, fromHex, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { bigintTo, toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { type Pace, unpaced } from '#base/lib/pace.ts'
-import { complete, type Steps } from '#base/lib/steps.ts'
-import { callEvm } from '#ethereum/revm/evm.ts'
+import { unpaced } from '#base/lib/pace.ts'
+import { complete } from '#base/lib/steps.ts'
 import { type EvmEnvironment, SPEC } from '#ethereum/revm/evm-values.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { type CallOutcome, runMessage } from '#ethereum/evm/call/call.ts'
-import { overrideState } from '#ethereum/evm/call/overrides.ts'
-import { messageFrom } from '#ethereum/evm/message.ts'
-import { blockProbe, PRICES, type Program, type Row, rowsOf } from './probe.ts'
+import { searchGas, TRANSACTION_GAS_MAX } from '#ethereum/evm/call/estimate-gas.ts'
+import { blockProbe, PRICES, type Row, rowsOf } from './probe.ts'
+import { type ProgramContext, runProgram } from './program.ts'
 
 const FORKS = ['osaka', 'amsterdam', 'prague', 'cancun'] as const
 /** Without these, no call can be trusted. */
@@ -27,43 +31,106 @@ const TRIAL_GAS = 1_000_000n
 
 type Fit = Pick<CallProfile, 'fork' | 'surcharges' | 'environment'>
 
+/** The node's results for the programs of the probe. That of an estimate is undefined if it has failed. */
+export interface ProbeResults {
+  readonly block: BlockRef
+  readonly outputs: readonly string[]
+  readonly estimates: readonly (string | undefined)[]
+}
+
+/** What else is known of the node. A change of its version, or a fork, changes the fingerprint. */
+export interface NodeIdentity {
+  readonly version?: string | undefined
+  readonly forks?: readonly ScheduledFork[] | undefined
+}
+
+/** The part of a profile that the programs' outputs decide. */
+type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'laterForks'>
+
 /**
  * Returns the profile of a block.
  *
- * @param outputs the node's result for each program of the probe
- * @param identityAt returns whatever else must change the fingerprint, for the block's timestamp in seconds
  * @param last the previous profile, which usually fits and then saves the search
  * @throws Fault evm/not-portable
  */
-export function profileFrom(
-  { block, outputs }: { readonly block: BlockRef; readonly outputs: readonly string[] },
-  identityAt: (timestamp: number) => string,
-  last?: CallProfile,
-): CallProfile {
-  const { items } = blockProbe()
+export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: CallProfile): CallProfile {
+  const { block, outputs, estimates } = results
   const rows = rowsOf(outputs[0] ?? '')
-  if (rows.length !== items.length || !outputs.every((output) => /^0x([\da-f]{64})+$/.test(output)))
+  if (
+    rows.length !== blockProbe().items.length ||
+    !outputs.every((output) => /^0x([\da-f]{64})+$/.test(output))
+  )
     throw new Fault(
       'evm/not-portable',
       'the node ignores state overrides, or has changed the output of the probe',
     )
-  const environment = Object.fromEntries(
-    ENVIRONMENT.map((name) => [name, `0x${wordOf(rows, name).toString(16)}`]),
-  )
-  const seen = { environment: environment as CallProfile['environment'] }
-  const identity = identityAt(Number(seen.environment.TIMESTAMP))
-  const attempt = (fit: Fit) => compare({ ...fit, block }, outputs, identity)
-  const again = last && attempt({ ...seen, fork: last.fork, surcharges: last.surcharges })
-  if (again !== undefined && again.profile.fingerprint === last?.fingerprint) return again.profile
-  const { profile } = FORKS.map((fork) => {
-    const own = attempt({ ...seen, fork, surcharges: [] }).rows
-    const differences = Object.keys(PRICES).map((name) => wordOf(rows, name) - wordOf(own, name))
+
+  const words = ENVIRONMENT.map((name) => [name, `0x${wordOf(rows, name).toString(16)}`])
+  const environment = Object.fromEntries(words) as CallProfile['environment']
+
+  const { version, forks = [] } = node
+  const isReached = (fork: ScheduledFork): boolean =>
+    hasReached({ number: block.number, timestamp: Number(environment.TIMESTAMP) }, fork)
+  const reached = [...new Set(forks.filter(isReached).map(({ at }) => at))].sort((a, b) => a - b)
+  const identity = `${PORTABLE_VERSION} ${version} ${reached.join()}`
+
+  const attempt = (fit: Omit<Fit, 'environment'>) =>
+    compare({ ...fit, environment, block }, outputs, identity)
+  const again = last && attempt({ fork: last.fork, surcharges: last.surcharges }).profile
+  const profile =
+    again !== undefined && again.fingerprint === last?.fingerprint ? again : bestFit(rows, attempt)
+
+  const equal = equalEstimates(profile, estimates)
+  return {
+    ...profile,
+    hasEstimates: equal.includes('transfer') && equal.includes('refund'),
+    hasGasFloor: equal.includes('floor'),
+    laterForks: forks.filter((fork) => !isReached(fork)).map(({ key, at }) => ({ key, at })),
+  }
+}
+
+/** Tries each fork, with the surcharges that make its prices equal to the node's. */
+function bestFit(
+  theirs: readonly Row[],
+  attempt: (fit: Omit<Fit, 'environment'>) => ReturnType<typeof compare>,
+): Compared {
+  const fits = FORKS.map((fork) => {
+    const own = attempt({ fork, surcharges: [] }).rows
+    const differences = Object.keys(PRICES).map((name) => wordOf(theirs, name) - wordOf(own, name))
     const surcharges = differences.map((gas) => (gas * gas > SURCHARGE_MAX ** 2n ? 0 : Number(gas)))
-    return attempt({ ...seen, fork, surcharges })
-  }).reduce((best, next) => (next.equalRows > best.equalRows ? next : best))
+    return attempt({ fork, surcharges })
+  })
+
+  const { profile } = fits.reduce((best, next) => (next.equalRows > best.equalRows ? next : best))
   if (ESSENTIAL.some((name) => profile.unconfirmed.includes(name)))
     throw new Fault('evm/not-portable', "memory, calls or jumps differ from those of Ethereum's recent forks")
   return profile
+}
+
+/** Makes the probe's estimates here, and returns the names of those that equal the node's. */
+function equalEstimates(profile: Compared, theirs: ProbeResults['estimates']): string[] {
+  const context = probeContext(profile)
+  const equal = Object.entries(blockProbe().estimates).filter(([, { tolerance, ...program }], i) => {
+    if (!/^0x[\da-f]+$/.test(theirs[i] ?? '')) return false
+
+    const attempt = (gas: bigint) => runProgram(program, { ...context, gas })
+    const isTransfer = program.call.data === undefined
+    const ours = complete(searchGas(attempt, { bound: TRANSACTION_GAS_MAX, isTransfer }))
+    return ours.kind === 'estimated' && Math.abs(Number(theirs[i]) / Number(ours.gas) - 1) <= tolerance
+  })
+  return equal.map(([name]) => name)
+}
+
+/** The probe has no state but its overrides, and needs only the parent's hash. */
+function probeContext(fit: Fit): Omit<ProgramContext, 'gas'> {
+  const parentHash = bigintTo(BigInt(fit.environment.BLOCKHASH), 32)
+  const view: StateView = {
+    account: () => Lookup.absent,
+    slot: (_address, _slot, out) => (out.fill(0, 0, 32), Lookup.absent),
+    code: () => undefined,
+    blockHash: (_number, out) => (out.set(parentHash), Lookup.found),
+  }
+  return { view, environment: environmentOf(fit), origin: originOf(fit), pace: unpaced }
 }
 
 function wordOf(rows: readonly Row[], name: string): bigint {
@@ -72,24 +139,19 @@ function wordOf(rows: readonly Row[], name: string): bigint {
 
 function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string[], identity: string) {
   const { programs, items } = blockProbe()
-  const environment = environmentOf(fit)
-  const parentHash = bigintTo(BigInt(fit.environment.BLOCKHASH), 32)
-  const view: StateView = {
-    account: () => Lookup.absent,
-    slot: (_address, _slot, out) => (out.fill(0, 0, 32), Lookup.absent),
-    code: () => undefined,
-    blockHash: (_number, out) => (out.set(parentHash), Lookup.found),
-  }
+  const context = probeContext(fit)
   const run = (program: Program, gas: bigint): string => {
-    const outcome = complete(
-      runProgram(program, { view, environment, gas, origin: originOf(fit), pace: unpaced }),
-    )
+    const outcome = complete(runProgram(program, { ...context, gas }))
     return outcome.kind === 'returned' ? toHex(outcome.output) : '0x0'
   }
+
+  // The gas at the driver's start shows the node's cap.
   const startGas = (output = '0x0'): bigint => BigInt(output.slice(0, 66))
   const gasCap = BigInt.asUintN(64, TRIAL_GAS + startGas(outputs[1]) - startGas(run(programs[1], TRIAL_GAS)))
+
   const output = run(programs[0], gasCap)
-  const [theirs, rows] = [rowsOf(outputs[0] ?? ''), rowsOf(output)]
+  const theirs = rowsOf(outputs[0] ?? '')
+  const rows = rowsOf(output)
   // A precompile's code hash depends on whether someone has sent it ether.
   const textOf = (row: Row | undefined, i: number) =>
     items[i]?.name ? row?.text : `${row?.gasUsed} ${row?.word}`
@@ -103,11 +165,12 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
     ...(startGas(output) === startGas(outputs[0]) ? [] : ['defaultGas']),
     ...(startGas(run(programs[2], gasCap)) === startGas(outputs[2]) ? [] : ['givenGas']),
   ]
+
   const precompiles = theirs.map(textOf).filter((_, i) => items[i]?.name === undefined)
-  const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== environment.gasLimit
+  const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== context.environment.gasLimit
   const parts = [identity, fit.fork, fit.surcharges, unconfirmed, precompiles, isCapFixed && `${gasCap}`]
   const fingerprint = toHex(keccak256(utf8(JSON.stringify(parts))), 0, 8)
-  const profile: CallProfile = { ...fit, fingerprint, unconfirmed, gasCap: `0x${gasCap.toString(16)}` }
+  const profile: Compared = { ...fit, fingerprint, unconfirmed, gasCap: `0x${gasCap.toString(16)}` }
   return { profile, rows, equalRows: isEqual.filter(Boolean).length }
 }
 
@@ -134,31 +197,4 @@ export function environmentOf({ fork, surcharges, environment: seen }: Fit): Evm
 /** Returns the sender of a call that names none. */
 export function originOf({ environment }: Fit): Uint8Array {
   return bigintTo(BigInt.asUintN(160, BigInt(environment.ORIGIN)), 20)
-}
-
-/** Where a program runs. `gas` is the cap, and `origin` the default sender. */
-export interface ProgramContext {
-  readonly view: StateView
-  readonly environment: EvmEnvironment
-  readonly gas: bigint
-  readonly origin: Uint8Array
-  readonly pace: Pace
-  readonly isSliceOver?: (() => boolean) | undefined
-}
-
-/** Runs a program on Drover's EVM, without the guard. */
-export function* runProgram({ call, overrides = {} }: Program, context: ProgramContext): Steps<CallOutcome> {
-  const { view, environment, gas: cap, origin } = context
-  const accounts = Object.entries(overrides).map(([address, { code, balance, stateDiff = {} }]) => {
-    const slots = new Map(Object.entries(stateDiff).map(([slot, value]) => [slot as Hex, fromHex(value)]))
-    return [address as Hex, { code: fromHex(code), balance: BigInt(balance), stateDiff: slots }] as const
-  })
-  const overridden = overrideState(view, new Map(accounts), undefined)
-  if ('kind' in overridden) return overridden
-  const input = { from: origin, to: fromHex(call.to ?? ''), input: fromHex(call.data ?? '0x') }
-  const gas = call.gas !== undefined && BigInt(call.gas) < cap ? BigInt(call.gas) : cap
-  const message = messageFrom(input, environment, gas)
-  return 'kind' in message
-    ? message
-    : yield* runMessage(callEvm(), message, environment, { ...context, view: overridden.view })
 }

@@ -20,15 +20,17 @@ export const FORWARD_REASONS = {
   batch_size: 'response is too large for a batch',
   no_rules: 'block has no trusted rules',
   call_no_profile: 'block has not been probed',
-  call_unconfirmed: 'contract, function or sender is not confirmed',
+  call_unconfirmed: 'a system account or a field is not confirmed yet',
+  call_unconfirmable: 'a system account or a field differs at the node, or cannot be checked',
   call_refuted: 'a similar call has differed at the node',
-  call_request: 'call has value, fees or overrides',
+  call_request: 'call has fields, overrides or funds that only the node can judge',
   call_opcode: 'call runs an opcode that differs at the node',
-  call_halt: 'call or a subcall halts',
-  call_value: 'call moves value or deploys for a sender',
-  call_size: 'call is too deep or too large',
-  call_no_code: 'callee has no code, and may be native',
+  call_halt: 'call halts, or a subcall does without exact gas',
+  call_value: 'result may depend on fees or transfers that differ at the node',
+  call_size: 'call or its trace is too deep or too large',
+  call_no_code: 'callee may be native, or is the coinbase',
   call_gas: 'result may depend on gas that differs at the node',
+  call_trace: 'traces a call, whose size a replica has checked',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',
   suspect_state: 'masters differ about the state',
@@ -42,6 +44,11 @@ export type ForwardReason = keyof typeof FORWARD_REASONS
 /** Returns true if a call was passed on because its block has no trusted rules, with or without an attempt to run it. */
 export function isForLackOfRules(reason: ForwardReason | undefined): boolean {
   return reason === 'no_rules' || reason?.startsWith('call_') === true
+}
+
+/** Returns true if a replica may serve a portable call once the masters have probed its block or confirmed its facts. */
+export function isForLackOfEvidence(reason: ForwardReason | undefined): boolean {
+  return reason === 'call_no_profile' || reason === 'call_unconfirmed'
 }
 
 /** Validates a reason from another process, whose release may have others or send none. */

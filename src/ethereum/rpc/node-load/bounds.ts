@@ -22,11 +22,15 @@ export type Bound =
   | { readonly kind: 'bounded' }
   /** It is bounded once it has a `limit`, which applies to each transaction. */
   | { readonly kind: 'structLogs'; readonly of: 'transaction' | 'block' }
-  /** `what` completes the sentence "the node cannot limit …". */
-  | { readonly kind: 'unbounded'; readonly what: string }
+  /**
+   * `what` completes the sentence "the node cannot limit …". With `needsRun`, the call is bounded once a replica has run
+   * it at the same block, and has found its trace to be small (ethereum/evm/portable/trace-size.ts).
+   */
+  | { readonly kind: 'unbounded'; readonly what: string; readonly needsRun?: true }
 
 const BOUNDED: Bound = { kind: 'bounded' }
 const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
+const untilRun = (what: string): Bound => ({ kind: 'unbounded', what, needsRun: true })
 /** Enough for `erc7562Tracer` to ignore every opcode. */
 const CONFIG_CHARACTERS_MAX = 4_096
 const VM_TRACE = fieldNames('vmTrace')
@@ -80,7 +84,11 @@ const CHECKS = {
     const gas = Number((call.params[0] as { readonly gas?: unknown } | null)?.gas)
     return traceBound(call, { gas: Math.min(gas || Infinity, gasCap || Infinity) })
   },
-  unbounded: ({ method }) => unbounded(`the time and output of ${method}`),
+  unbounded({ method, params }) {
+    const what = `the time and output of ${method}`
+    const tracesFrames = /^trace_call(Many)?$/.test(method) && !/vmTrace/i.test(JSON.stringify(params))
+    return tracesFrames ? untilRun(what) : unbounded(what)
+  },
 } satisfies Record<Workload, Check>
 
 /**
@@ -132,7 +140,10 @@ function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: 
   const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
   if (code === 'mined' || rate === 0) return BOUNDED
   const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
-  return fits ? BOUNDED : unbounded("this tracer's output for a transaction that is not mined")
+  if (fits) return BOUNDED
+
+  const what = "this tracer's output for a transaction that is not mined"
+  return code !== 'pending' && isBuiltIn ? untilRun(what) : unbounded(what)
 }
 
 /** Lists a tracer, and those at any depth of a `muxTracer`. */

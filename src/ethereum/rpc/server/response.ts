@@ -38,6 +38,8 @@ export interface ForwardItem {
   readonly otherwise: string
   /** The replica's oldest block when it ran the call, if it prunes blocks. Its last status may name an older one. */
   readonly prunedBelow?: number
+  /** Set if the replica has requested evidence with which it may serve the call in a moment. It stays within the replica. */
+  readonly awaitsEvidence?: true
 }
 
 /**

@@ -100,6 +100,12 @@ export const RETRY_REASONS = {
     cause: 'The call reads state that has not changed since the feed began. The replica is fetching it.',
     remedy: 'Check the masters in `drover status`. After state sync, replicas need no node for state.',
   },
+  call_unconfirmed: {
+    message: 'the node has not confirmed this call yet',
+    cause:
+      'A portable call waits for the probe of its block, or uses a system account or a field for the first time. The node cannot serve it meanwhile, because it is a trace or the block is pruned.',
+    remedy: 'Nothing: it ends with the confirmation. If it persists, check the masters in `drover status`.',
+  },
   tagged_state_pruned: {
     message: 'the state of the safe or finalized block has been pruned on this replica',
     cause: "The replica has finalized a later block than the gateway's, and has pruned the state below it.",

@@ -3,6 +3,8 @@
  * views, the result cache, the suspended calls and the permits for long batches.
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
+import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import type { ForwardItem } from '#ethereum/rpc/server/response.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -22,6 +24,10 @@ import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current
 import { inTurns } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
+/** The methods that a replica can serve at a block without trusted rules, with that block's profile. */
+const PORTABLE: ReadonlySet<string> = new Set(['eth_call', 'eth_estimateGas', 'eth_fillTransaction'])
+const NOTHING: readonly ForwardReason[] = []
+
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
   /**
@@ -30,7 +36,7 @@ export interface BatchExecutor {
    * @param mayWait stop at the first call whose block is not served yet
    */
   run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
-  /** Returns a promise if a body with an `eth_call` should wait a moment for the profile of a new head. */
+  /** Returns a promise if a body with a portable call should wait a moment for the profile of a new head. */
   awaitProfile(body: Calls, request: RequestContext): Promise<void> | undefined
   /** Releases the idle store view. */
   releaseIdleView(): void
@@ -61,10 +67,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
       const { evidence, served } = deps
-      if (
-        !evidence?.isInUse ||
-        !items.some((item) => item.kind === 'call' && item.call.method === 'eth_call')
-      )
+      if (!evidence?.isInUse || !items.some((item) => item.kind === 'call' && PORTABLE.has(item.call.method)))
         return undefined
       const storeView = views.acquire()
       try {
@@ -74,28 +77,69 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
         storeView.release()
       }
     },
-    run(body, request, mayWait) {
-      const storeView = views.acquire()
-      let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
-      let run: BatchExecution | undefined
-      try {
-        const head = request.head ?? deps.served(storeView)
-        run = new BatchExecution(storeView, head, shared, request, mayWait)
-        outcome = run.start(body)
-      } finally {
-        if (!(outcome instanceof Promise)) (run ?? storeView).release()
-      }
-      return outcome instanceof Promise ? releaseWhenDone(outcome, run as BatchExecution) : outcome
-    },
+    run: (body, request, mayWait) => execute({ body, request, mayWait, awaited: NOTHING }, shared),
   }
 }
 
-async function releaseWhenDone(outcome: Promise<BatchOutcome>, run: BatchExecution): Promise<BatchOutcome> {
+interface Execution {
+  readonly body: Calls
+  readonly request: RequestContext
+  readonly mayWait: boolean
+  /** The forward reasons for whose evidence the batch has waited already. */
+  readonly awaited: readonly ForwardReason[]
+}
+
+function execute(execution: Execution, deps: ExecutionDeps): BatchOutcome | Promise<BatchOutcome> {
+  const { body, request, mayWait } = execution
+  const storeView = deps.views.acquire()
+  let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
+  let run: BatchExecution | undefined
   try {
-    const result = await outcome
-    if (result.kind === 'responded') run.transferPermit()
-    return result
+    const head = request.head ?? deps.served(storeView)
+    run = new BatchExecution(storeView, head, deps, request, mayWait)
+    outcome = run.start(body)
+  } finally {
+    if (!(outcome instanceof Promise)) (run ?? storeView).release()
+  }
+
+  if (outcome instanceof Promise) return finish(outcome, run as BatchExecution, { execution, deps })
+  return repeatWithEvidence(outcome, execution, deps) ?? outcome
+}
+
+async function finish(
+  running: Promise<BatchOutcome>,
+  run: BatchExecution,
+  { execution, deps }: { readonly execution: Execution; readonly deps: ExecutionDeps },
+): Promise<BatchOutcome> {
+  try {
+    const outcome = await running
+    const repeated = repeatWithEvidence(outcome, execution, deps)
+    if (repeated === undefined && outcome.kind === 'responded') run.transferPermit()
+    return repeated ?? outcome
   } finally {
     run.release()
   }
+}
+
+/**
+ * Discards an outcome with a portable call whose evidence is on its way, and runs the batch again once that has arrived.
+ * The node's check thus takes the place of the forwarded call. It happens once for profiles, and once for facts.
+ */
+function repeatWithEvidence(
+  outcome: BatchOutcome,
+  execution: Execution,
+  deps: ExecutionDeps,
+): Promise<BatchOutcome> | undefined {
+  const { evidence } = deps
+  if (outcome.kind !== 'responded' || evidence === undefined) return undefined
+
+  const { awaited } = execution
+  const waiting = outcome.response.items.find(
+    (item): item is ForwardItem =>
+      item.kind === 'forward' && item.awaitsEvidence === true && !awaited.includes(item.reason),
+  )
+  if (waiting === undefined) return undefined
+
+  outcome.response.free?.()
+  return evidence.settled().then(() => execute({ ...execution, awaited: [...awaited, waiting.reason] }, deps))
 }

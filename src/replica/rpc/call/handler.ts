@@ -1,7 +1,6 @@
 /** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
 import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
-import type { Hex } from '#base/lib/bytes.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import type { Json } from '#ethereum/rpc/encode/encode.ts'
 import type { Method } from '#ethereum/rpc/methods/method-table.ts'
@@ -19,11 +18,11 @@ export type Handler = (params: unknown, context: RpcContext) => Result | Steps<R
 export type Result = Json | EncodedResult | ResultPage | SpooledResult | PortableResult
 export type Handlers = Readonly<Record<string, Handler>>
 
-/** The output or the revert of a portable call, whose response is marked as such. */
+/** The result or the revert of a portable call, whose response is marked as such. */
 export class PortableResult {
-  readonly outcome: Hex | RpcError
+  readonly outcome: { readonly result: Json } | { readonly error: RpcError }
 
-  constructor(outcome: Hex | RpcError) {
+  constructor(outcome: PortableResult['outcome']) {
     this.outcome = outcome
   }
 }

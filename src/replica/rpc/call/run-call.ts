@@ -304,7 +304,7 @@ function success({ idText, notification }: Call, result: Json | EncodedResult): 
 }
 
 function portable(call: Call, { outcome }: PortableResult): CallResponse {
-  const response = typeof outcome === 'string' ? success(call, outcome) : failure(call, outcome)
+  const response = 'error' in outcome ? failure(call, outcome.error) : success(call, outcome.result)
   if (!call.notification) Object.assign(response.item, { isPortable: true })
   return response
 }
@@ -361,9 +361,15 @@ function forward(
       : resultText(call.idText, JSON.stringify(otherwise.result))
   const { reason = 'other' } = otherwise
   const blocks = storedBlocks(selected, context)
-  return {
-    item: { kind: 'forward', reason, blocks, otherwise: text, ...(prunedBelow > 0 && { prunedBelow }) },
+  const item: ForwardItem = {
+    kind: 'forward',
+    reason,
+    blocks,
+    otherwise: text,
+    ...(prunedBelow > 0 && { prunedBelow }),
+    ...(otherwise.awaitsEvidence && { awaitsEvidence: true }),
   }
+  return { item }
 }
 
 /**

@@ -2,6 +2,7 @@
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { CallContext, CallInput, CallRunner } from '#ethereum/evm/call/call.ts'
 import { estimateGas } from '#ethereum/evm/call/estimate-gas.ts'
+import type { PortableRequest } from '#ethereum/evm/portable/request.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { callObject, checkBlobFeeCap } from '#ethereum/rpc/decode/call-object.ts'
@@ -19,8 +20,8 @@ import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
-import { type RpcContext, stateAt, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
-import { portableCall } from './portable-call.ts'
+import { type RpcContext, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
+import { portableCall, portableEstimate } from './portable-call.ts'
 import { callContext, callFailure, callMergeRule, stateForCall } from './call-context.ts'
 
 const CALL = [
@@ -40,10 +41,13 @@ export function callMethods(runner: CallRunner) {
       checkBlobFeeCap(call)
       const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
       const rules = rulesIfTrusted(context, header)
-      if (rules === undefined) {
-        const [json, hasOverrides] = [(params as [object])[0], state.size + Object.keys(block).length > 0]
-        return yield* portableCall({ json, call, hasOverrides }, { view, header }, context)
-      }
+      if (rules === undefined)
+        return yield* portableCall(
+          requestOf(params, call, state),
+          { view, header, overrides: block },
+          context,
+        )
+
       const at = callContext(
         context,
         { view, header, rules },
@@ -59,17 +63,25 @@ export function callMethods(runner: CallRunner) {
     *eth_estimateGas(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
+      const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
+      const rules = rulesIfTrusted(context, header)
+      if (rules === undefined) {
+        const at = { view, header, overrides: block }
+        return yield* portableEstimate(requestOf(params, call, state), at, context)
+      }
+
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
-      const at = callContext(context, stateForCall(context, stateAt(context, where), params), {
-        state,
-        block,
-        isMerged,
-      })
+      const at = callContext(context, { view, header, rules }, { state, block, isMerged })
       return quantityText(yield* estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
     },
   } satisfies Handlers
+}
+
+function requestOf(params: unknown, call: CallInput, state: StateOverrides): PortableRequest {
+  const [json, , overridesJson] = params as readonly [object, unknown, unknown]
+  return { json, call, overridesJson, state }
 }
 
 /** Drops precompile overrides: geth validates them here too, but estimates without them. */

@@ -39,10 +39,19 @@ export function createTipOracle(): TipOracle {
   return (context) => {
     const { number, timestamp } = headerAt(context, context.head.head.number)
     rulesOfBlock(context, number, timestamp) // throws if there are none
-    const tip = BigInt(context.clientTip?.(context.head.head) ?? fromBlocks(context))
-    const floor = BigInt(context.settings.minPriorityFee)
-    return tip < floor ? floor : tip
+    return announcedTip(context) ?? atLeastMinimum(fromBlocks(context), context)
   }
+}
+
+/** Returns the priority fee that the nodes suggest at the head, in wei per gas, if a master has announced it. */
+export function announcedTip(context: RpcContext): bigint | undefined {
+  const tip = context.clientTip?.(context.head.head)
+  return tip === undefined ? undefined : atLeastMinimum(BigInt(tip), context)
+}
+
+function atLeastMinimum(tip: bigint, { settings }: RpcContext): bigint {
+  const floor = BigInt(settings.minPriorityFee)
+  return tip < floor ? floor : tip
 }
 
 export function feeMethods(suggestedTip: TipOracle) {

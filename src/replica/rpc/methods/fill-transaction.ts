@@ -7,14 +7,24 @@ import type { CallRunner } from '#ethereum/evm/call/call.ts'
 import { fillFees } from '#ethereum/evm/fill-fees.ts'
 import { unsignedTransaction } from '#ethereum/evm/unsigned-transaction.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
+import type { Steps } from '#base/lib/steps.ts'
 import { type CallObject, callObject } from '#ethereum/rpc/decode/call-object.ts'
 import { LATEST, readParams, required } from '#ethereum/rpc/decode/params.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { filledTransactionJson } from '#ethereum/rpc/encode/filled-transaction.ts'
-import { failed } from '#ethereum/rpc/server/errors.ts'
-import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, ForwardRequired, NO_CLIENT, stateAt } from '#replica/rpc/view/rpc-context.ts'
+import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
+import { type Handler, PortableResult } from '#replica/rpc/call/handler.ts'
+import { noRulesMessage, rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
+import {
+  type RpcContext,
+  ForwardRequired,
+  NO_CLIENT,
+  viewAndHeaderAt,
+} from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 import { estimatedGas } from './calls.ts'
+import { announcedTip } from './fees.ts'
+import { type PortableBlock, portableFill } from './portable-call.ts'
 
 /** Blob limit per transaction (EIP-7594). */
 const BLOBS_MAX = 6
@@ -25,7 +35,14 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
     const { nonce } = call
     if (nonce === undefined || call.blobs)
       throw new ForwardRequired({ reason: nonce === undefined ? 'pending' : 'client_only', error: NO_CLIENT })
-    const { view, header, rules } = stateAt(context, LATEST)
+
+    const { view, header } = viewAndHeaderAt(context, LATEST)
+    const rules = rulesIfTrusted(context, header)
+    if (rules === undefined) {
+      const [json] = params as readonly [object]
+      return yield* fillWithoutRules({ json, call, nonce }, { view, header }, context)
+    }
+
     const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
     if ('kind' in priced) throw failed('server', priced.reason)
     const message = validationError(call)
@@ -38,6 +55,41 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
       throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
     return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }))
   }
+}
+
+/** Fills a transaction with the node's suggested tip and a portable estimate. The node words every error but a revert. */
+function* fillWithoutRules(
+  { json, call, nonce }: { readonly json: object; readonly call: CallObject; readonly nonce: bigint },
+  at: PortableBlock,
+  context: RpcContext,
+): Steps<PortableResult> {
+  const { header } = at
+  const forwarded = () =>
+    new ForwardRequired({
+      reason: 'no_rules',
+      error: { code: CODE.server, message: noRulesMessage(header.number) },
+    })
+
+  const suggestedTip = (): bigint => {
+    const tip = announcedTip(context)
+    if (tip === undefined) throw forwarded()
+    return tip
+  }
+  const priced = fillFees(call, { header, rules: undefined, suggestedTip })
+  if ('kind' in priced || validationError(call) !== undefined) throw forwarded()
+
+  // Name the fees in the JSON too, because the guard takes the list of fields from there.
+  const names = ['gasPrice', 'maxFeePerGas', 'maxPriorityFeePerGas'] as const
+  const fees = names.flatMap((name) =>
+    priced[name] === undefined ? [] : [[name, quantityText(priced[name])]],
+  )
+  const request = { json: { ...json, ...Object.fromEntries(fees) }, call: priced, state: new Map() }
+
+  const { chainId, gas } = yield* portableFill(request, at, context)
+  if (typeof gas !== 'bigint') return new PortableResult({ error: gas })
+  return new PortableResult({
+    result: filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId })),
+  })
 }
 
 /** Returns geth's error message if a field without a default is missing or invalid. */

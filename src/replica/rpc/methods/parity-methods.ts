@@ -33,6 +33,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
+import { forwardIfPortable } from './portable-trace.ts'
 import {
   checkGethRange,
   type Replayable,
@@ -152,6 +153,7 @@ export function parityMethods() {
       const given = toClientParams('trace_call', params, context.settings.traceFormat) as readonly unknown[]
       const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
       const traced = { calls: [{ call, types, raw }], where, state, block }
+      forwardIfPortable({ method: 'trace_call', params }, traced, context)
       return withSourceAt(context, where, (source) =>
         writeTrace(context, (output) => traceCalls(context, source, traced, output), { of: 'calls' }),
       )
@@ -160,6 +162,7 @@ export function parityMethods() {
       const [pairs, where, state, block] = decoders(context).trace_callMany(params)
       const [, , stateOverrides, blockOverrides] = params as readonly unknown[]
       const calls = pairs.map((pair) => ({ ...pair, raw: { ...pair.raw, stateOverrides, blockOverrides } }))
+      forwardIfPortable({ method: 'trace_callMany', params }, { calls, state, block }, context)
       return withSourceAt(context, where, (source) =>
         writeTrace(
           context,

@@ -1,70 +1,293 @@
-/** Serves `eth_call` at a block without trusted rules, if the node has confirmed all that the call depends on. */
+/**
+ * Serves calls and estimates at a block without trusted rules (docs/internals/portable-calls.md), and bounds the traces
+ * of calls there. Each runs under the guard, and counts only if the node has confirmed all that the run depended on.
+ */
+import type { BlockOverrides } from '#ethereum/chain/call-input.ts'
+import type { Confirmation } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
-import { checksFor, factsOf, runGuarded, sampleOf } from '#ethereum/evm/portable/guard.ts'
+import {
+  type CheckSite,
+  confirmationsFor,
+  factsOf,
+  refutableKeysOf,
+  sameResultFact,
+  sampleOf,
+} from '#ethereum/evm/portable/checks.ts'
+import { estimateGuarded } from '#ethereum/evm/portable/estimate.ts'
+import {
+  type GuardContext,
+  type GuardedRun,
+  type Refusal,
+  REFUSALS,
+  runGuarded,
+} from '#ethereum/evm/portable/guard.ts'
+import { BORROWED_BLOCKS, type GuardedBlock } from '#ethereum/evm/portable/guarded-block.ts'
+import { type PortableRequest, prepareCall } from '#ethereum/evm/portable/request.ts'
+import { runWithinSize } from '#ethereum/evm/portable/trace-size.ts'
+import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
 import { toHex } from '#base/lib/bytes.ts'
-import type { Steps } from '#base/lib/steps.ts'
-import type { CallObject } from '#ethereum/rpc/decode/call-object.ts'
+import { complete, type Steps } from '#base/lib/steps.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { revertMessage } from '#ethereum/rpc/encode/revert.ts'
-import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { PortableResult } from '#replica/rpc/call/handler.ts'
+import type { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { noRulesMessage } from '#replica/rpc/view/block-rules.ts'
-import { ForwardRequired, missingState, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { ForwardRequired, missingState, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 
 /** Full nodes keep the state of at least so many blocks. */
 const RECENT_BLOCKS = 64
+/** A `muxTracer` may run several tracers that each copy the same data. */
+const TRACE_BYTES_MAX = nodeLimits.nodeTraceBytesMax.value / 4
+/** The conditions that a call may meet with the block's own profile, although it fails them with a borrowed one. */
+const NEEDS_OWN_PROFILE: ReadonlySet<ForwardReason> = new Set(['call_opcode', 'call_gas', 'call_halt'])
+
+/** The block of a call, with its state and the caller's overrides of its header. */
+export interface PortableBlock {
+  readonly view: StateView
+  readonly header: Header
+  readonly overrides?: BlockOverrides | undefined
+}
+
+/** What the steps of one request share. */
+interface Setting {
+  readonly block: GuardedBlock
+  readonly limits: GuardContext
+  readonly evidence: Evidence
+  readonly context: RpcContext
+}
 
 /**
- * Runs a call under the guard (docs/internals/portable-calls.md). One that lacks a fact is forwarded, and the fact is
- * checked in the background.
+ * Runs an `eth_call`.
  *
- * @param request.json the call object as the caller has written it
  * @throws ForwardRequired with the condition that has failed
  */
 export function* portableCall(
-  request: { readonly json: object; readonly call: CallObject; readonly hasOverrides: boolean },
-  { view, header }: { readonly view: StateView; readonly header: Header },
+  request: PortableRequest,
+  at: PortableBlock,
   context: RpcContext,
 ): Steps<PortableResult> {
-  const { evidence, settings, storeView, isSliceOver, callerKey } = context
-  if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
-  if (request.hasOverrides) throw withReason('call_request', header)
-  const block = evidence.blockAt(header)
-  if (block === undefined) throw withReason('call_no_profile', header)
-  const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
-  const limits = { view, gasMax, pace: evmPace(context), isSliceOver }
-  const { pageCache } = storeView
-  const run = yield* runGuarded(request, block, limits)
-  // A guessed account has no code, and the guard stops at the first call to one. Without it, a run finds them all.
-  if ('reason' in run && pageCache.hasMissed)
-    yield* runGuarded(request, { ...block, guarded: block.environment }, limits)
-  pageCache.endIfMissed() // a run on guessed values is no evidence
-  if ('reason' in run) throw withReason(run.reason, header)
-  if (run.kind === 'missing') throw missingState(context)
-  const unknown = evidence.unknown(block.profile, factsOf(run))
-  if (unknown.some((fact) => evidence.isRefuted(fact))) throw withReason('call_refuted', header)
-  if (unknown.length > 0) {
-    // One caller's calls that confirm nothing must not delay the same facts for others.
-    const key = `${callerKey} ${block.profile.fingerprint} ${unknown.length} ${unknown[0]} ${unknown.at(-1)}`
-    if (evidence.isDue(key))
-      try {
-        const checks = yield* checksFor(run, new Set(unknown), { block, context: limits })
-        pageCache.endIfMissed()
-        evidence.check(block, checks, callerKey)
-      } finally {
-        if (!pageCache.hasMissed) evidence.backOff(key) // a discarded run is repeated at once
-      }
-    throw withReason('call_unconfirmed', header)
-  }
-  if (evidence.takesSample(header.number > context.head.head.number - RECENT_BLOCKS))
-    evidence.check(block, [sampleOf(run, block)], callerKey)
+  const setting = settingFor(at, context)
+  const run = accept(yield* runGuarded(request, setting.block, setting.limits), setting)
+
+  // Most calls need no fact and are no sample, and then skip both generators.
+  if (factsOf(run).length > 0 || setting.evidence.refuted.size > 0)
+    yield* requireFacts([run], setting, { needsResultOnly: true })
+  if (wantsSample(setting)) yield* takeSample(run, setting)
+
   const { kind, output } = run.outcome
-  const data = toHex(output)
-  return new PortableResult(
-    kind === 'returned' ? data : { code: CODE.reverted, message: revertMessage(output), data },
+  return new PortableResult(kind === 'returned' ? { result: toHex(output) } : { error: revertError(output) })
+}
+
+/**
+ * Runs an `eth_estimateGas`.
+ *
+ * @throws ForwardRequired with the condition that has failed
+ */
+export function* portableEstimate(
+  request: PortableRequest,
+  at: PortableBlock,
+  context: RpcContext,
+): Steps<PortableResult> {
+  const gas = yield* estimate(request, settingFor(at, context))
+  return new PortableResult(typeof gas === 'bigint' ? { result: quantityText(gas) } : { error: gas })
+}
+
+/**
+ * Returns the chain id and the gas limit for an `eth_fillTransaction`, or in place of that the error of a call that reverts.
+ *
+ * @throws ForwardRequired with the condition that has failed
+ */
+export function* portableFill(
+  request: PortableRequest,
+  at: PortableBlock,
+  context: RpcContext,
+): Steps<{ readonly chainId: bigint; readonly gas: bigint | RpcError }> {
+  const setting = settingFor(at, context)
+  const { block } = setting
+  const { chainId } = block.environment
+  if (request.call.gas === undefined) return { chainId, gas: yield* estimate(request, setting) }
+
+  // Nothing runs, but a node that estimates otherwise, or a field that only it knows, may make another transaction.
+  accept(
+    block.profile.hasEstimates ? (prepareCall(request, block, at.view) ?? REFUSALS.request) : REFUSALS.gas,
+    setting,
   )
+  return { chainId, gas: request.call.gas }
+}
+
+/**
+ * Forwards the trace of some calls. If they are portable and their trace is small, the reason is `call_trace`, with which
+ * a master lets it through to the node.
+ *
+ * @throws ForwardRequired always
+ */
+export function forwardTrace(
+  requests: readonly PortableRequest[],
+  at: PortableBlock,
+  context: RpcContext,
+): never {
+  const setting = settingFor(at, context)
+  const outcome = runWithinSize(requests, setting.block, { ...setting.limits, bytesMax: TRACE_BYTES_MAX })
+  const runs = accept(outcome, setting)
+
+  complete(requireFacts(runs, setting, { needsResultOnly: false }))
+  throw withReason('call_trace', at.header)
+}
+
+/** Returns the gas limit, or the error of a call that reverts. */
+function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | RpcError> {
+  const { context } = setting
+
+  // End the search at a run that has missed a page, because further runs would only miss the same pages.
+  const afterRun = () => context.storeView.pageCache.endIfMissed()
+  const run = accept(yield* estimateGuarded(request, setting.block, { ...setting.limits, afterRun }), setting)
+
+  yield* requireFacts([run], setting, { needsResultOnly: false })
+  if (wantsSample(setting)) yield* takeSample(run, setting)
+  return run.estimate ?? revertError(run.outcome.output)
+}
+
+function settingFor({ view, header, overrides = {} }: PortableBlock, context: RpcContext): Setting {
+  const { evidence, settings, storeView, isSliceOver } = context
+  if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
+  if (Object.keys(overrides).length > 0) throw withReason('call_request', header)
+
+  const block = evidence.blockAt(header, (number) => storeView.header(number))
+  if (block === undefined) throw awaitProfile(header, evidence)
+
+  const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
+  return { block, limits: { view, gasMax, pace: evmPace(context), isSliceOver }, evidence, context }
+}
+
+/** Returns what the guard has let through, and forwards anything else. */
+function accept<Accepted extends object>(
+  outcome: Accepted | Refusal | MissingOutcome,
+  { block, evidence, context }: Setting,
+): Accepted {
+  context.storeView.pageCache.endIfMissed() // a run on guessed values proves nothing
+  if ('kind' in outcome && outcome.kind === 'missing') throw missingState(context)
+  if (!('reason' in outcome)) return outcome as Accepted
+
+  if (block.isBorrowed && NEEDS_OWN_PROFILE.has(outcome.reason)) throw awaitProfile(block.header, evidence)
+  throw withReason(outcome.reason, block.header)
+}
+
+/** Forwards the runs unless all their facts are confirmed. Requests those that are unknown, or are about to expire. */
+function* requireFacts(
+  runs: readonly GuardedRun[],
+  setting: Setting,
+  options: { readonly needsResultOnly: boolean },
+): Steps<void> {
+  const { block, evidence, context } = setting
+  const { profile, header } = block
+
+  const isRefuted = (run: GuardedRun) => refutableKeysOf(run).some((key) => evidence.refuted.has(key))
+  if (evidence.refuted.size > 0 && runs.some(isRefuted)) throw withReason('call_refuted', header)
+
+  const wanted = runs.flatMap(factsOf).filter((key) => evidence.stateOf(profile, key) !== 'confirmed')
+  if (wanted.length === 0) return
+
+  const states = wanted.map((key) => evidence.stateOf(profile, key))
+  if (states.includes('failed')) throw withReason('call_unconfirmable', header)
+
+  // The node may have given this very call the same result, which then needs no second check.
+  const hasSameResult = (run: GuardedRun) => evidence.stateOf(profile, sameResultFact(run)) === 'confirmed'
+  if (options.needsResultOnly && runs.every(hasSameResult)) return
+
+  // Keep the backoff and any unclear failure by caller, so that one whose checks confirm nothing does not affect others.
+  const subject = `${context.callerKey} ${profile.fingerprint} ${wanted.length} ${wanted[0]} ${wanted.at(-1)}`
+  const hasFailed = evidence.stateOf(profile, subject) === 'failed'
+  if (hasFailed && states.includes('unknown')) throw withReason('call_unconfirmable', header)
+
+  if (!hasFailed && evidence.isDue(subject))
+    yield* requestFacts(runs, { subject, wanted: new Set(wanted), ...options }, setting)
+  if (!states.includes('unknown')) return
+
+  const progress = evidence.progressOf(subject)
+  if (progress === 'hopeless') throw withReason('call_unconfirmable', header)
+
+  // The error is for a node that cannot serve the call either, as when it has pruned the block.
+  const error = retryError('call_unconfirmed')
+  throw new ForwardRequired({ reason: 'call_unconfirmed', error, awaitsEvidence: progress === 'pending' })
+}
+
+function* requestFacts(
+  runs: readonly GuardedRun[],
+  request: {
+    readonly subject: string
+    readonly wanted: ReadonlySet<string>
+    readonly needsResultOnly: boolean
+  },
+  setting: Setting,
+): Steps<void> {
+  const { evidence, context } = setting
+  const { subject, wanted, needsResultOnly } = request
+  const site = checkSiteOf(setting)
+  if (site === undefined) return
+
+  const options = { site, needsResultOnly, failureKey: subject }
+  let checks: Confirmation[] | undefined = []
+  for (const run of runs) {
+    const own: Confirmation[] | undefined = yield* confirmationsFor(run, wanted, options)
+    checks = checks && own && [...checks, ...own]
+  }
+
+  context.storeView.pageCache.endIfMissed()
+  evidence.confirm(subject, site.block, { checks, caller: context.callerKey })
+}
+
+/**
+ * Chooses the block at which facts are checked: the call's own if it is near the head, and otherwise the newest with the
+ * same fingerprint, because the node may have pruned an older one.
+ */
+function checkSiteOf({ block, limits, evidence, context }: Setting): CheckSite | undefined {
+  const { storeView } = context
+  const { number: head } = context.head.head
+  if (!block.isBorrowed && block.header.number > head - BORROWED_BLOCKS) return { block, context: limits }
+
+  const newest = evidence.newestProbed(head, (number) => storeView.header(number))
+  if (newest?.profile.fingerprint !== block.profile.fingerprint) {
+    // Nothing has asked for the head's profile if all calls are at older blocks.
+    const header = storeView.header(head)
+    if (header !== undefined) evidence.blockAt(header, () => undefined)
+    return block.isBorrowed ? undefined : { block, context: limits }
+  }
+
+  const view = viewAt(context, { kind: 'number', number: newest.header.number })
+  return { block: newest, context: { ...limits, view } }
+}
+
+function wantsSample(setting: Setting): boolean {
+  return setting.evidence.wantsSample(isRecent(setting))
+}
+
+function* takeSample(run: GuardedRun, setting: Setting): Steps<void> {
+  const { block, limits, evidence, context } = setting
+  const sample = yield* sampleOf(run, limits)
+  context.storeView.pageCache.endIfMissed()
+  evidence.sample(block, sample, isRecent(setting))
+}
+
+function isRecent({ block, context }: Setting): boolean {
+  return block.header.number > context.head.head.number - RECENT_BLOCKS
+}
+
+function revertError(output: Uint8Array): RpcError {
+  return { code: CODE.reverted, message: revertMessage(output), data: toHex(output) }
+}
+
+function awaitProfile(header: Header, evidence: Evidence): ForwardRequired {
+  const reason = 'call_no_profile'
+  if (!evidence.mayBeProbed(header.hash)) return withReason(reason, header)
+
+  const awaitsEvidence = evidence.progressOf(header.hash) === 'pending'
+  return new ForwardRequired({ reason, error: retryError('call_unconfirmed'), awaitsEvidence })
 }
 
 function withReason(reason: ForwardReason, { number }: Header): ForwardRequired {

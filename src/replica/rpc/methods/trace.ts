@@ -43,6 +43,7 @@ import { type TraceResult, writeTrace } from '#replica/rpc/view/trace-output.ts'
 import { type RpcContext, ForwardRequired, NO_CLIENT, prunedHistory } from '#replica/rpc/view/rpc-context.ts'
 import { HASH, NUMBER } from './block.ts'
 import { callContext, callMergeRule } from './call-context.ts'
+import { forwardIfPortable } from './portable-trace.ts'
 
 export const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
 const CALL_CONFIG = optional<TraceCallConfig>(withKnownTracer(traceCallConfig), {})
@@ -95,9 +96,17 @@ export function traceMethods() {
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]
+      const raw = { ...options, call: written }
+      if (txIndex === undefined)
+        forwardIfPortable(
+          { method: 'debug_traceCall', params },
+          { calls: [{ call, raw }], state, block },
+          context,
+        )
+
       const { logsBefore, ...blockState } =
         txIndex === undefined
-          ? { ...stateAfter(context, number, [{ ...options, call: written }]), logsBefore: 0 }
+          ? { ...stateAfter(context, number, [raw]), logsBefore: 0 }
           : stateBeforeIndex(context, number, txIndex)
       const at = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')

@@ -1,47 +1,36 @@
 /**
- * What the nodes have confirmed for portable calls (docs/internals/portable-calls.md), as one RPC or compute thread knows
- * it. The replica's main thread owns this knowledge (confirmer.ts), and sends every change to every thread.
+ * The evidence for portable calls (docs/internals/portable-calls.md), as one RPC or compute thread uses it. The replica's
+ * main thread (confirmer.ts) sends it every change, and passes its requests to the masters.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import type { CallCheck, CallProfile } from '#ethereum/chain/call-profile.ts'
+import type { CallCheck, CallProfile, Confirmation, Sample } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { type GuardedBlock, guardBlock } from '#ethereum/evm/portable/guard.ts'
+import {
+  BORROWED_BLOCKS,
+  borrowBlock,
+  type GuardedBlock,
+  guardBlock,
+} from '#ethereum/evm/portable/guarded-block.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import type { Random } from '#base/io/random.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { type FactState, Knowledge, type KnowledgeUpdate, type SourcedProfile } from './knowledge.ts'
 
-/** The newest blocks at which calls can stay local without another request to a master. */
-export const PROFILES_MAX = 4_096
+/** How long a call that cannot be served without a profile or a fact waits for it, before it is forwarded. */
+export const WAIT_MS = 250
+/** How long after the first request for a new head's profile calls wait for it, before they borrow one. */
+const HEAD_WAIT_MS = 100
 /** One served call in so many is sampled, on average, and at least one in this time. */
 const SAMPLING = { calls: 100, intervalMs: 1_000 }
 /** The delay before a profile or a fact is requested again doubles from `firstMs` to `maxMs`. */
 const BACKOFF = { firstMs: 100, maxMs: 60_000, keysMax: 4_096 }
-/** How long after the first request for a new head's profile calls may wait for it. */
-const PROFILE_WAIT_MS = 100
-
-/** A profile, with the link address of the master whose node it describes. */
-export type SourcedProfile = CallProfile & { readonly master: string }
-
-export interface Fact {
-  readonly fingerprint: string
-  readonly key: string
-  readonly untilMs: number
-}
-
-export interface EvidenceUpdate {
-  /** Undefined while portable calls are off. Otherwise the fingerprints that the nodes have now. */
-  readonly fingerprints: readonly string[] | undefined
-  readonly profiles?: readonly SourcedProfile[]
-  readonly confirmed?: readonly Fact[]
-  readonly dropped?: readonly Fact[]
-  /** The keys of all refuted facts. */
-  readonly refuted?: readonly string[]
-}
+/** The blocks whose prepared profiles are kept. */
+const PREPARED_MAX = 256
 
 export interface CheckList {
-  readonly profile: SourcedProfile
+  readonly profile: Pick<SourcedProfile, 'block' | 'fingerprint' | 'master'>
   readonly checks: readonly CallCheck[]
   readonly caller: CallerKey
 }
@@ -49,82 +38,102 @@ export interface CheckList {
 /** The methods of the main thread. Their results arrive as updates. */
 export interface ConfirmerMethods {
   fetchProfile(block: BlockRef): void
-  check(list: CheckList): void
+  sample(list: CheckList): void
+  confirm(list: CheckList): void
+  settled(argument: undefined): Promise<void>
 }
 
 export interface EvidenceMethods {
-  update(change: EvidenceUpdate): void
+  update(change: KnowledgeUpdate): void
+}
+
+/** Returns the header of a block on the caller's chain, if it is stored. */
+export type HeaderAt = (number: number) => Header | undefined
+
+/** The last request for a profile or for facts. */
+interface Attempt {
+  readonly atMs: number
+  readonly delayMs: number
+  /** True if no check could be built, so that nothing was sent. */
+  readonly isHopeless: boolean
 }
 
 /** One thread's copy of the profiles and facts, and its way to request more of them. */
 export class Evidence {
   readonly #channel: Channel<EvidenceMethods, ConfirmerMethods>
   readonly #deps: { readonly clock: Clock; readonly random: Random }
-  readonly #profiles = new LRUCache<string, { readonly profile: SourcedProfile; block?: GuardedBlock }>({
-    max: PROFILES_MAX,
+  readonly #knowledge: Knowledge
+  /** By block hash, with the profile that each was made from. */
+  readonly #prepared = new LRUCache<string, { readonly from: CallProfile; readonly block: GuardedBlock }>({
+    max: PREPARED_MAX,
   })
-  /** The keys of the facts, by fingerprint. */
-  readonly #facts = new Map<string, Set<string>>()
-  readonly #backoffs = new LRUCache<string, { readonly untilMs: number; readonly delayMs: number }>({
-    max: BACKOFF.keysMax,
-  })
+  readonly #attempts = new LRUCache<string, Attempt>({ max: BACKOFF.keysMax })
   /** By the hash of a recent head. `done` is there while calls wait for its profile. */
   readonly #awaited = new LRUCache<string, { done: PromiseWithResolvers<void> | undefined }>({ max: 16 })
-  #refuted: ReadonlySet<string> = new Set()
-  #fingerprints: readonly string[] | undefined = []
   #sample = { afterCalls: 0, atMs: 0 }
 
   constructor(mailbox: ChannelMailbox, deps: { readonly clock: Clock; readonly random: Random }) {
     this.#channel = new Channel(mailbox)
     this.#deps = deps
-    this.#channel.serve({ update: (change) => this.#update(change) })
-  }
-
-  #update({ fingerprints, profiles = [], confirmed = [], dropped = [], refuted }: EvidenceUpdate): void {
-    this.#fingerprints = fingerprints
-    for (const profile of profiles) this.#profiles.set(profile.block.hash, { profile })
-    for (const { fingerprint, key } of dropped) {
-      const keys = this.#facts.get(fingerprint)
-      if (keys?.delete(key) && keys.size === 0) this.#facts.delete(fingerprint)
-    }
-    for (const { fingerprint, key } of confirmed)
-      this.#facts.set(fingerprint, (this.#facts.get(fingerprint) ?? new Set<string>()).add(key))
-    if (refuted !== undefined) this.#refuted = new Set(refuted)
-    for (const { block } of profiles) this.#awaited.peek(block.hash)?.done?.resolve()
+    this.#knowledge = new Knowledge(deps.clock)
+    this.#channel.serve({
+      update: (change) => {
+        this.#knowledge.apply(change)
+        for (const { block } of change.profiles ?? []) this.#awaited.peek(block.hash)?.done?.resolve()
+      },
+    })
   }
 
   get isOff(): boolean {
-    return this.#fingerprints === undefined
+    return this.#knowledge.fingerprints === undefined
   }
 
   /** True once a node's probe has succeeded. */
   get isInUse(): boolean {
-    return Boolean(this.#fingerprints?.length)
+    return Boolean(this.#knowledge.fingerprints?.length)
   }
 
-  /** Returns the profile of a block. If there is none, requests it for later calls. */
-  blockAt(header: Header): GuardedBlock | undefined {
-    const known = this.#profiles.get(header.hash)
-    if (known !== undefined && this.#fingerprints?.includes(known.profile.fingerprint))
-      return (known.block ??= guardBlock(known.profile, header))
+  /** The keys of all that samples have refuted. */
+  get refuted(): ReadonlySet<string> {
+    return this.#knowledge.refuted
+  }
+
+  /** Returns a block with its own profile. If there is none, requests it, and borrows an ancestor's meanwhile. */
+  blockAt(header: Header, headerAt: HeaderAt): GuardedBlock | undefined {
+    const own = this.#ownBlock(header)
+    if (own !== undefined) return own
+
     this.#requestProfile(header)
+    const lender = this.newestProbed(header.number - 1, headerAt)
+    return lender && this.#prepare(header, lender.profile, () => borrowBlock(lender, header))
+  }
+
+  /** Returns the newest block with its own profile among the few up to `number`. */
+  newestProbed(number: number, headerAt: HeaderAt): GuardedBlock | undefined {
+    for (let at = number; at > number - BORROWED_BLOCKS && at >= 0; at--) {
+      const header = headerAt(at)
+      const block = header && this.#ownBlock(header)
+      if (block !== undefined) return block
+    }
     return undefined
   }
 
   /**
    * Requests the profile of a new head, which its master has usually made already. Returns a promise if calls should wait
-   * a moment for it, because at short block times the node would otherwise get a large part of them.
+   * a moment for it, because a borrowed profile may be wrong at a fork.
    */
   awaitProfile(head: BlockRef, isWithoutRules: () => boolean): Promise<void> | undefined {
-    if (this.#profiles.has(head.hash)) return undefined
+    if (this.#knowledge.profileOf(head.hash) !== undefined) return undefined
     const known = this.#awaited.get(head.hash)
     if (known !== undefined) return known.done?.promise
+
     const awaited = { done: isWithoutRules() ? Promise.withResolvers<void>() : undefined }
     this.#awaited.set(head.hash, awaited)
     const { done } = awaited
     if (done === undefined) return undefined
+
     this.#requestProfile(head)
-    const timer = this.#deps.clock.after(PROFILE_WAIT_MS, done.resolve)
+    const timer = this.#deps.clock.after(HEAD_WAIT_MS, done.resolve)
     void done.promise.then(() => {
       timer.cancel()
       awaited.done = undefined
@@ -132,52 +141,108 @@ export class Evidence {
     return done.promise
   }
 
-  /** Returns those of the facts that are not confirmed. */
-  unknown({ fingerprint }: CallProfile, facts: readonly string[]): string[] {
-    const keys = this.#facts.get(fingerprint)
-    return facts.filter((fact) => !keys?.has(fact))
+  /** Resolves when the replica's requests for profiles and facts have ended, or after `WAIT_MS`. */
+  settled(): Promise<void> {
+    return this.#channel.request('settled', undefined)
   }
 
-  isRefuted(fact: string): boolean {
-    return this.#refuted.has(fact)
+  /** Returns false if a master has said that a block will get no profile. */
+  mayBeProbed(hash: string): boolean {
+    return this.#knowledge.mayBeProbed(hash)
   }
 
-  /** Returns true if it is time to request something again. */
-  isDue(key: string): boolean {
-    return this.#deps.clock.nowMs() >= (this.#backoffs.get(key)?.untilMs ?? -Infinity)
+  stateOf(profile: CallProfile, key: string): FactState {
+    return this.#knowledge.stateOf(profile, key)
   }
 
-  /** Starts the next, longer delay after a request. */
-  backOff(key: string): void {
-    const nowMs = this.#deps.clock.nowMs()
-    const last = this.#backoffs.get(key)
-    const isRetry = last !== undefined && nowMs < last.untilMs + BACKOFF.maxMs
-    const delayMs = isRetry ? Math.min(2 * last.delayMs, BACKOFF.maxMs) : BACKOFF.firstMs
-    this.#backoffs.set(key, { untilMs: nowMs + delayMs, delayMs })
+  /** Returns true if it is time to request something again. The subject is a block's hash, or names a set of facts. */
+  isDue(subject: string): boolean {
+    const last = this.#attempts.get(subject)
+    return last === undefined || this.#deps.clock.nowMs() >= last.atMs + last.delayMs
+  }
+
+  /** Tells whether the last request for a subject may still be in flight, or could not be made at all. */
+  progressOf(subject: string): 'pending' | 'hopeless' | 'over' {
+    const last = this.#attempts.peek(subject)
+    if (last?.isHopeless) return 'hopeless'
+    return last !== undefined && this.#deps.clock.nowMs() < last.atMs + WAIT_MS ? 'pending' : 'over'
+  }
+
+  /**
+   * Has the checks made at a block, in order, as far as the node's budget allows.
+   *
+   * @param request.checks undefined if the facts cannot be checked
+   */
+  confirm(
+    subject: string,
+    { profile }: GuardedBlock,
+    { checks, caller }: { readonly checks: readonly Confirmation[] | undefined; readonly caller: CallerKey },
+  ): void {
+    this.#recordAttempt(subject, { isHopeless: checks === undefined })
+    if (checks !== undefined) this.#channel.notify('confirm', { profile: targetOf(profile), checks, caller })
   }
 
   /**
    * Counts a served call, and returns true if it should be repeated at the node. A node may have pruned an older block,
-   * so only a call at a recent one uses up the sample of each second.
+   * so only a call at a recent one is the sample of each second.
    */
-  takesSample(isRecent: boolean): boolean {
-    const { clock, random } = this.#deps
-    if (--this.#sample.afterCalls > 0 && (!isRecent || clock.nowMs() < this.#sample.atMs)) return false
-    // The gaps are geometric, so that no pattern of calls can avoid them.
-    const afterCalls = -Math.log(1 - random.unit()) * SAMPLING.calls
-    this.#sample = { afterCalls, atMs: isRecent ? clock.nowMs() + SAMPLING.intervalMs : this.#sample.atMs }
-    return true
+  wantsSample(isRecent: boolean): boolean {
+    return --this.#sample.afterCalls <= 0 || (isRecent && this.#deps.clock.nowMs() >= this.#sample.atMs)
   }
 
-  /** Has the checks made in the background, in order, as far as the node's budget allows. */
-  check({ profile }: GuardedBlock, checks: readonly CallCheck[], caller: CallerKey): void {
-    if (checks.length > 0)
-      this.#channel.notify('check', { profile: profile as SourcedProfile, checks, caller })
+  /** Has a served call repeated at the node, and draws the gap until the next one. */
+  sample({ profile }: GuardedBlock, sample: Sample, isRecent: boolean): void {
+    const { clock, random } = this.#deps
+
+    // The gaps are geometric, so that no pattern of calls can avoid them.
+    const afterCalls = -Math.log(1 - random.unit()) * SAMPLING.calls
+    const atMs = isRecent ? clock.nowMs() + SAMPLING.intervalMs : this.#sample.atMs
+    this.#sample = { afterCalls, atMs }
+
+    this.#channel.notify('sample', {
+      profile: targetOf(profile),
+      checks: [sample],
+      caller: undefined,
+    })
+  }
+
+  #ownBlock(header: Header): GuardedBlock | undefined {
+    const profile = this.#knowledge.profileOf(header.hash)
+    return profile && this.#prepare(header, profile, () => guardBlock(profile, header))
+  }
+
+  /** Keeps a prepared block, so that the EVM need not load its environment for each call. */
+  #prepare(
+    header: Header,
+    from: CallProfile,
+    make: () => GuardedBlock | undefined,
+  ): GuardedBlock | undefined {
+    const known = this.#prepared.get(header.hash)
+    if (known?.from === from) return known.block
+
+    const block = make()
+    if (block !== undefined) this.#prepared.set(header.hash, { from, block })
+    return block
   }
 
   #requestProfile({ number, hash }: BlockRef): void {
     if (!this.isDue(hash)) return
-    this.backOff(hash)
+    this.#recordAttempt(hash, { isHopeless: false })
     this.#channel.notify('fetchProfile', { number, hash })
   }
+
+  /** Starts the next, longer delay. */
+  #recordAttempt(subject: string, { isHopeless }: Pick<Attempt, 'isHopeless'>): void {
+    const atMs = this.#deps.clock.nowMs()
+    const last = this.#attempts.get(subject)
+    const isRetry = last !== undefined && atMs < last.atMs + last.delayMs + BACKOFF.maxMs
+    const delayMs = isRetry ? Math.min(2 * last.delayMs, BACKOFF.maxMs) : BACKOFF.firstMs
+    this.#attempts.set(subject, { atMs, delayMs, isHopeless })
+  }
+}
+
+/** Returns the part of a profile that says where a check is made. The rest is not worth copying to the main thread. */
+function targetOf(profile: CallProfile): CheckList['profile'] {
+  const { block, fingerprint, master } = profile as SourcedProfile
+  return { block, fingerprint, master }
 }

@@ -41,7 +41,7 @@ import { isTrusted } from '#store/base-state/repair-marker.ts'
 export const SEEKS_MAX = 512
 
 /** Why a call is forwarded, and the response if that fails. An error must be final unless a retry can succeed here. */
-export type Fallback = { readonly reason?: ForwardReason } & (
+export type Fallback = { readonly reason?: ForwardReason; readonly awaitsEvidence?: boolean } & (
   | { readonly result: Json }
   | { readonly error: RpcError }
 )

@@ -1,0 +1,82 @@
+/** Prepares a block's profile for guarded runs, or borrows an ancestor's while the block has none of its own. */
+import type { CallProfile } from '#ethereum/chain/call-profile.ts'
+import { hasReached } from '#ethereum/chain/fork/rules.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { EvmEnvironment } from '#ethereum/revm/evm-values.ts'
+import { OPCODES } from './assemble.ts'
+import { blockProbe } from './probe.ts'
+import { environmentOf, originOf } from './profile.ts'
+
+/** The furthest ancestor whose profile a block may borrow. */
+export const BORROWED_BLOCKS = 8
+
+/** What only a block's own probe can confirm: the environment, apart from the timestamp and the chain id, and exact gas. */
+const NOT_BORROWED = ['NUMBER', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'BASEFEE', 'BLOBBASEFEE', 'BLOCKHASH', 'defaultGas', 'givenGas'] // biome-ignore format: one table
+
+/** A profile, prepared for runs at one block. */
+export interface GuardedBlock<Profile extends CallProfile = CallProfile> {
+  readonly profile: Profile
+  readonly header: Header
+  readonly isBorrowed: boolean
+  readonly environment: EvmEnvironment
+  /** The same, with the guard. */
+  readonly guarded: EvmEnvironment
+  /** The sender of a call that names none. */
+  readonly origin: Uint8Array
+  readonly gasCap: bigint
+}
+
+/** Prepares the profile of the block with this header. */
+export function guardBlock<Profile extends CallProfile>(
+  profile: Profile,
+  header: Header,
+): GuardedBlock<Profile> {
+  // Some chains return the numbers or hashes of another chain, which the store does not have.
+  const { NUMBER, BLOCKHASH } = profile.environment
+  const hasOwnHashes = Number(NUMBER) === header.number && BigInt(BLOCKHASH) === BigInt(header.parentHash)
+  const unconfirmed = new Set([...profile.unconfirmed, ...(hasOwnHashes ? [] : ['BLOCKHASH'])])
+
+  const confirmedOpcodes = new Uint8Array(32)
+  for (const name of blockProbe().items.flatMap((item) => item.name?.split(' ') ?? [])) {
+    const opcode = OPCODES.get(name)
+    if (opcode === undefined || unconfirmed.has(name)) continue
+    confirmedOpcodes[opcode >> 3] = (confirmedOpcodes[opcode >> 3] as number) | (1 << (opcode & 7))
+  }
+
+  const environment = environmentOf(profile)
+  return {
+    profile,
+    header,
+    isBorrowed: false,
+    environment,
+    guarded: { ...environment, confirmedOpcodes },
+    origin: originOf(profile),
+    gasCap: BigInt(profile.gasCap),
+  }
+}
+
+/** Prepares an ancestor's profile for the block with this header. Returns undefined if a known fork lies between them. */
+export function borrowBlock<Profile extends CallProfile>(
+  lender: GuardedBlock<Profile>,
+  header: Header,
+): GuardedBlock<Profile> | undefined {
+  const { profile } = lender
+  if (profile.laterForks.some((fork) => hasReached(header, fork))) return undefined
+
+  // Take the timestamp from the header, but only if the lender's opcode agreed with its own header.
+  const hasHeaderTime = Number(profile.environment.TIMESTAMP) === lender.header.timestamp
+  const borrowed: Profile = {
+    ...profile,
+    block: { number: header.number, hash: header.hash },
+    environment: {
+      ...profile.environment,
+      TIMESTAMP: `0x${header.timestamp.toString(16)}`,
+      COINBASE: toHex(header.beneficiary), // the guard lets no frame run there
+    },
+    unconfirmed: [...profile.unconfirmed, ...NOT_BORROWED, ...(hasHeaderTime ? [] : ['TIMESTAMP'])],
+    hasEstimates: false,
+    hasGasFloor: false,
+  }
+  return { ...guardBlock(borrowed, header), isBorrowed: true }
+}

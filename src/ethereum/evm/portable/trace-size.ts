@@ -1,0 +1,115 @@
+/**
+ * Bounds the trace of a caller's calls by running them under the guard. No parameter limits what a node's call tracer
+ * holds, but a portable call runs the same there, so its size here is a bound for the node (P11).
+ */
+import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
+import { complete } from '#base/lib/steps.ts'
+import type { RunWatcher, TouchedAccount } from '#ethereum/revm/run-watcher.ts'
+import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
+import { changesOfTouched } from '#ethereum/evm/trace/touched-changes.ts'
+import {
+  type GuardContext,
+  type GuardedRun,
+  type Refusal,
+  REFUSALS,
+  runPrepared,
+  SERVED_MAX,
+} from './guard.ts'
+import type { GuardedBlock } from './guarded-block.ts'
+import { type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
+
+/** The most JSON that a tracer writes for a frame, a log, an account or a slot, apart from their data. */
+const ENTRY_BYTES = 512
+/** The most that `erc7562Tracer` writes for one access to a slot or to code. It lists them anew in each frame. */
+const ACCESS_BYTES = 160
+/** What it writes for each opcode that a frame has used. */
+const OPCODE_BYTES = 20
+
+class TooLarge extends Error {
+  override name = 'TooLarge'
+}
+
+/**
+ * Runs calls in sequence, each on the state that the earlier ones leave. All have the same overrides, which apply once.
+ *
+ * @param context.bytesMax the most JSON that any one tracer may write
+ * @returns the runs, or the first condition that one fails
+ * @throws Fault wasm/trap, and anything that `view` or `pace` throws
+ */
+export function runWithinSize(
+  requests: readonly PortableRequest[],
+  block: GuardedBlock,
+  context: GuardContext & { readonly bytesMax: number },
+): GuardedRun[] | Refusal | MissingOutcome {
+  try {
+    return runInSequence(requests, block, context)
+  } catch (error) {
+    if (error instanceof TooLarge) return REFUSALS.size
+    throw error
+  }
+}
+
+function runInSequence(...[requests, block, context]: Parameters<typeof runWithinSize>) {
+  const meter = createMeter(context.bytesMax)
+  const runs: GuardedRun[] = []
+  let shared: (PreparedCall['overridden'] & { readonly view: StagedState }) | undefined
+  let gasSpent = 0n
+
+  for (const request of requests) {
+    // Not every tracing method lowers a limit to the cap.
+    if ((request.call.gas ?? 0n) > block.gasCap) return REFUSALS.gas
+
+    const own = prepareCall(request, block, context.view)
+    if (own === undefined) return REFUSALS.request
+    if ('kind' in own) return own
+    shared ??= { ...own.overridden, view: new StagedState(own.overridden.view) }
+
+    const touched: TouchedAccount[] = []
+    const watcher = meter.watch(touched)
+    const run = complete(runPrepared({ ...own, overridden: shared }, block, { ...context, watcher }))
+    if (run.kind !== 'ran') return run
+
+    // In a list, the node may share one cap among the calls, and a call may notice the fees of an earlier one.
+    if (requests.length > 1 && (run.usage.readsGas || run.usage.halts)) return REFUSALS.gas
+    if (requests.length > 1 && own.feeCap > 0n) return REFUSALS.value
+    gasSpent += run.outcome.gasSpent
+    if (gasSpent > SERVED_MAX.gas) return REFUSALS.size
+
+    shared.view.apply(changesOfTouched(touched))
+    runs.push(run)
+  }
+  return runs
+}
+
+/** Counts all that any of the built-in tracers records, whichever the caller has chosen. */
+function createMeter(bytesMax: number) {
+  let bytes = 0
+  const add = (moreBytes: number): void => {
+    bytes += moreBytes
+    if (bytes > bytesMax) throw new TooLarge()
+  }
+  const count = (dataBytes: number, entries = 1): void => add(2 * dataBytes + entries * ENTRY_BYTES)
+
+  const watch = (touched: TouchedAccount[]): RunWatcher => ({
+    frames: {
+      enter: ({ input }) => count(input.length),
+      exit: ({ output }) => count(output.length, 0),
+      log: ({ data }) => count(data.length),
+    },
+    opcodes: {
+      count: () => add(OPCODE_BYTES),
+      slot: () => add(ACCESS_BYTES),
+      codeAccess: () => add(ACCESS_BYTES),
+      codeSize: () => add(ACCESS_BYTES),
+    },
+    preimage: (_hash, preimage) => count(preimage.length),
+    touched: {
+      hasCodes: true,
+      account(account) {
+        count(account.before.code.length + account.after.code.length, 1 + account.slots.length)
+        touched.push(account)
+      },
+    },
+  })
+  return { watch }
+}

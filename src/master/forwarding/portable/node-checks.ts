@@ -1,0 +1,164 @@
+/** Sends the programs of portable calls to a node, and compares its responses with those of Drover's EVM. */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { CallProfile, Comparison, Program, Sample } from '#ethereum/chain/call-profile.ts'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
+import { blockProbe, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
+import { type NodeIdentity, profileFrom } from '#ethereum/evm/portable/profile.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import {
+  classifyError,
+  isAboutTheServer,
+  isMissingData,
+  toGethError,
+} from '#ethereum/rpc/dialect/client-errors.ts'
+
+/** An error after this time may be a timeout in unknown words. */
+const SLOW_MS = 1_000
+const SHOWN_CHARACTERS_MAX = 330
+
+/** Makes a call at the node. @throws Fault if there is no response */
+export type NodeCall = (
+  method: 'eth_call' | 'eth_estimateGas',
+  params: readonly unknown[],
+) => Promise<RpcOutcome>
+/** Runs a program at the node, at the block of a check. */
+export type Ask = (program: Program) => Promise<RpcOutcome>
+
+/**
+ * The node's response to a check. `text` is the output, the revert data or the error's message. An `unclear` one proves
+ * nothing, and would be the same if it were repeated, whereas a `transient` one would not.
+ */
+export type NodeResponse =
+  | { readonly kind: 'result' | 'revert' | 'error'; readonly text: string }
+  | { readonly kind: 'unclear' }
+  | { readonly kind: 'transient' }
+export type ClearResponse = Extract<NodeResponse, { text: string }>
+
+/** The one thing that a difference refutes. */
+export interface Culprit {
+  readonly kind: 'sender' | 'contract' | 'recipient'
+  readonly key: string
+}
+
+const UNCLEAR: NodeResponse = { kind: 'unclear' }
+const TRANSIENT: NodeResponse = { kind: 'transient' }
+
+/** Returns the parameters that run a program at a block. */
+export function paramsOf({ call, overrides }: Program, { hash }: BlockRef): unknown[] {
+  return [call, { blockHash: hash }, ...(overrides ? [overrides] : [])]
+}
+
+/**
+ * Probes a block at a node. All calls are sent together, so that a profile takes one round trip.
+ *
+ * @param known.last the node's previous profile
+ * @throws Fault evm/not-portable, master/client-error, and whatever `call` throws
+ */
+export async function probeBlock(
+  call: NodeCall,
+  { number, hash }: BlockRef,
+  known: NodeIdentity & { readonly last?: CallProfile | undefined } = {},
+): Promise<CallProfile> {
+  const block = { number, hash }
+  const { programs, estimates } = blockProbe()
+  const [outcomes, estimated] = await Promise.all([
+    Promise.all(programs.map((program) => call('eth_call', paramsOf(program, block)))),
+    Promise.all(
+      Object.values(estimates).map((program) => resultOf(call('eth_estimateGas', paramsOf(program, block)))),
+    ),
+  ])
+
+  const outputs = outcomes.map((outcome) => {
+    if ('result' in outcome) return String(outcome.result).toLowerCase()
+    const message = `the node refused the probe: ${shorten(String(outcome.error.message))}`
+    throw new Fault('master/client-error', message, {
+      isMissing: isMissingData(classifyError(outcome.error)),
+    })
+  })
+  return profileFrom({ block, outputs, estimates: estimated }, known, known.last)
+}
+
+/**
+ * Returns the node's response to a check. An error counts only if it recurs, and if the node serves another call with
+ * the same input and as much output. That tells a limit on sizes in any wording.
+ */
+export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Promise<NodeResponse> {
+  const startMs = clock.nowMs()
+  const outcome = await ask(check)
+  if ('result' in outcome) return hexResponse('result', outcome.result)
+
+  const kind = classifyError(outcome.error)
+  const { data = '0x', message } = toGethError('eth_call', outcome.error)
+  // A node or a proxy may leave out the data of a revert, or word the revert in its own way.
+  const lacksData = data === '0x' && outcome.error.data !== '0x' && check.isRevert && check.output !== '0x'
+  if (kind === 'reverted') return lacksData ? UNCLEAR : hexResponse('revert', data)
+  if (check.isRevert && outcome.error.data === check.output) return hexResponse('revert', check.output)
+
+  if (isAboutTheServer(kind) || isMissingData(kind)) return TRANSIENT
+  if (check.isRevert || clock.nowMs() > startMs + SLOW_MS) return UNCLEAR
+
+  const control = programOf(assemble(`${check.output.length / 2 - 1} 0 RETURN`), {
+    data: check.call.data ?? '0x',
+  })
+  if ('error' in (await ask(control))) return UNCLEAR
+
+  const again = await ask(check)
+  const hasRecurred = 'error' in again && classifyError(again.error) === kind
+  return hasRecurred ? { kind: 'error', text: message } : TRANSIENT
+}
+
+/** Returns true if the node has the same outcome as Drover's EVM. */
+export function isEqual({ isRevert, output }: Comparison, theirs: ClearResponse): boolean {
+  return theirs.kind === (isRevert ? 'revert' : 'result') && theirs.text === output
+}
+
+/** Returns the index of the first row in which the driver's outputs differ, or -1. */
+export function firstDifferentRow(ours: string, theirs: string): number {
+  const rows = rowsOf(theirs)
+  return rowsOf(ours).findIndex((row, i) => row.text !== rows[i]?.text)
+}
+
+/** Returns true if a check has failed only because the node refuses its sender, even for a call to an empty contract. */
+export async function refusesSender({ call }: Program, theirs: ClearResponse, ask: Ask): Promise<boolean> {
+  if (theirs.kind === 'result' || call.from === undefined) return false
+
+  const outcome = await ask(programOf('0x00', { from: call.from }))
+  if ('result' in outcome) return false
+  const kind = classifyError(outcome.error)
+  return !isAboutTheServer(kind) && !isMissingData(kind)
+}
+
+/** Finds the cause of a sample's difference: the sender, the innermost callee that differs alone, or else the recipient. */
+export async function findCulprit(sample: Sample, theirs: ClearResponse, ask: Ask): Promise<Culprit> {
+  const { sender, recipient, parts } = sample
+  if (sender !== undefined && (await refusesSender(sample, theirs, ask)))
+    return { kind: 'sender', key: sender }
+
+  const overrides = { ...sample.overrides, ...parts?.overrides }
+  const output = parts && (await resultOf(ask({ call: parts.call, overrides })))
+  const callee = parts && output && parts.callees[firstDifferentRow(parts.output, output)]
+  return callee ? { kind: 'contract', key: callee } : { kind: 'recipient', key: recipient }
+}
+
+/** Cuts a text to the length that a status line can show. */
+export function shorten(text: string): string {
+  return text.length > SHOWN_CHARACTERS_MAX ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}…` : text
+}
+
+/** Returns a call's result in lower case, or undefined if it fails in any way. */
+async function resultOf(call: Promise<RpcOutcome>): Promise<string | undefined> {
+  try {
+    const outcome = await call
+    return 'result' in outcome ? String(outcome.result).toLowerCase() : undefined
+  } catch (error) {
+    if (faultCode(error) === undefined) throw error
+    return undefined
+  }
+}
+
+function hexResponse(kind: 'result' | 'revert', value: unknown): NodeResponse {
+  const isHex = typeof value === 'string' && /^0x[\da-f]*$/i.test(value)
+  return isHex ? { kind, text: value.toLowerCase() } : UNCLEAR
+}

@@ -1,0 +1,81 @@
+/**
+ * What the node has refuted under one fingerprint. Each difference refutes one culprit, whose calls then go to the node.
+ * Several unrelated differences suggest that the chain differs in a way that the guard does not know, and suspend
+ * portable calls.
+ */
+import type { Sample } from '#ethereum/chain/call-profile.ts'
+import { type ClearResponse, type Culprit, shorten } from './node-checks.ts'
+
+/** The most culprits of one kind. Each kind has its own list, so that refused senders cannot push out a contract. */
+const CULPRITS_MAX = 1_024
+/** So many unrelated samples with another result within an hour suspend portable calls. */
+const DIFFERENCES_MAX = 5
+const HOUR_MS = 3_600_000
+
+export interface Difference {
+  readonly sample: Sample
+  readonly theirs: ClearResponse
+  readonly blockNumber: number
+  readonly atMs: number
+}
+
+/** The refuted keys of one master, and the last difference for its operator. */
+export class Refutations {
+  /** Oldest first. */
+  readonly #culprits = {
+    sender: new Set<string>(),
+    contract: new Set<string>(),
+    recipient: new Set<string>(),
+  }
+  /** The differences of the last hour that count toward a suspension, with the accounts of their calls. */
+  #unrelated: { readonly atMs: number; readonly accounts: ReadonlySet<string> }[] = []
+  #last: { readonly atMs: number; readonly text: string } | undefined
+  #isSuspended = false
+
+  get isSuspended(): boolean {
+    return this.#isSuspended
+  }
+
+  /** Describes the last difference. */
+  get lastText(): string | undefined {
+    return this.#last?.text
+  }
+
+  /** Returns true while an operator should look at a difference. */
+  needsAttention(nowMs: number): boolean {
+    return this.#last !== undefined && (this.#isSuspended || nowMs < this.#last.atMs + HOUR_MS)
+  }
+
+  keys(): string[] {
+    return Object.values(this.#culprits).flatMap((keys) => [...keys])
+  }
+
+  /** Refutes a culprit, in place of the oldest of its kind if there are too many. */
+  refute({ kind, key }: Culprit): void {
+    const keys = this.#culprits[kind].add(key)
+    if (keys.size > CULPRITS_MAX) keys.delete(keys.values().next().value as string)
+  }
+
+  /** Records that a served call has differed. */
+  addDifference({ sample, theirs, blockNumber, atMs }: Difference, culprit: Culprit): void {
+    const request = shorten(JSON.stringify(sample.call))
+    const ours = `${sample.isRevert ? 'revert' : 'result'} ${shorten(sample.output)}`
+    const text = `eth_call ${request} at block ${blockNumber}: the node has ${theirs.kind} ${shorten(theirs.text)}, and a replica served ${ours}. Refuted: ${culprit.key}`
+    this.#last = { atMs, text }
+    this.refute(culprit)
+
+    // Count nothing that a caller can repeat with any number of accounts: an error, which may be the node's policy for
+    // one address, and a difference in accounts that the caller has overridden.
+    if (theirs.kind === 'error' || culprit.kind === 'sender' || sample.overrides !== undefined) return
+
+    // Calls that share an account may share a cause, which one caller could wrap in any number of contracts.
+    const keys = [sample.recipient, ...(sample.parts?.callees ?? [])]
+    const accounts = new Set(keys.map((key) => /0x[\da-f]{40}/.exec(key)?.[0] ?? key))
+    this.#unrelated = this.#unrelated.filter((earlier) => earlier.atMs > atMs - HOUR_MS)
+    const isRelated = this.#unrelated.some((earlier) =>
+      [...accounts].some((one) => earlier.accounts.has(one)),
+    )
+    if (!isRelated) this.#unrelated.push({ atMs, accounts })
+    this.#isSuspended = this.#unrelated.length >= DIFFERENCES_MAX
+  }
+}

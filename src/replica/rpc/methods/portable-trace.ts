@@ -1,0 +1,60 @@
+/**
+ * Traces of a caller's calls at a block without trusted rules. Only the node can write those, but it cannot limit the
+ * output of most tracers. So a replica runs the calls first, and the node gets them if their trace is small (P11).
+ */
+import type { BlockOverrides, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import { needOf } from '#ethereum/rpc/methods/need.ts'
+import { boundOf } from '#ethereum/rpc/node-load/bounds.ts'
+import type { NodeCall } from '#ethereum/rpc/node-load/workload.ts'
+import type { RawCall } from '#replica/rpc/trace-state/prestate-call.ts'
+import { stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
+import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
+import { type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
+import { forwardTrace } from './portable-call.ts'
+
+interface TracedCalls {
+  readonly calls: readonly { readonly call: CallInput; readonly raw: RawCall }[]
+  readonly state: StateOverrides | undefined
+  readonly block: BlockOverrides | undefined
+}
+
+/**
+ * Forwards a trace if its block has no trusted rules, and the node would refuse it without a replica's run. Returns in
+ * any other case.
+ *
+ * @throws ForwardRequired with the reason `call_trace`, or with the condition that a call fails
+ */
+export function forwardIfPortable(
+  { method, params }: NodeCall,
+  traced: TracedCalls,
+  context: RpcContext,
+): void {
+  const { storeView, head, settings } = context
+  const sent = { method, params: toClientParams(method, params, settings.traceFormat) }
+
+  const need = needOf(sent, { head, numberOf: ({ hash }) => storeView.numberOf(hash) })
+  const number = need.isPending ? undefined : need.blocks[0]?.number
+  const header = number !== undefined && number <= head.head.number ? storeView.header(number) : undefined
+  if (header === undefined || rulesIfTrusted(context, header) !== undefined) return
+
+  // Assume a node without a gas cap, because only the master knows its node's.
+  const bound = boundOf(sent, 0)
+  if (bound.kind !== 'unbounded' || !bound.needsRun) return
+
+  const { calls, state = new Map(), block: overrides } = traced
+  const stored = viewAt(context, { kind: 'number', number: header.number })
+  const view =
+    stateOfCalls(
+      context,
+      header.number,
+      calls.map(({ raw }) => raw),
+    ) ?? stored
+  const requests = calls.map(({ call, raw }) => ({
+    json: raw.call as object,
+    call,
+    overridesJson: raw.stateOverrides,
+    state,
+  }))
+  forwardTrace(requests, { view, header, overrides }, context)
+}
