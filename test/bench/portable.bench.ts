@@ -1,196 +1,312 @@
 /**
- * Measures portable calls with the `eth_call`s of `workload`'s mix. Three clusters each have a geth on the same state:
- * one has trusted rules, and two have none, with portable calls on and off. No gateway or replica caches results.
+ * Measures portable calls under the model of an L2's traffic in long-tail/, beside a geth whose rules are hidden. Two
+ * complete replicas get 200 requests a second, and a block comes every two seconds. No gateway caches responses.
  *
- * - `local` is the share of calls that stay off the node, from a cold start.
- * - `node_cost` is the node's CPU time with portable calls, divided by that without. Both exclude what the node uses
- *   for the same blocks without calls or probes. The blocks are empty, so that their cost adds little noise.
- * - `overhead` is a replica's CPU time for a portable `balanceOf`, divided by that under trusted rules.
+ * - `local` is the share of calls and estimates that stay off the node, from the 30th second of traffic on.
+ * - `worst_kind` is the lowest such share among the model's kinds of request.
+ * - `node_cost` is the node's CPU time with probes and samples, divided by that with `--portable-calls off`. Both
+ *   exclude what the node uses for the same blocks without requests or probes.
+ * - `overhead` is a replica's CPU time for a portable `balanceOf` of `workload`, divided by that under trusted rules.
  *
- *   --keep DIR  works in this new directory, and leaves the data directories and logs there
+ * It fails if a response that stayed off the node differs from the node's.
+ *
+ *   --keep DIR  leaves the data directories and logs of the measurement of `overhead` in this new directory
  */
 import assert from 'node:assert/strict'
-import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng } from '#base/lib/prng.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { median } from './load.ts'
+import { attach, type Bed, type Model, openModel, startGethNode } from './long-tail/bed.ts'
+import { SIZES } from './long-tail/model.ts'
+import { bodyAt, type Request } from './long-tail/requests.ts'
+import {
+  compareWithNode,
+  type Exchange,
+  exchangeOf,
+  localShare,
+  sendTraffic,
+  sharesByKind,
+} from './long-tail/traffic.ts'
 import { openBed } from './workload/bed.ts'
-import { compareResponses, type ServerResponse } from './workload/compare.ts'
-import { measureCpu, sendEvenly, type Server } from './workload/cpu.ts'
-import { Deployment, type Path, pidOf, type Servers } from './workload/deployment.ts'
+import type { ServerResponse } from './workload/compare.ts'
+import { measureCpu, sendAll, type Server } from './workload/cpu.ts'
+import { Deployment, type Path, pidOf } from './workload/deployment.ts'
 import { startCpuMeter, untilIdle } from './workload/meter.ts'
-import { bodyOf, drawCalls, drawRequests } from './workload/requests.ts'
+import { drawRequests } from './workload/requests.ts'
 import { ratioOf, takeTurns } from './workload/rounds.ts'
 import { createRunDir } from './workload/run-dir.ts'
 import { MIX } from './workload/serving.ts'
 
-const CALLS_PER_SECOND = 200
-const BLOCK_MS = 2_000
-const CALLS_PER_MIX = 509
-/** With these, a replica has served about 20,000 calls before `balanceOf` is measured, and V8 has compiled its code. */
+const REQUESTS_PER_SECOND = 200
+/** With portable calls off, only the node's caches need to warm up. */
+const WARM_UP_SECONDS = { on: 30, off: 10 }
+/** With these, a replica has served over 20,000 calls before `balanceOf` is measured, and V8 has compiled its code. */
 const WARM_UP_ROUNDS = 8
+/** A round at the replicas takes about a second and is noisy, so there are more of them than at the node. */
+const REPLICA_ROUNDS_FACTOR = 5
+/** The number of requests that are drawn for the cost of the model's calls. */
+const MODEL_REQUESTS = 1_000
+const WAIT_MS = 120_000
 
-interface Cluster extends Servers {
-  readonly deployment: Deployment
+interface Plan {
+  readonly rounds: number
+  readonly turnSeconds: number
+  readonly log: (line: string) => void
+}
+
+/** A bed whose node's CPU time can be read. */
+interface MeteredBed extends Bed {
+  readonly nodePid: number
 }
 
 export const bench: Bench = {
   name: 'portable',
-  summary: 'calls on a chain without rules vs. forwarding them, and vs. trusted rules',
+  summary: "an L2's calls and estimates on a chain without rules vs. forwarding them, and vs. trusted rules",
   flags: ['rounds', 'keep'],
   async run({ quick, flags, log }) {
-    const rounds = integerFlag(flags, 'rounds', quick ? 3 : 7)
+    const plan = { rounds: integerFlag(flags, 'rounds', quick ? 3 : 7), turnSeconds: quick ? 10 : 20, log }
     const missing =
       process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
     if (missing !== undefined) exitWithError('bench portable', missing)
+    const runDir = createRunDir(flags['keep'])
 
-    // Its calls would count as the node's CPU time.
+    // Turn the self-check off, because its calls would count as the node's CPU time.
     process.env['DROVER_SKIP_SELF_CHECK'] = '*'
-    const bed = await openBed('quick', log)
-    const parent = createRunDir(flags['keep'])
-    await using stack = new AsyncDisposableStack()
-    const start = async (name: string, path: Path, ...masterFlags: string[]): Promise<Cluster> => {
-      const runDir = join(parent, name)
-      mkdirSync(runDir)
-      const deployment = await Deployment.start(path, { bed, runDir }, stack)
-      await deployment.addMaster(...masterFlags)
-      await deployment.produceEmpty()
-      return { deployment, ...(await deployment.addServers('r1')) }
-    }
-    log('filling replicas')
-    const [on, off, trusted] = await Promise.all([
-      start('on', 'walk'),
-      start('off', 'walk', '--portable-calls', 'off'),
-      start('trusted', 'witness'),
-    ])
+    const traffic = await measureModel(await openModel(quick ? SIZES.quick : SIZES.full), plan)
+    const overhead = await measureOverhead(runDir, plan)
 
-    const from = { prng: createPrng('requests'), targets: { ...bed, blocks: [], transactions: [] } }
-    const mix = (count: number): string[] =>
-      drawCalls(count / CALLS_PER_MIX, from)
-        .slice(0, count)
-        .map((call) => bodyOf(['eth_call', call, 'latest']))
-    const node = await measureNode({ on, off }, { rounds, blocks: quick ? 4 : 10, mix, log })
-
-    log('measuring the replicas')
-    const replicaOf = (server: string, { replica }: Cluster): Server => ({
-      server,
-      url: replica.url,
-      pids: [pidOf(replica)],
-    })
-    const { http, pid } = trusted.deployment.node
-    // Ratios are to the first server.
-    const servers: Server[] = [
-      replicaOf('trusted rules', trusted),
-      replicaOf('portable', on),
-      { server: 'geth', url: http, pids: [pid as number] },
-    ]
-    const measure = async (what: string, draw: () => string[]) => {
-      const plan = { what, draw, rounds: 2 * rounds, warmUpRounds: WARM_UP_ROUNDS, ...MIX }
-      return (await measureCpu(servers, plan)).map(({ row }) => row)
-    }
-    const calls = await measure('calls of the mix', () => mix(CALLS_PER_MIX))
-    const balances = await measure('balanceOf', () => drawRequests('balanceOf', 2, from))
-    const rounded = (figure = Number.NaN): number => Number(figure.toFixed(3))
+    const rounded = (figure: number): number => Number(figure.toFixed(3))
     return {
-      rows: [...node.rows, ...balances, ...calls],
+      rows: [...traffic.rows, ...overhead.rows],
       headline: {
-        local: rounded(node.local),
-        node_cost: rounded(node.cost),
-        overhead: rounded(balances[1]?.ratio),
+        local: rounded(traffic.local),
+        worst_kind: rounded(traffic.worstKind),
+        node_cost: rounded(traffic.nodeCost),
+        overhead: rounded(overhead.ratio),
       },
     }
   },
 }
 
 /**
- * Sends the same calls to both gateways in turn. The first round counts for `local` only.
+ * Measures all that needs the model's accounts.
  *
- * @throws if a response differs from geth's
+ * @throws if a response differs from the node's
  */
+async function measureModel(model: Model, plan: Plan) {
+  await using stack = new AsyncDisposableStack()
+  // Give each setting a node of its own, which has blocks only during its turns. The other cluster is idle meanwhile.
+  const offStack = stack.use(new AsyncDisposableStack())
+  const start = async (owner: AsyncDisposableStack, replicas: number, setting: 'on' | 'off') => {
+    const node = await startGethNode(model, owner)
+    const masterFlags = ['--portable-calls', setting]
+    return { ...(await attach(node, { replicas, rules: 'hidden', masterFlags }, owner)), nodePid: node.pid }
+  }
+  plan.log('filling replicas')
+  const [on, off] = await Promise.all([start(stack, 2, 'on'), start(offStack, 1, 'off')])
+
+  plan.log('warming up')
+  await sendTraffic(off, model.draw(REQUESTS_PER_SECOND * WARM_UP_SECONDS.off), WARM_UP_SECONDS.off)
+  const early = await sendTraffic(
+    on,
+    model.draw(REQUESTS_PER_SECOND * WARM_UP_SECONDS.on),
+    WARM_UP_SECONDS.on,
+  )
+
+  const countsBefore = await readCounts(on)
+  const { exchanges, nodeCost, rows: nodeRows } = await measureNode({ on, off }, model, plan)
+  const countRows = [...(await readCounts(on))]
+    .map(([what, count]) => ({ what, server: 'portable', requests: count - (countsBefore.get(what) ?? 0) }))
+    .filter(({ requests }) => requests > 0)
+  await offStack.disposeAsync()
+
+  plan.log('comparing responses')
+  const compared = await compareWithNode(on.node, [...early, ...exchanges])
+
+  plan.log("measuring the model's calls at the replicas")
+  const trusted = await attach(on.node, { replicas: 1, rules: 'detected' }, stack)
+  const callRows = await measureModelCalls({ portable: on, trusted }, model, plan)
+
+  const local = localShare(exchanges)
+  const kinds = sharesByKind(exchanges)
+  const shareRow = (what: string, requests: number, share: number): BenchRow => ({
+    what,
+    server: 'portable',
+    requests,
+    localPercent: 100 * share,
+  })
+  const rows = [
+    shareRow(`the first ${WARM_UP_SECONDS.on} s`, early.length, localShare(early)),
+    shareRow('all kinds', exchanges.length, local),
+    ...kinds.map(({ kind, count, share }) => shareRow(`kind: ${kind}`, count, share)),
+    { what: "compared with the node's, and equal", server: 'portable', requests: compared },
+    ...countRows,
+    ...nodeRows,
+    ...callRows,
+  ]
+  return { rows, local, worstKind: Math.min(...kinds.map(({ share }) => share)), nodeCost }
+}
+
+/** Sends the same requests to both gateways in turn. A third turn has only blocks. */
 async function measureNode(
-  { on, off }: Readonly<Record<'on' | 'off', Cluster>>,
-  plan: {
-    readonly rounds: number
-    readonly blocks: number
-    mix(count: number): string[]
-    log(line: string): void
-  },
-): Promise<{ rows: BenchRow[]; local: number; cost: number }> {
-  const seconds = (plan.blocks * BLOCK_MS) / 1_000
+  { on, off }: Readonly<Record<'on' | 'off', MeteredBed>>,
+  model: Model,
+  { rounds, turnSeconds, log }: Plan,
+): Promise<{ exchanges: Exchange[]; nodeCost: number; rows: BenchRow[] }> {
+  const exchanges: Exchange[] = []
   const nodeMs = { on: [] as number[], off: [] as number[], idle: [] as number[] }
-  const localShares: number[] = []
-  const isForwarded = ({ headers }: ServerResponse): boolean => 'x-drover-forwarded' in headers
-  for (let round = 0; round <= plan.rounds; round++) {
-    const bodies = plan.mix(CALLS_PER_SECOND * seconds)
+  for (let round = 0; round < rounds; round++) {
+    const requests = model.draw(REQUESTS_PER_SECOND * turnSeconds)
     const turns = [
-      () => runTurn(on, bodies, plan.blocks),
-      () => runTurn(off, bodies, plan.blocks),
-      () => runTurn(off, [], plan.blocks),
+      () => runTurn(on, requests, turnSeconds),
+      () => runTurn(off, requests, turnSeconds),
+      () => runTurn(off, [], turnSeconds),
     ]
     const [portable, forwarding, idle] = (await takeTurns(round, turns, (turn) => turn())) as [
       Turn,
       Turn,
       Turn,
     ]
-    assert.ok(forwarding.responses.every(isForwarded), 'a call stayed local although portable calls are off')
-    for (const [i, body] of bodies.entries())
-      compareResponses(
-        body,
-        // Without its headers, a forwarded response is accepted.
-        [forwarding, portable].map(({ responses }) => ({ ...(responses[i] as ServerResponse), headers: {} })),
-      )
-    const forwarded = portable.responses.filter(isForwarded).length
-    localShares.push(1 - forwarded / bodies.length)
-    const [onMs, offMs, idleMs] = [portable, forwarding, idle].map(({ cpuMs }) => Math.round(cpuMs))
-    plan.log(
-      `${forwarded} of ${bodies.length} calls forwarded; node: on ${onMs} ms, off ${offMs} ms, idle ${idleMs} ms`,
-    )
-    if (round === 0) continue
+    assert.equal(localShare(forwarding.exchanges), 0, 'a call stayed local although portable calls are off')
+
+    exchanges.push(...portable.exchanges)
     nodeMs.on.push(portable.cpuMs - idle.cpuMs)
     nodeMs.off.push(forwarding.cpuMs - idle.cpuMs)
     nodeMs.idle.push(idle.cpuMs)
+
+    const percent = (100 * localShare(portable.exchanges)).toFixed(1)
+    const describe = ({ cpuMs, seconds }: Turn): string =>
+      `${Math.round(cpuMs)} ms in ${seconds.toFixed(1)} s`
+    log(
+      `${percent} % local; node: on ${describe(portable)}, off ${describe(forwarding)}, idle ${describe(idle)}`,
+    )
   }
-  const local = localShares.reduce((sum, share) => sum + share) / localShares.length
+
   const cost = ratioOf(nodeMs.on, nodeMs.off)
-  const what = `the node at ${CALLS_PER_SECOND} calls a second`
-  const millicores = (figures: number[]): number => Math.round(median(figures) / seconds)
+  const what = `the node at ${REQUESTS_PER_SECOND} requests a second, above idle`
+  const millicores = (figures: number[]): number => Math.round(median(figures) / turnSeconds)
   const rows = [
-    { what: 'the node without calls', server: 'forwarding', millicores: millicores(nodeMs.idle) },
-    { what, server: 'forwarding', millicores: millicores(nodeMs.off), localPercent: 0 },
-    { what, server: 'portable', millicores: millicores(nodeMs.on), localPercent: 100 * local, ...cost },
+    { what: 'the idle node', server: 'forwarding', millicores: millicores(nodeMs.idle) },
+    { what, server: 'forwarding', millicores: millicores(nodeMs.off) },
+    { what, server: 'portable', millicores: millicores(nodeMs.on), ...cost },
   ]
-  return { rows, local, cost: cost.ratio }
+  return { exchanges, nodeCost: cost.ratio, rows }
 }
 
 interface Turn {
-  readonly responses: readonly ServerResponse[]
+  readonly exchanges: readonly Exchange[]
   /** The node's CPU time. */
   readonly cpuMs: number
+  /** More than planned if the machine could not keep up. */
+  readonly seconds: number
 }
 
-/** Produces blocks, and spreads the requests evenly over their time. */
-async function runTurn(
-  { deployment, gateway }: Cluster,
-  bodies: readonly string[],
-  blocks: number,
-): Promise<Turn> {
-  const pids = [deployment.node.pid as number] as const
-  const [cpuMs, startMs] = [startCpuMeter(pids), performance.now()]
-  const produce = async (): Promise<void> => {
-    for (let i = 0; i < blocks; i++) {
-      await sleep(Math.max(0, startMs + i * BLOCK_MS - performance.now()))
-      await deployment.produceEmpty()
+async function runTurn(bed: MeteredBed, requests: readonly Request[], seconds: number): Promise<Turn> {
+  const cpuMs = startCpuMeter([bed.nodePid])
+  const startMs = performance.now()
+  const exchanges = await sendTraffic(bed, requests, seconds)
+  const tookMs = performance.now() - startMs
+
+  await untilIdle([bed.nodePid])
+  return { exchanges, cpuMs: cpuMs(), seconds: tookMs / 1_000 }
+}
+
+/**
+ * Reads from the metrics why the gateway has forwarded requests, and what the master has sent to the node. The reason
+ * `stand_in` means that the machine was too busy for the replicas.
+ */
+async function readCounts({ cluster }: Bed): Promise<Map<string, number>> {
+  const urls = [cluster.gateway.url, ...cluster.operators]
+  const pages = await Promise.all(urls.map(async (url) => (await fetch(`${url}/metrics`)).text()))
+  const series = [
+    { title: 'forwarded for', pattern: /^drover_gateway_forwarded_calls_total\{.*reason="(\w+)".* (\d+)$/gm },
+    { title: 'sent to the node', pattern: /^drover_master_(forwarded)_calls_total (\d+)$/gm },
+    { title: 'sent to the node', pattern: /^drover_master_portable_checks_total\{.*kind="(\w+)".* (\d+)$/gm },
+  ]
+
+  const counts = new Map<string, number>()
+  for (const { title, pattern } of series)
+    for (const [, label, value] of pages.join('\n').matchAll(pattern)) {
+      const what = `${title}: ${label}`
+      counts.set(what, (counts.get(what) ?? 0) + Number(value))
+    }
+  return counts
+}
+
+/** Measures the `eth_call`s of the model that a replica serves without rules. Every round has the same ones. */
+async function measureModelCalls(
+  beds: Readonly<Record<'portable' | 'trusted', Bed>>,
+  model: Model,
+  { rounds }: Plan,
+): Promise<BenchRow[]> {
+  const replicaOf = (server: string, { cluster }: Bed): Server => {
+    const { url, process } = cluster.replicas[0] ?? assert.fail('the cluster has no replica')
+    return { server, url, pids: [process.pid as number] }
+  }
+  const trusted = replicaOf('trusted rules', beds.trusted)
+  const portable = replicaOf('portable', beds.portable)
+
+  const calls = model.draw(MODEL_REQUESTS).filter(({ method }) => method === 'eth_call')
+  const bodies = calls.map((call) => bodyAt(call, 'latest'))
+  const served = (await sendAll(portable, bodies, MIX.connections))
+    .map((response, i) => exchangeOf(calls[i] as Request, response))
+    .filter(({ isForwarded, outcome }) => !isForwarded && outcome.kind === 'result')
+    .map(({ request }) => bodyAt(request, 'latest'))
+
+  const results = await measureCpu([trusted, portable], {
+    what: "the model's local calls",
+    draw: () => served,
+    rounds: REPLICA_ROUNDS_FACTOR * rounds,
+    warmUpRounds: WARM_UP_ROUNDS,
+    ...MIX,
+  })
+  return results.map(({ row }) => ({ ...row, requests: served.length }))
+}
+
+/** Measures the calls of `workload`, whose tokens are real contracts, with and without trusted rules. */
+async function measureOverhead(
+  runDir: string,
+  { rounds, log }: Plan,
+): Promise<{ rows: BenchRow[]; ratio: number }> {
+  log("measuring the workload's calls at the replicas")
+  const bed = await openBed('quick', log)
+  await using stack = new AsyncDisposableStack()
+  const start = async (server: string, path: Path): Promise<Record<'replica' | 'geth', Server>> => {
+    const deployment = await Deployment.start(path, { bed, runDir }, stack)
+    await deployment.addMaster()
+    await deployment.produceEmpty()
+    const { replica } = await deployment.addServers('r1')
+    const { http, pid } = deployment.node
+    return {
+      replica: { server, url: replica.url, pids: [pidOf(replica)] },
+      geth: { server: 'geth', url: http, pids: [pid as number] },
     }
   }
-  const server = { server: 'gateway', url: gateway.url, pids }
-  const [responses] = await Promise.all([
-    sendEvenly([server], bodies, startMs + blocks * BLOCK_MS),
-    produce(),
+  const [trusted, portable] = await Promise.all([
+    start('trusted rules', 'witness'),
+    start('portable', 'walk'),
   ])
-  await untilIdle(deployment.pids)
-  return { responses: responses.flat(), cpuMs: cpuMs() }
+
+  // Repeat the calls until none is forwarded, because the first ones wait for a probe and for facts.
+  const from = { prng: createPrng('requests'), targets: { ...bed, blocks: [], transactions: [] } }
+  const firstCalls = drawRequests('calls', 8, from)
+  await waitFor('every call to stay local', WAIT_MS, async () => {
+    const responses = await sendAll(portable.replica, firstCalls, MIX.connections)
+    const isLocal = ({ headers, body }: ServerResponse) =>
+      !('x-drover-forwarded' in headers) && 'result' in JSON.parse(body.toString())
+    return responses.every(isLocal) || undefined
+  })
+
+  // Ratios are to the first server.
+  const servers = [trusted.replica, portable.replica, trusted.geth]
+  const measure = async (what: string, draw: () => string[]) => {
+    const plan = { what, draw, rounds: REPLICA_ROUNDS_FACTOR * rounds, warmUpRounds: WARM_UP_ROUNDS, ...MIX }
+    return (await measureCpu(servers, plan)).map(({ row }) => row)
+  }
+  const calls = await measure("calls of the workload's mix", () => drawRequests('calls', 1, from))
+  const balances = await measure('balanceOf', () => drawRequests('balanceOf', 2, from))
+  return { rows: [...balances, ...calls], ratio: balances[1]?.ratio ?? Number.NaN }
 }

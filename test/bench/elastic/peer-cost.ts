@@ -61,11 +61,7 @@ export async function measurePeerCost({ isQuick, rounds, log }: Plan): Promise<P
   for (let round = 0; round < WARM_UP_ROUNDS + rounds; round++) {
     await nextBlock([complete, onDemand])
     const bodies = LOADS.flatMap((load) => drawRequests(load, isQuick ? 1 : 4, from))
-    const expected = await sendAll(
-      { server: 'geth', url: deployment.node.http, pids: [0] },
-      bodies,
-      CONNECTIONS,
-    )
+    const expected = await sendAll({ server: 'geth', url: deployment.node.http }, bodies, CONNECTIONS)
     const [itself, through] = await takeTurns(round, [complete, onDemand], async (member) => {
       const completeMs = startCpuMeter([pidOf(complete)])
       const turn = await runTurn(

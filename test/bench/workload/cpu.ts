@@ -98,7 +98,7 @@ export async function runTurn(server: Server, bodies: readonly string[], connect
 
 /** Sends the requests to one server without a pause. */
 export async function sendAll(
-  { server, url, mayDiffer }: Server,
+  { server, url, mayDiffer }: Omit<Server, 'pids'>,
   bodies: readonly string[],
   connections: number,
 ): Promise<ServerResponse[]> {
@@ -113,7 +113,7 @@ export async function sendAll(
 
 /** Sends each request to all servers, at even intervals until `endMs`. */
 export async function sendEvenly(
-  servers: readonly Server[],
+  servers: readonly Omit<Server, 'pids'>[],
   bodies: readonly string[],
   endMs: number,
 ): Promise<ServerResponse[][]> {

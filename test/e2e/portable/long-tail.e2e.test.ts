@@ -1,0 +1,72 @@
+/** Portable calls under the model of an L2's traffic: calls and estimates stay off the node, and none differs. */
+import assert from 'node:assert/strict'
+import test, { type TestContext } from 'node:test'
+import {
+  attach,
+  type Bed,
+  type Model,
+  openModel,
+  startBscNode,
+  startGethNode,
+  untilReady,
+} from '#test/bench/long-tail/bed.ts'
+import { SIZES } from '#test/bench/long-tail/model.ts'
+import { compareWithNode, localShare, sendTraffic, sharesByKind } from '#test/bench/long-tail/traffic.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
+
+const timeout = scaled(1_200_000)
+const SIZE = sized(SIZES.quick, SIZES.full)
+const REQUESTS_PER_SECOND = 50
+/** Two minutes have about 60 requests of the rarest kind, and every run draws the same ones. */
+const SECONDS = { warmUp: 60, steady: 120, afterRestart: 10 }
+const LOCAL_SHARE_MIN = { steady: 0.97, eachKind: 0.85, afterRestart: 0.95 }
+
+test("an L2's calls and estimates stay off a geth whose rules are hidden", {
+  ...needs('geth'),
+  timeout,
+}, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const model = await openModel(SIZE)
+  const node = await startGethNode(model, stack)
+  await checkTraffic(t, await attach(node, { replicas: 2, rules: 'hidden' }, stack), model)
+})
+
+test("an L2's calls and estimates stay off a node of BNB Smart Chain", {
+  ...needs('geth', 'bsc'),
+  timeout,
+}, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const model = await openModel(SIZE)
+  const node = await startBscNode(model, stack)
+  await checkTraffic(t, await attach(node, { replicas: 2, rules: 'detected' }, stack), model)
+})
+
+async function checkTraffic(t: TestContext, bed: Bed, model: Model): Promise<void> {
+  const send = (seconds: number) => sendTraffic(bed, model.draw(REQUESTS_PER_SECOND * seconds), seconds)
+  const warmUp = await send(SECONDS.warmUp)
+  const steady = await send(SECONDS.steady)
+
+  // Wait until the gateway uses the restarted replica, because the other would otherwise serve everything.
+  const replica = bed.cluster.replicas[0]?.process ?? assert.fail('the cluster has no replica')
+  await replica.stop()
+  await replica.start()
+  await untilReady(bed)
+  const afterRestart = await send(SECONDS.afterRestart)
+
+  const compared = await compareWithNode(bed.node, [...warmUp, ...steady, ...afterRestart])
+  t.diagnostic(`${compared} responses equal the node's`)
+
+  const shares = [
+    { what: 'from the second minute on', share: localShare(steady), min: LOCAL_SHARE_MIN.steady },
+    ...sharesByKind(steady).map(({ kind, count, share }) => ({
+      what: `${count} of the kind ${kind}`,
+      share,
+      min: LOCAL_SHARE_MIN.eachKind,
+    })),
+    { what: 'after the restart', share: localShare(afterRestart), min: LOCAL_SHARE_MIN.afterRestart },
+  ]
+  for (const { what, share } of shares) t.diagnostic(`${what}: ${(100 * share).toFixed(1)} % local`)
+  for (const { what, share, min } of shares) assert.ok(share >= min, `${what}: ${share} is below ${min}`)
+}
