@@ -6,7 +6,7 @@
  *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
  *   --platforms   also installs buildah, debootstrap, systemd and an emulator of arm64 in the same way
  *   --libraries   also installs web3.js, web3.py, cast and Ponder
- *   --programs    installs only geth and the programs that test/e2e/programs runs
+ *   --programs    installs only geth and the programs that test/e2e/programs and test/e2e/portable run
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --lodestar    also installs Lodestar, a consensus client, which needs a C++ compiler
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
@@ -126,11 +126,15 @@ const SENDER_PROGRAMS = [
   '@safe-global/protocol-kit@8.0.7',
   '@safe-global/safe-contracts@1.4.1',
 ]
+/** They have a directory of their own too, because MetaMask's bundler needs an older EntryPoint. */
+const ALTO_PROGRAMS = ['@pimlico/alto@0.0.20', '@account-abstraction/contracts@0.7.0']
 /** The directory and pip's arguments. ethereum-etl pins a parser that does not load in Python 3.11, and needs `pkg_resources`. */
 const PYTHON_PROGRAMS = [
   ['etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
   ['etl', 'parsimonious==0.9.0', '--upgrade'],
   ['cryo', 'cryo==0.3.2'],
+  ['multicall', 'multicall==0.15.2'],
+  ['safe-eth-py', 'safe-eth-py==7.27.0'],
 ] as const
 
 const { values } = parseArgs({
@@ -376,7 +380,8 @@ function setUpLibraries(dir: string): void {
 }
 
 function setUpPrograms(dir: string): void {
-  const all = [...NPM_PROGRAMS, ...SENDER_PROGRAMS, ...PYTHON_PROGRAMS.map(([, name]) => name)].join(', ')
+  const pythonPackages = PYTHON_PROGRAMS.map(([, name]) => name)
+  const all = [...NPM_PROGRAMS, ...SENDER_PROGRAMS, ...ALTO_PROGRAMS, ...pythonPackages].join(', ')
   const done = join(dir, '.done')
   if (existsSync(done) && readFileSync(done, 'utf8') === all)
     return console.log('the programs are already installed')
@@ -393,6 +398,7 @@ function setUpPrograms(dir: string): void {
   const isDone =
     install(dir, ...NPM_PROGRAMS) &&
     install(join(dir, 'senders'), '--legacy-peer-deps', ...SENDER_PROGRAMS) &&
+    install(join(dir, 'alto'), ...ALTO_PROGRAMS) &&
     PYTHON_PROGRAMS.every(([name, ...packages]) =>
       run(
         'python3',

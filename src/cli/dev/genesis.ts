@@ -21,8 +21,8 @@ const HISTORY_CODE =
   '0x3373fffffffffffffffffffffffffffffffffffffffe14604657602036036042575f35600143038111604257611fff81430311604257611fff9006545f5260205ff35b5f5ffd5b5f35611fff60014303065500'
 
 /** The standard CREATE2 deployer. anvil adds it to the genesis state regardless of the genesis file. */
-const DEPLOYER = '0x4e59b44847b379578588920ca78fbf26c0b4956c'
-const DEPLOYER_CODE =
+export const DEPLOYER = '0x4e59b44847b379578588920ca78fbf26c0b4956c'
+export const DEPLOYER_CODE =
   '0x7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f58015156039578182fd5b8082525050506014600cf3'
 
 /** 1,000,000 ether, in wei. */
