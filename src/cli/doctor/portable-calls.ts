@@ -15,7 +15,7 @@ const REFUSED = [
   'eth_simulateV1 with overrides of code or storage at a reserved address, or with moved precompiles',
   'unusually large requests, such as trace_filter over more than 100 blocks',
 ]
-const REFUSED_TRACES = `It also serves traces and simulations, but these are refused unless --forward-methods has unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
+const REFUSED_TRACES = `It also serves the traces and simulations that it offers. Only the following need --forward-methods unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
 
 /**
  * Returns the finding about portable calls.
@@ -41,7 +41,7 @@ export async function checkPortableCalls(
   try {
     const profile = await probeBlock((method, params) => client.request(method, params), head)
     const served = profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'
-    const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}the calls that ${keptCalls(profile).join(', those that ')}`
+    const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}calls that: ${keptCalls(profile).join('; ')} (docs/internals/portable-calls.md#the-guard has all conditions)`
     const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
     return [
       { topic, status: areRulesTrusted || !profile.unconfirmed.includes('SLOAD') ? 'ok' : 'limited', text },
@@ -61,7 +61,9 @@ function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
   const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
 
   const kept = [
-    'end in a halt such as out of gas',
+    'are at the pending block',
+    'lack funds, or end in a halt such as out of gas',
+    'send input to an account without code',
     "reach the chain's own precompiles or native contracts",
     'have block overrides, blobs or authorizations',
   ]

@@ -6,9 +6,15 @@ import type { Link } from '#cluster/link/client.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallRoute, Served } from '#gateway/forward/call-route.ts'
+import { ownCall } from '#gateway/forward/calls.ts'
 import { clusterCapabilities } from '#gateway/forward/capabilities.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
-import { gatewayError, gatewayResult, isForwarded } from '#gateway/forward/master-request.ts'
+import {
+  type ClientResponse,
+  gatewayError,
+  gatewayResult,
+  isForwarded,
+} from '#gateway/forward/master-request.ts'
 import { clusterModules } from '#gateway/forward/modules.ts'
 import { toCheck } from '#gateway/forward/pin.ts'
 import { readSplitLogs } from '#gateway/forward/split-logs.ts'
@@ -45,11 +51,28 @@ const withNextNonce: Composite = async (route, { transactions, limits }) => {
   route.forwardedFor = 'pending'
   const nonce = await transactions.pendingNonce(request.address, limits)
   if (request.withNonce === undefined || nonce?.kind !== 'result') return nonce
-  const served = await route.fromAnyone({ params: request.withNonce(JSON.parse(nonce.json) as string) })
+
+  const params = request.withNonce(JSON.parse(nonce.json) as string)
+  const local = await fillAtReplica(route, params)
+  if (local !== undefined) return { ...nonce, json: local }
+
+  const served = await route.fromAnyone({ params })
   if (!isForwarded(served) || served.isOwn) return served
   // The response depends on the later of the two nodes' heads.
   const isLater = (nonce.clientHead?.number ?? -1) > (served.clientHead?.number ?? -1)
   return isLater ? { ...served, clientHead: nonce.clientHead } : served
+}
+
+/**
+ * Returns the JSON of a transaction that a replica has filled, now that it has its nonce. Wallets such as viem never send
+ * one, so the node would otherwise estimate all their transactions. It still words every error.
+ */
+async function fillAtReplica(route: CallRoute, params: unknown): Promise<string | undefined> {
+  if (route.lack?.reason !== 'pending') return undefined
+
+  const served = await route.beside(ownCall(route.call.method, params as unknown[])).fromReplicas()
+  const { result }: ClientResponse = served?.kind === 'responded' ? JSON.parse(served.json) : {}
+  return result === undefined ? undefined : JSON.stringify(result)
 }
 
 const COMPOSITES: Readonly<Record<string, Composite>> = {

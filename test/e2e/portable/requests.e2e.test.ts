@@ -118,6 +118,20 @@ test('requests that need a portable call work without rules', {
     }
   })
 
+  await t.test('the node supplies only the nonce of a transaction that has none', async () => {
+    const request = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_fillTransaction', params: [MINT] })
+    const { body } = await waitFor('a replica to fill it', WAIT_MS, async () => {
+      const response = await postRaw(endpoints.gateway, request, { headers: { 'x-drover-explain': '1' } })
+      const explanation = String(response.headers['x-drover-explain'])
+      assert.match(explanation, /eth_getTransactionCount to the node/)
+      return /eth_fillTransaction to the node/.test(explanation) ? undefined : response
+    })
+    assert.deepEqual(
+      JSON.parse(body.toString()).result,
+      await result(geth.http, 'eth_fillTransaction', [MINT]),
+    )
+  })
+
   await t.test('the first call of a function is served at a block that the node has pruned', async () => {
     const calls = [balanceOf(PREDEPLOY), { to: READS_NUMBER }]
     const expected = await Promise.all(calls.map((call) => result(geth.http, 'eth_call', [call, block])))

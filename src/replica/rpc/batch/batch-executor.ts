@@ -24,8 +24,15 @@ import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current
 import { inTurns } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
-/** The methods that a replica can serve at a block without trusted rules, with that block's profile. */
-const PORTABLE: ReadonlySet<string> = new Set(['eth_call', 'eth_estimateGas', 'eth_fillTransaction'])
+/** The methods that a replica runs at a block without trusted rules, with that block's profile. */
+const PORTABLE: ReadonlySet<string> = new Set([
+  'eth_call',
+  'eth_estimateGas',
+  'eth_fillTransaction',
+  'debug_traceCall',
+  'trace_call',
+  'trace_callMany',
+])
 const NOTHING: readonly ForwardReason[] = []
 
 export interface BatchExecutor {

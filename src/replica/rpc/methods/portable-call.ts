@@ -137,7 +137,11 @@ export function forwardTrace(
   const runs = accept(outcome, setting)
 
   complete(requireFacts(runs, setting, { needsResultOnly: false }))
-  throw withReason('call_trace', at.header)
+
+  // The caller gets this error only if no node has the method.
+  const message =
+    'there are no trusted rules for this block, and no node offers this method. If the node has debug_traceCall, use that'
+  throw new ForwardRequired({ reason: 'call_trace', error: { code: CODE.server, message } })
 }
 
 /** Returns the gas limit, or the error of a call that reverts. */
@@ -205,9 +209,11 @@ function* requireFacts(
   const hasFailed = evidence.stateOf(profile, subject) === 'failed'
   if (hasFailed && states.includes('unknown')) throw withReason('call_unconfirmable', header)
 
-  if (!hasFailed && evidence.isDue(subject))
-    yield* requestFacts(runs, { subject, wanted: new Set(wanted), ...options }, setting)
+  const isDue = !hasFailed && evidence.isDue(subject)
+  const lacksSite =
+    isDue && !(yield* requestFacts(runs, { subject, wanted: new Set(wanted), ...options }, setting))
   if (!states.includes('unknown')) return
+  if (lacksSite) throw awaitProfile(header, evidence)
 
   const progress = evidence.progressOf(subject)
   if (progress === 'hopeless') throw withReason('call_unconfirmable', header)
@@ -217,6 +223,7 @@ function* requireFacts(
   throw new ForwardRequired({ reason: 'call_unconfirmed', error, awaitsEvidence: progress === 'pending' })
 }
 
+/** Sends the checks for facts to the masters. Returns false if they cannot be built yet. */
 function* requestFacts(
   runs: readonly GuardedRun[],
   request: {
@@ -225,11 +232,12 @@ function* requestFacts(
     readonly needsResultOnly: boolean
   },
   setting: Setting,
-): Steps<void> {
+): Steps<boolean> {
   const { evidence, context } = setting
   const { subject, wanted, needsResultOnly } = request
   const site = checkSiteOf(setting)
-  if (site === undefined) return
+  // No check can be made until a recent block has its own profile.
+  if (site === undefined) return false
 
   const options = { site, needsResultOnly, failureKey: subject }
   let checks: Confirmation[] | undefined = []
@@ -240,6 +248,7 @@ function* requestFacts(
 
   context.storeView.pageCache.endIfMissed()
   evidence.confirm(subject, site.block, { checks, caller: context.callerKey })
+  return true
 }
 
 /**
