@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
-import { blockProbe } from '#ethereum/evm/portable/probe.ts'
 import { assertRefused, runDoctor } from '#test/e2e/execution-clients/refusal.ts'
 import { RethReplay } from '#test/e2e/execution-clients/replay.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'
@@ -90,11 +89,11 @@ test(
     }
     // The recording lacks what the probe of the change sources asks. None of them works without the parent's proofs.
     const ofHead = /^eth_get(HeaderByHash|BlockAccessList|Proof) /
-    // It also lacks the doctor's probe for portable calls.
-    const isBlockProbe = (call: string) => call.includes(String(blockProbe().programs[0].call.data))
+    // It also lacks the doctor's probes for portable calls.
+    const isProbe = (call: string) => /^eth_(call|estimateGas) /.test(call)
     const head = replay.steps[12]?.head.hash ?? assert.fail('step 12 is not recorded')
     assert.deepEqual(
-      gapsOf(replay).filter((call) => !(ofHead.test(call) && call.includes(head)) && !isBlockProbe(call)),
+      gapsOf(replay).filter((call) => !(ofHead.test(call) && call.includes(head)) && !isProbe(call)),
       [],
     )
   },

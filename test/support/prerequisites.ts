@@ -48,6 +48,7 @@ const SUITES = [
   'porcupine',
   'precompiles',
   'reth',
+  'base-reth',
   'state-tests',
 ] as const
 export type Suite = (typeof SUITES)[number]

@@ -15,12 +15,19 @@ import { silent } from '#base/io/logger.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createHttpClient } from '#base/io/node/http/client.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
+import { ChainNotifications } from '#master/client/chain-notifications.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
 import { requireMethods } from '#master/client/required-methods.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
-import { changeSourcesFinding, type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
+import {
+  changeSourcesFinding,
+  type Finding,
+  notificationFindings,
+  settingsFindings,
+  findingsOf,
+} from '#master/profile/findings.ts'
 import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/chain/chain-check.ts'
@@ -108,6 +115,11 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
     const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
+
+    const notifications = new ChainNotifications(url, deps)
+    const refusal = sources && (await notifications.subscribe())
+    notifications.close()
+
     const served = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
     const mayProve =
       options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
@@ -126,6 +138,9 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
         : []),
       ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
+      ...(sources
+        ? notificationFindings({ ...sources, refusal, hasRules: hasRules && !hasUntrustedForks }, profile)
+        : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
       ...(options.disk && genesisHash
         ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]

@@ -20,7 +20,7 @@ export function describeLocalProving(
       ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
       : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
   const gain = !hasRules
-    ? 'Without rules it cannot execute blocks on that copy, and uses it only to heal a gap in the feed'
+    ? 'Without rules it cannot execute blocks on that copy. It proves there the changes that a node lists, as reth does, which spares the node a witness, and uses it to heal a gap in the feed'
     : canStart(profile)
       ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
       : 'It can then follow this node as it is, but only on a feed that another master has started'

@@ -21,12 +21,8 @@ export async function checkOutage(
   { hasRules }: { readonly hasRules: boolean },
 ): Promise<Finding> {
   const topic = 'outage'
-  const { head, state, stateproofs } = profile
-  const source = hasRules ? stateSourceOf(profile) : undefined
-  // A witness needs the trie, which a node may prune long before the values. No node says how far back it builds one.
-  const tries =
-    source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
-  const blocks = Math.min(windowOf(profile.blocks), windowOf(state), source ? tries : TRIE_DEPTH_BLOCKS)
+  const { head, state } = profile
+  const blocks = Math.min(windowOf(profile.blocks), windowOf(state), provableDepth(profile, hasRules))
   if (blocks === Number.POSITIVE_INFINITY)
     return {
       topic,
@@ -48,6 +44,19 @@ export async function checkOutage(
   if (seconds >= OUTAGE_SECONDS_MIN) return { topic, status: 'ok', text }
   const remedy = `run a master on a second machine; or ${remedyFor('state', profile)}`
   return { topic, status: 'limited', text, remedy }
+}
+
+/** Returns how far below its head a node supplies the trie nodes that prove a block. */
+function provableDepth(profile: ClientProfile, hasRules: boolean): number {
+  const { witness, stateproofs } = profile
+  // A node whose witnesses list their keys builds them from its flat history, for as long as it has the values.
+  if (witness.kind === 'offered' && witness.hasKeys) return Number.POSITIVE_INFINITY
+
+  const source = hasRules ? stateSourceOf(profile) : undefined
+  if (source === undefined) return TRIE_DEPTH_BLOCKS
+
+  // Any other needs the trie, which it may prune long before the values. No node says how far back it builds a witness.
+  return source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
 }
 
 /** Returns the mean block time between two heights by their timestamps, or undefined if those do not advance. */

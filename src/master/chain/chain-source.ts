@@ -21,6 +21,7 @@ import { createProvers, noStateFault, type ProverDeps } from '#master/prove/prov
 import { canStart, lacksOnlyExecutionState, lacksRecentBlocks } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { StateRetention } from '#master/prove/state-retention.ts'
+import { createTrials } from '#master/prove/trial.ts'
 import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
 import { newAttachedFeed } from './start-block.ts'
 import { withNetworkId } from './network-id.ts'
@@ -47,10 +48,11 @@ export interface ChainSource extends ProvingChain {
   /**
    * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
    *
-   * @param occasion `gap` if it is for a rebase
+   * @param options.executor proves the start block's child on trial
+   * @param options.occasion `gap` if it is for a rebase
    * @throws the errors of ExecutionClient.call
    */
-  newFeed(occasion?: 'gap'): Promise<Generation>
+  newFeed(options?: { readonly executor: ExecutorClient; readonly occasion?: 'gap' }): Promise<Generation>
   /**
    * Checks that this master can continue a feed that another master or an earlier run created.
    *
@@ -111,13 +113,17 @@ export async function identifyChain(
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],
-    async newFeed(occasion) {
+    async newFeed(options) {
       if (fromGenesis !== undefined) return withNetworkId(fromGenesis, client)
       // No store has the state of a new start block.
       if (!profile.servesState() && !profile.servesChanges() && !profile.now().notReadyReason)
         throw noStateFault(profile.now())
-      const first = { ...chain, ...(await firstRules(client, chain, tracker)) }
-      return withNetworkId(await newAttachedFeed(client, first, deps, occasion), client)
+
+      const { rules, ...config } = await firstRules(client, chain, tracker)
+      const first = { ...chain, ...config }
+      const trial = options && { ...deps, sharedPeer, chain, feed: rules, executor: options.executor, signal }
+      const start = { profile, retention, log, tryBlock: trial && createTrials(client, trial) }
+      return withNetworkId(await newAttachedFeed(client, first, start, options?.occasion), client)
     },
     accept: (found) => (fromGenesis ? acceptGenesisFeed(found, fromGenesis) : accept(found, chain, client)),
     async open(readBack, executor, upTo = Number.POSITIVE_INFINITY) {
@@ -184,7 +190,11 @@ async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: 
   if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
   if (tracker === undefined) requireAgreement(verdict)
   const { config } = verdict
-  return { chainConfig: configText(configUpTo(config.json, head)), rulesSince: reportedSince(config) }
+  return {
+    rules: { ...verdict, base: head },
+    chainConfig: configText(configUpTo(config.json, head)),
+    rulesSince: reportedSince(config),
+  }
 }
 
 /** Returns the rules that the replicas of a feed start with. */

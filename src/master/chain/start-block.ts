@@ -1,9 +1,9 @@
 /**
  * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
- * Masters need its state once, to execute its child. Nodes retain only recent states, so the start block is
- * the finalized block or a newer one.
+ * Masters must be able to prove its child, and then catch up. So it is the finalized block only if that is near the
+ * head, and a child that cannot be proven on trial moves it nearer.
  */
-import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
@@ -13,18 +13,18 @@ import type { Generation } from '#cluster/feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import { devStartBlock } from './dev-node.ts'
-import { fetchWitness } from '#master/client/fetch-witness.ts'
-import { isTimeout } from '#master/client/calls.ts'
-import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { oldestAt } from '#master/profile/profile.ts'
 import { describeSync } from '#master/profile/probe.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from '#master/prove/state-retention.ts'
+import type { TrialOutcome } from '#master/prove/trial.ts'
 
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
-/** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
+/** Depth of the start block if no recent block is finalized. Ordinary reorgs are not deeper. */
 const REORG_DEPTH_BLOCKS = 64
+/** The deepest finalized block at which a feed starts. On a rollup it is hundreds deep, where reth proves blocks slowly. */
+const FINALIZED_DEPTH_MAX = 128
 /**
  * Margin for blocks that the node may import before the start block's state is read. It is smaller if the
  * node retains few states.
@@ -44,24 +44,29 @@ export interface AttachedChain {
   readonly isDev: boolean
 }
 
-interface StartDeps {
-  /** The connection for witnesses. */
-  readonly heavy: ExecutionClient
+export interface StartDeps {
   readonly profile: ProfileTracker
   readonly retention: StateRetention
-  readonly log: Logger
+  /** Proves a block on trial. Without it, the node's profile alone decides. */
+  readonly tryBlock?: ((block: BlockRef) => Promise<TrialOutcome>) | undefined
+}
+
+/** The number of a start block, and why it was chosen. */
+interface Start {
+  readonly number: number
+  readonly reason: string
 }
 
 /**
  * Chooses a start block and builds the generation record of an attached feed.
  *
- * @throws Fault master/client-error if the node is still syncing or its chain changes meanwhile,
+ * @throws Fault master/client-error if the node is still syncing, its chain changes meanwhile, or no block can be proven,
  *   and the errors of ExecutionClient.call
  */
 export async function newAttachedFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, rulesSince = 0, isDev }: AttachedChain,
-  deps: StartDeps,
+  deps: StartDeps & { readonly log: Logger },
   occasion?: 'gap',
 ): Promise<Generation> {
   const { log, profile } = deps
@@ -76,7 +81,7 @@ export async function newAttachedFeed(
     throw new Fault('master/client-error', `the node is not ready: ${notReadyReason}`)
   const { number, reason } = isDev
     ? { number: await devStartBlock(client, head.number), reason: 'this is a dev node' }
-    : await chooseExecutableStart(client, deps, {
+    : await chooseProvenStart(client, deps, {
         head: head.number,
         finalized: finalized?.number,
       })
@@ -108,40 +113,44 @@ export async function newAttachedFeed(
 }
 
 /**
- * Picks a start block whose child can be executed. Below the reach of proofs only a witness can show that,
- * because no node reports how far back its witnesses go. Each refusal halves the depth.
+ * Picks a start block whose child has been proven on trial, unless it is the head. No node reports how far back each
+ * source reaches, so every failure halves the depth.
+ *
+ * @throws Fault master/client-error if not even the head can be proven, and the errors of ExecutionClient.request
  */
-async function chooseExecutableStart(
+export async function chooseProvenStart(
   client: ExecutionClient,
-  { heavy, profile, retention }: StartDeps,
-  numbers: Omit<Parameters<typeof chooseStartBlock>[0], 'oldest'>,
-): Promise<ReturnType<typeof chooseStartBlock>> {
-  const { head } = numbers
-  const { witness, blocks } = profile.now()
-  const states = await retention.oldest()
-  const withValues = Math.max(states.withValues, oldestAt(blocks, head))
-  const withProofs = Math.max(states.withProofs, oldestAt(blocks, head))
-  // Without witnesses and proofs, only a change source proves blocks.
-  if (!profile.servesState() && profile.servesChanges())
-    return chooseStartBlock({
-      ...numbers,
-      oldest: Math.min(Math.max(withValues, head - TRIE_DEPTH_BLOCKS), head),
-    })
-  if (witness.kind === 'refused') return chooseStartBlock({ ...numbers, oldest: Math.min(withProofs, head) })
-  for (let oldest = Math.min(withValues, head); ; ) {
-    const chosen = chooseStartBlock({ ...numbers, oldest })
-    if (chosen.number >= Math.min(withProofs, head)) return chosen
+  deps: StartDeps,
+  { head, finalized }: { readonly head: number; readonly finalized: number | undefined },
+): Promise<Start> {
+  for (let oldest = Math.min(await oldestStart(deps, head), head); ; ) {
+    const chosen = chooseStartBlock({ head, finalized, oldest })
+    if (chosen.number === head || deps.tryBlock === undefined) return chosen
+
     const child = await fetchRef(client, chosen.number + 1)
     if (child === undefined) throw changed(`it has no block ${chosen.number + 1}`)
-    const outcome = await fetchWitness(heavy, child.hash, witness.method).catch((error: unknown) => {
-      if (!isTimeout(error)) throw error
-      return { error: { code: CODE.server, message: 'the request timed out' } }
-    })
-    if ('witness' in outcome) return chosen
+
+    const trial = await deps.tryBlock(child)
+    if (trial.kind === 'proven') return chosen
     if (child.number === head)
-      throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
-    oldest = Math.min(withProofs, Math.floor((chosen.number + head) / 2))
+      throw new Fault('master/client-error', `no source proves block ${head}. ${trial.reason}`, {
+        trial: trial.kind,
+      })
+
+    oldest = Math.ceil((chosen.number + head) / 2)
   }
+}
+
+/** Returns the oldest block after which the node's profile allows a block to be proven. */
+async function oldestStart({ profile, retention }: StartDeps, head: number): Promise<number> {
+  const { witness, blocks } = profile.now()
+  const { withValues, withProofs } = await retention.oldest()
+  const oldestBlock = oldestAt(blocks, head)
+
+  // Without witnesses and proofs, only a change source proves blocks.
+  if (!profile.servesState() && profile.servesChanges())
+    return Math.max(oldestBlock, withValues, head - TRIE_DEPTH_BLOCKS)
+  return Math.max(oldestBlock, witness.kind === 'refused' ? withProofs : withValues)
 }
 
 /** Finds the first block in a range whose timestamp is at least `since`, or else the last one. */
@@ -171,18 +180,22 @@ async function firstHeaderSince(
  *
  * @param numbers.oldest the oldest state that the node retains
  */
-export function chooseStartBlock(numbers: {
+function chooseStartBlock(numbers: {
   readonly head: number
   readonly finalized: number | undefined
   readonly oldest: number
-}): { readonly number: number; readonly reason: string } {
+}): Start {
   const { head, finalized, oldest } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
-  if (finalized !== undefined && finalized >= lowest) return { number: finalized, reason: 'it is finalized' }
-  const reason =
-    finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
-  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), reason }
+  const number = Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0)
+
+  if (finalized === undefined) return { number, reason: 'nothing is finalized' }
+  if (finalized < lowest)
+    return { number, reason: `the state of finalized block ${finalized} is out of reach` }
+  if (head - finalized > FINALIZED_DEPTH_MAX)
+    return { number, reason: `finalized block ${finalized} is far below the head` }
+  return { number: finalized, reason: 'it is finalized' }
 }
 
 /**

@@ -22,8 +22,14 @@ import { decodeState, fetchCodes } from './fetch-proofs.ts'
 const DELEGATION_PREFIX = Uint8Array.of(0xef, 0x01, 0x00)
 const WIPED_STATUSES: readonly unknown[] = ['Destroyed', 'DestroyedChanged', 'DestroyedAgain']
 
+/** An account of an outcome. With `needsCode`, it has new code that the outcome omits. */
+export interface OutcomeAccount {
+  readonly claim: AccountClaim
+  readonly needsCode: boolean
+}
+
 /**
- * Fetches the accounts that a block has written. New code that the outcome omits is fetched with `eth_getCode`.
+ * Fetches the accounts that a block has written.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
@@ -32,27 +38,47 @@ export async function fetchOutcome(
   hash: BlockHash,
 ): Promise<readonly AccountClaim[]> {
   const outcome = await client.call('reth_getBlockExecutionOutcome', [hash])
-  const claims = decodeState(`block ${hash}`, () => {
-    const { state, contracts } = jsonObject(jsonObject(outcome, 'the outcome')['bundle'], 'bundle')
-    return Object.entries(jsonObject(state, 'state')).map(([address, account]) =>
-      claimOf(address, jsonObject(account, 'an account'), jsonObject(contracts ?? {}, 'contracts')),
-    )
-  })
-  const lacking = claims.filter(({ needsCode }) => needsCode)
-  const codes = await fetchCodes(
+  return withNewCode(
     client,
-    lacking.map(({ claim }) => toHex(claim.address)),
+    decodeState(`block ${hash}`, () => decodeOutcome(outcome)),
     hash,
   )
-  for (const [i, entry] of lacking.entries()) entry.claim = { ...entry.claim, code: codes[i] }
-  return claims.map(({ claim }) => claim)
 }
 
-function claimOf(
-  text: string,
-  account: JsonObject,
-  contracts: JsonObject,
-): { claim: AccountClaim; readonly needsCode: boolean } {
+/**
+ * Decodes the accounts of an outcome, as the method and chain notifications have it.
+ *
+ * @throws Fault chain/malformed
+ */
+export function decodeOutcome(outcome: unknown): OutcomeAccount[] {
+  const { state, contracts } = jsonObject(jsonObject(outcome, 'the outcome')['bundle'], 'bundle')
+  return Object.entries(jsonObject(state, 'state')).map(([address, account]) =>
+    claimOf(address, jsonObject(account, 'an account'), jsonObject(contracts ?? {}, 'contracts')),
+  )
+}
+
+/**
+ * Returns the claims of a block's accounts, and fetches the code that they lack with `eth_getCode`.
+ *
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
+ */
+export async function withNewCode(
+  client: ExecutionClient,
+  accounts: readonly OutcomeAccount[],
+  hash: BlockHash,
+): Promise<readonly AccountClaim[]> {
+  const lacking = accounts.filter(({ needsCode }) => needsCode).map(({ claim }) => claim)
+  const codes = await fetchCodes(
+    client,
+    lacking.map(({ address }) => toHex(address)),
+    hash,
+  )
+
+  const complete = accounts.filter(({ needsCode }) => !needsCode).map(({ claim }) => claim)
+  return [...complete, ...lacking.map((claim, i) => ({ ...claim, code: codes[i] }))]
+}
+
+function claimOf(text: string, account: JsonObject, contracts: JsonObject): OutcomeAccount {
   const address = jsonFixed(text, 20, 'an address')
   if (account['info'] === null)
     return { claim: { address, exists: false, slots: new Map() }, needsCode: false }

@@ -5,6 +5,8 @@
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { type Witness, witnessFromJson } from '#ethereum/chain/block/witness.ts'
 import { jsonBytes, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { KeySet, type StateKeys } from '#ethereum/chain/proof/state-keys.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
@@ -14,6 +16,9 @@ import type { ExecutionClient } from './client.ts'
 /** Some execution clients accept a hash only under the second name. */
 export const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash'] as const
 export type WitnessMethod = (typeof WITNESS_METHODS)[number]
+
+const ADDRESS = /^0x[\da-f]{40}$/
+const SLOT = /^0x[\da-f]{64}$/
 
 export type WitnessOutcome<T = Witness> = { readonly witness: T } | { readonly error: RpcError }
 
@@ -30,15 +35,38 @@ export function fetchWitness(
   return requestWitness(client, hash, { method, decode: witnessFromJson })
 }
 
-/** Like {@link fetchWitness}, but decodes only the trie nodes, whose form does not depend on the block's fork. */
+/** The parts of a witness whose form does not depend on the block's fork. */
+export interface WitnessNodes {
+  readonly nodes: readonly Uint8Array[]
+  /** The accounts and slots that the block has used. geth lists none, and reth no account that is absent afterwards. */
+  readonly keys: StateKeys
+}
+
+/** Like {@link fetchWitness}, but decodes only the trie nodes and the keys. */
 export function fetchWitnessNodes(
   client: ExecutionClient,
   hash: BlockHash,
   method?: WitnessMethod,
-): Promise<WitnessOutcome<readonly Uint8Array[]>> {
-  const decode = (json: unknown): Uint8Array[] =>
-    jsonList(jsonObject(json, 'a witness')['state'], 'state').map((node) => jsonBytes(node, 'state'))
+): Promise<WitnessOutcome<WitnessNodes>> {
+  const decode = (json: unknown): WitnessNodes => ({
+    nodes: jsonList(jsonObject(json, 'a witness')['state'], 'state').map((node) => jsonBytes(node, 'state')),
+    keys: keysOfWitness(json),
+  })
   return requestWitness(client, hash, { method, decode })
+}
+
+/** Reads the keys of a witness, in which each address is followed by its slots. It ignores anything in another form. */
+export function keysOfWitness(json: unknown): StateKeys {
+  const { keys: listed } = jsonObject(json, 'a witness')
+  const keys = new KeySet()
+
+  let address: Hex | undefined
+  for (const item of Array.isArray(listed) ? listed : []) {
+    const key = String(item).toLowerCase() as Hex
+    if (ADDRESS.test(key)) keys.add((address = key))
+    else if (SLOT.test(key) && address !== undefined) keys.add(address, [key])
+  }
+  return keys
 }
 
 async function requestWitness<T>(

@@ -3,7 +3,7 @@
  * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
  * A restart or a long outage therefore costs nothing: the follower supplies the chain to continue from.
  */
-import type { Frame } from '#ethereum/chain/block/frame.ts'
+import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
 import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
 import { deriveByProofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
@@ -63,10 +63,12 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
     return opened
   }
   let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
+  const assertChild = ({ block }: Pick<ExecutionInput, 'block'>): void =>
+    assert(block.header.parentHash === current().chain.head.hash, 'a block is proven on its parent')
   /** Returns the config for a child of the head. */
   const configFor = ({ block, chainConfig }: Pick<ExecutionInput, 'block' | 'chainConfig'>): ChainConfig => {
     const { chain } = current()
-    assert(block.header.parentHash === chain.head.hash, 'a block is executed on its parent')
+    assertChild({ block })
     if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
     return current().config
   }
@@ -92,12 +94,17 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
     },
     execute(requested) {
       const startedMs = clock.nowMs()
+      const { isTrial, chainConfig } = requested
+      const config = isTrial && chainConfig !== undefined ? configOf(chainConfig) : configFor(requested)
+
       const outcome = executeOrReject<{ readonly missing: MissingState }>(
         requested,
-        { config: configFor(requested) },
+        { config },
         (block, rules) => derive({ ...requested, block }, rules),
       )
       if (!('frame' in outcome)) return outcome
+      if (isTrial) return { frame: toEncodedFrame(outcome.frame, compress) }
+
       local?.prover.remember(outcome.frame)
       return extendExecuted(outcome.frame, startedMs)
     },
@@ -120,13 +127,24 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       return extendExecuted(outcome.frame, startedMs)
     },
     accept(proven) {
-      assert(
-        proven.block.header.parentHash === current().chain.head.hash,
-        'a block is accepted on its parent',
-      )
       const frame = provenFrame(proven)
+      if (proven.isTrial) return { frame: toEncodedFrame(frame, compress) }
+
+      assertChild(proven)
       local?.prover.remember(frame)
       return extend(frame)
+    },
+    proveClaims({ claims, ...contents }) {
+      assertChild(contents)
+      if (local === undefined) return STORE_CLOSED
+
+      const { header } = contents.block
+      const proof = local.prover.proveClaims(claims, header, current().chain.head)
+      if ('obstacle' in proof) return proof
+      if ('difference' in proof) return { rejection: { block: refOf(header), ...proof.difference } }
+
+      metrics.blocksProvenLocally.add(1)
+      return extend(provenFrame({ ...contents, ...proof }))
     },
     encode: (frame) => toEncodedFrame({ ...provenFrame(frame), level: frame.level }, compress),
     trieNodes: (request) => local?.prover.trieNodes(request) ?? STORE_CLOSED,

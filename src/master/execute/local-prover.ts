@@ -7,7 +7,8 @@
  *
  * Blocks are executed on the flat state, which no root covers. A block that fails there is executed again on the
  * trie's own leaves, so a wrong account or slot in the flat state only costs time. The leaves also supply the old
- * slots of a contract that the block destroys and creates again.
+ * slots of a contract that the block destroys and creates again. A block that cannot be executed is proven from the
+ * changes that the node claims for it, on the trie alone.
  *
  * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
  * that trie into the state root of its header.
@@ -18,6 +19,8 @@ import type { Block, Frame } from '#ethereum/chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
+import { proveClaimsOnRows } from '#ethereum/chain/proof/prove-claims-on-rows.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { leafState, replaceLeaves } from '#ethereum/chain/trie/leaf-state.ts'
 import { ACCOUNTS, rootKey, storageOwner, type TrieReader } from '#ethereum/chain/trie/rows.ts'
@@ -66,6 +69,7 @@ interface Branch {
 }
 
 type Failure = { readonly difference: Difference } | StoreObstacle
+type ProvenClaims = { readonly delta: Delta; readonly before: ValuesBefore }
 type Proof = { readonly frame: Frame; readonly isFlatStateWrong: boolean } | Failure
 
 const WRONG_BEFORE = { field: 'before', expected: 'the leaves of the trie', computed: 'other values' }
@@ -96,19 +100,11 @@ export class LocalProver {
   /** Executes a block on the state of `parent`, and checks it against its header, including the state root. */
   prove(block: Block, rules: Rules, parent: BlockRef): Proof {
     return this.#read((storeView): Proof => {
-      const branch = this.#branchTo(parent, storeView)
-      if ('obstacle' in branch) return branch
-      if (storeView.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
-      const below = rewoundTrie(storeView, branch.ancestor)
-      if (below === undefined)
-        return { obstacle: 'block', reason: `the store has no trie as old as block ${branch.ancestor}` }
-      // anvil's block 0 has the wrong root.
-      const { number, stateRoot } = storeView.header(branch.ancestor) as Header
-      if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
-        return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
+      const found = this.#trieAt(parent, storeView)
+      if ('obstacle' in found) return found
+
+      const { branch, trie } = found
       const { pageCache } = storeView
-      const trie = trieAfter({ get: (key) => below.get(key), pageCache }, branch.layers)
-      if ('obstacle' in trie) return trie
       const stored = storeView.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
       const view = withVerifiedCode(layered, trie)
@@ -122,6 +118,26 @@ export class LocalProver {
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
       return { frame, isFlatStateWrong: proof !== flat }
+    })
+  }
+
+  /** Proves what a node claims that a block has written, on the trie of `parent`. It needs no rules. */
+  proveClaims(claims: readonly AccountClaim[], header: Header, parent: BlockRef): ProvenClaims | Failure {
+    return this.#read((storeView): ProvenClaims | Failure => {
+      const found = this.#trieAt(parent, storeView)
+      if ('obstacle' in found) return found
+
+      const proof = proveClaimsOnRows(claims, found.trie, {
+        root: header.stateRoot,
+        slotsMax: RECREATED_SLOTS_MAX,
+      })
+      if (proof.kind === 'tooLarge') return UNLISTED_SLOTS
+      if (proof.kind === 'wrong')
+        return { difference: { field: 'execution', expected: 'a proof', computed: proof.reason } }
+
+      const { delta, before, rows } = proof
+      this.#keep({ block: { header }, delta, rows })
+      return { delta, before }
     })
   }
 
@@ -162,6 +178,28 @@ export class LocalProver {
       if (faultCode(error) === 'wasm/trap') throw error // the EVM has failed, not the store
       return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
     }
+  }
+
+  /** Returns the trie after a block of the master's chain, and the path to that block from the store's chain. */
+  #trieAt(
+    block: BlockRef,
+    storeView: StoreView,
+  ): { readonly branch: Branch; readonly trie: TrieReader } | StoreObstacle {
+    const branch = this.#branchTo(block, storeView)
+    if ('obstacle' in branch) return branch
+    if (storeView.isInGap(branch.ancestor)) return { obstacle: 'block', reason: 'its parent is in a gap' }
+
+    const below = rewoundTrie(storeView, branch.ancestor)
+    if (below === undefined)
+      return { obstacle: 'block', reason: `the store has no trie as old as block ${branch.ancestor}` }
+
+    // anvil's block 0 has the wrong root.
+    const { number, stateRoot } = storeView.header(branch.ancestor) as Header
+    if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
+      return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
+
+    const trie = trieAfter({ get: (key) => below.get(key), pageCache: storeView.pageCache }, branch.layers)
+    return 'obstacle' in trie ? trie : { branch, trie }
   }
 
   #branchTo(head: BlockRef, storeView: StoreView): Branch | StoreObstacle {

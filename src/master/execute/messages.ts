@@ -5,6 +5,7 @@
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { RawBlock } from '#ethereum/chain/block/block-rlp.ts'
 import type { Block, Frame, Level } from '#ethereum/chain/block/frame.ts'
+import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import type { UnprovenState } from '#ethereum/evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
@@ -61,6 +62,16 @@ export interface ExecutionInput {
 /** A block whose parts have been proven without executing it. */
 export type ProvenBlock = Omit<Frame, 'deltaHash' | 'level'>
 
+/** A block whose body and receipts are proven, with what the node claims that it has written. */
+export type ClaimedBlock = Omit<ProvenBlock, 'delta' | 'before'> & {
+  readonly claims: readonly AccountClaim[]
+}
+
+/** Set on a block that is proven only to see whether it can be. It need not be a child of the head, which stays. */
+export interface Trial {
+  readonly isTrial?: true
+}
+
 export type DecodedInput = Omit<ExecutionInput, 'block'> & { readonly block: Block }
 
 export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly rejection: BlockRejection }
@@ -101,9 +112,11 @@ export interface ExecutorMethods {
    * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
    * `trace` cause it.
    */
-  execute(input: ExecutionInput): ExecutionResult | { missing: MissingState }
+  execute(input: ExecutionInput & Trial): ExecutionResult | { missing: MissingState }
   /** Makes a proven child of the head the new head. */
-  accept(block: ProvenBlock): ExecutionResult
+  accept(block: ProvenBlock & Trial): ExecutionResult
+  /** Proves the claimed changes of a child of the head on the local trie, and makes it the new head. */
+  proveClaims(block: ClaimedBlock): ExecutionResult | StoreObstacle
   /** Encodes a frame that heals a gap. The head stays where it is. */
   encode(frame: Omit<Frame, 'deltaHash'>): EncodedFrame
   /** Reads nodes of the local store's trie, or returns why it cannot. */

@@ -94,7 +94,7 @@ export function crossGaps(
 
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
   const writeRebase = async (after: BlockRef, target: BlockRef, signal: AbortSignal): Promise<void> => {
-    const { base, baseHeader, startBlock } = await chain.newFeed('gap')
+    const { base, baseHeader, startBlock } = await chain.newFeed({ executor, occasion: 'gap' })
     assert(startBlock !== undefined, 'only an attached feed has gaps')
     if (base.number <= after.number) {
       tooEarlyAt = { client: target.hash, feed: after.hash }

@@ -7,7 +7,7 @@
  * It also reports the leases of all masters to the operator: which nodes may stall, whether enough others
  * are serving, and which leases have been open for too long.
  */
-import type { Source } from '#ethereum/chain/block/frame.ts'
+import type { ProverName } from '#master/prove/prover.ts'
 import { bigintFrom } from '#base/lib/bytes.ts'
 import type { Timer } from '#base/io/clock.ts'
 import type { LeaseEffect, OpenLease } from '#cluster/feed/fork-choice/leases.ts'
@@ -34,7 +34,7 @@ export interface MaintenanceStatus {
   /** False until the feed has been read to its end. Nothing is known about leases before then. */
   readonly ready: boolean
   /** The source of the state on which blocks are executed; null until it is chosen. */
-  readonly source: Source | null
+  readonly source: ProverName | null
   /** Leases of all masters. */
   readonly open: readonly {
     readonly lease: string

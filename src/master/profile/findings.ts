@@ -8,7 +8,14 @@ import {
   type Retention,
   stateSourceOf,
 } from './profile.ts'
-import { describeDepth, explainNoState, explainStop, type ProofFailure, remedyFor } from './remedies.ts'
+import {
+  describeDepth,
+  explainNoState,
+  explainStop,
+  notificationsRemedy,
+  type ProofFailure,
+  remedyFor,
+} from './remedies.ts'
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
 
 export interface Finding {
@@ -82,6 +89,44 @@ export function changeSourcesFinding(
   return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }
 
+/** What a block costs the node with each source, in the order of preference, when the master has its local trie. */
+const SOURCE_COSTS: Readonly<Record<string, string>> = {
+  outcome: 'a second execution',
+  keys: 'a witness, and a read of each account and slot that it uses',
+  hints: 'a trace and a proof of each changed account, which is about eight imports',
+}
+
+/**
+ * Describes what each block costs a node of the kind that has chain notifications, if the master has no rules.
+ *
+ * @param found.proving the change sources that have proven the latest block
+ * @param found.refusal why there is no subscription to the notifications, if there is none
+ */
+export function notificationFindings(
+  found: {
+    readonly proving: readonly string[]
+    readonly refusal: string | undefined
+    readonly hasRules: boolean
+  },
+  profile: ClientProfile,
+): Finding[] {
+  const topic = 'state changes'
+  const { proving, refusal, hasRules } = found
+  const when = hasRules ? 'after an unknown fork' : 'without rules'
+
+  if (refusal === undefined) {
+    const text = `by chain notifications, so ${when} a block costs the node a witness, and nothing once the master has its local trie`
+    return [{ topic, status: 'ok', text }]
+  }
+
+  const remedy = notificationsRemedy(profile)
+  const cost = SOURCE_COSTS[proving.find((source) => source in SOURCE_COSTS) ?? '']
+  if (remedy === undefined || cost === undefined) return []
+
+  const text = `the node sends no chain notifications (${refusal}), so ${when} each block costs it ${cost}`
+  return [{ topic, status: hasRules ? 'ok' : 'limited', text, ...(!hasRules && { remedy }) }]
+}
+
 /** Describes the settings that replicas and gateways adopt from the node, if it has revealed any. */
 export function settingsFindings(settings: ClientSettings): Finding[] {
   const limits = [
@@ -137,6 +182,14 @@ function proofs(profile: ClientProfile): Finding {
   const { stateproofs, head } = profile
   const text = describeRetention(stateproofs, head)
   if (isDeepEnough(stateproofs, head)) return { topic, status: 'ok', text }
+
+  // A master needs no older proofs if it can read the keys of a witness, and nor does a replica with the full state.
+  const { witness } = profile
+  if (stateproofs.kind === 'offered' && witness.kind === 'offered' && witness.hasKeys) {
+    const needed = 'Only eth_getProof at older blocks needs more, and replicas while none has the full state'
+    return { topic, status: 'ok', text: `${text}. ${needed}: for those, ${remedyFor('proofs', profile)}` }
+  }
+
   const effects = [
     stateproofs.kind === 'refused'
       ? 'replicas cannot keep the state that they fetch on demand'

@@ -28,7 +28,7 @@ import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isResponseTooLarge, isTimeout, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { WITNESS_METHODS, type WitnessMethod } from '#master/client/fetch-witness.ts'
+import { keysOfWitness, WITNESS_METHODS, type WitnessMethod } from '#master/client/fetch-witness.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import { type Claims, claimsFromJson } from './capabilities.ts'
 import { findOldest } from './find-oldest.ts'
@@ -374,12 +374,13 @@ async function probeWitness(
   const refusals: (Refused & { readonly method: WitnessMethod })[] = []
   for (const method of WITNESS_METHODS) {
     const found = await atHead(client, head, ({ hash, parentHash }) =>
-      attempt(heavy, [method, [hash]], (json) =>
-        witnessFromJson(json).headers.some((rlp) => toHex(keccak256(rlp)) === parentHash),
-      ),
+      attempt(heavy, [method, [hash]], (json) => {
+        const isOfBlock = witnessFromJson(json).headers.some((rlp) => toHex(keccak256(rlp)) === parentHash)
+        return isOfBlock && (keysOfWitness(json).size > 0 ? ({ hasKeys: true } as const) : {})
+      }),
     )
-    if (found.kind === 'offered' || isResponseTooLarge(found.cause) || found.error === 'tooLarge')
-      return { kind: 'offered', method }
+    if (found.kind === 'offered') return { kind: 'offered', method, ...found.value }
+    if (isResponseTooLarge(found.cause) || found.error === 'tooLarge') return { kind: 'offered', method }
     refusals.push({ ...found, method })
   }
   // Block 0 has no witness, so there only the kind of the error can show that the method is missing.
@@ -411,11 +412,11 @@ function isRlpOf(raw: unknown, { hash }: ProbedBlock): boolean {
  * Runs a probe at the head. A refusal counts only if that block is still the head afterwards, and the node knew
  * it. Behind a load balancer, the call may have reached a node that is a block behind.
  */
-async function atHead(
+async function atHead<T>(
   client: ExecutionClient,
   head: ProbedBlock,
-  probe: BlockProbe,
-): Promise<Attempt<unknown>> {
+  probe: (block: ProbedBlock) => Promise<Attempt<T>>,
+): Promise<Attempt<T>> {
   for (let attempts = 1, block = head; ; attempts++) {
     const found = await probe(block)
     if (found.kind === 'offered' || found.cause !== undefined || attempts === HEAD_ATTEMPTS_MAX) return found

@@ -49,7 +49,8 @@ export interface Refusal {
 
 /** `unknown` means that the probe was inconclusive, as it is at block 0, which has no witness. */
 export type WitnessSupport =
-  | { readonly kind: 'offered'; readonly method: WitnessMethod }
+  /** With `hasKeys`, a witness also lists the accounts and slots that its block has used. */
+  | { readonly kind: 'offered'; readonly method: WitnessMethod; readonly hasKeys?: true }
   | { readonly kind: 'unknown'; readonly method: WitnessMethod; readonly reason: string }
   | Refusal
 

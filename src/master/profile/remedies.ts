@@ -2,7 +2,6 @@
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
  * on an execution client's name, and it affects only what operators are told. `npm run check` enforces that.
  */
-import type { Source } from '#ethereum/chain/block/frame.ts'
 import {
   type ClientProfile,
   lacksRecentBlocks,
@@ -15,6 +14,8 @@ type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admi
 
 /** An instruction for each feature, or undefined if no setting of that node provides it. */
 type Remedies = Readonly<Record<Feature, string | undefined>>
+
+const RETH = /^(op-)?reth\//i
 
 const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   {
@@ -30,7 +31,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     snap: 'start geth without --snapshot=false, and with --maxpeers above 0',
   },
   {
-    name: /^(op-)?reth\//i,
+    name: RETH,
     witness:
       'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --http.api eth,net,web3,debug (--ws.api for WebSocket)',
     debug: 'connect over IPC (--client ipc:/tmp/reth.ipc), or add debug to --http.api of reth',
@@ -95,6 +96,12 @@ export function remedyFor(
   return (CLIENTS.find(({ name }) => name.test(version)) ?? ANY_CLIENT)[feature]
 }
 
+/** Returns how to make this node send chain notifications, or undefined if it has no such setting. */
+export function notificationsRemedy({ version = '' }: Pick<ClientProfile, 'version'>): string | undefined {
+  if (!RETH.test(version)) return undefined
+  return 'connect over IPC (--client ipc:/tmp/reth.ipc), or add reth to --ws.api and pass --client ws://HOST:8546'
+}
+
 /** Returns true for a known execution client that is neither geth nor one of its forks. */
 export function isOtherClient({ version = '' }: Pick<ClientProfile, 'version'>): boolean {
   return CLIENTS.slice(1).some(({ name }) => name.test(version))
@@ -138,7 +145,8 @@ export function explainNoState(profile: ClientProfile): {
 
 /** Why a step has not proven a block. `block` is the proof of its body and receipts. */
 export interface ProofFailure {
-  readonly source: Source | 'execution' | 'block'
+  /** The name of a change source, or `execution` or `block`. */
+  readonly source: string
   readonly reason: string
 }
 
@@ -148,11 +156,13 @@ export function explainStop(
   profile: Pick<ClientProfile, 'version'>,
 ): string {
   const snap = remedyFor('snap', profile)
-  const remedies: Partial<Record<ProofFailure['source'], string | undefined>> = {
+  const remedies: Record<string, string | undefined> = {
     execution: "upgrade drover if the chain has forked, or else compare the chain's config with the node's",
     block: `check the node's database and any proxy in front of it; for raw blocks and receipts, ${remedyFor('debug', profile)}`,
     bal: 'none before Amsterdam; after it, pass --engine and --engine-jwt to the master',
+    notification: 'with reth, connect over IPC, or add reth and debug to its --ws.api',
     outcome: 'with reth, connect over IPC, or add reth and debug to its --http.api',
+    keys: remedyFor('debug', profile),
     walk:
       snap === undefined
         ? 'none, because this node has no snap/1'

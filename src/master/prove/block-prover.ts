@@ -10,7 +10,7 @@
  * failure counts against the rules only if the block has been proven or is skipped, and execution lacked no input.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
-import { refOf, type Source as FrameSource } from '#ethereum/chain/block/frame.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
 import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { feeMarketDifference } from '#ethereum/chain/header/header-rules.ts'
@@ -39,6 +39,7 @@ import {
   mismatch,
   type Prover,
   type ProverInput,
+  type ProverName,
   unavailable,
 } from './prover.ts'
 import { BlockBackoff } from './block-backoff.ts'
@@ -157,7 +158,7 @@ export class BlockProver {
   }
 
   /** Returns the likely source of the frame after `head`, for operators. */
-  source(head: BlockRef | undefined): FrameSource {
+  source(head: BlockRef | undefined): ProverName {
     const [last, [first]] = [this.#last, this.#chain.provers()]
     if (last === undefined || isExecution(last) || last.header.number < (head?.number ?? 0))
       return first.source
@@ -229,9 +230,12 @@ export class BlockProver {
    */
   async hasSource(hash: BlockHash): Promise<boolean> {
     const header = await fetchHeader(this.#deps.client, hash)
-    return (
-      header !== undefined && this.#fetchChanges({ header, inputs: new Map() }, this.#fetchContents(header))
-    )
+    if (header === undefined) return false
+
+    const input = await this.#fetchChanges({ header, inputs: new Map() }, this.#fetchContents(header))
+    // The local trie can prove only a child of the head.
+    const proven = input?.proven ?? (await input?.claimed?.proveAtNode())
+    return proven !== undefined && !('kind' in proven)
   }
 
   /**
@@ -266,7 +270,8 @@ export class BlockProver {
   #proversFor({ number }: Header, rules: BlockRules['kind']): Prover[] {
     const isDue = (prover: Prover): number =>
       Number(
-        (prover.basis === 'store' && rules === 'trusted') ||
+        prover.isFree ||
+          (prover.basis === 'store' && rules === 'trusted') ||
           this.#backoffFor(prover.basis === 'changes' ? prover : rules).isDue(number),
       )
     return this.#chain.provers().toSorted((a, b) => isDue(b) - isDue(a))
@@ -466,13 +471,19 @@ export class BlockProver {
     return { ...opaque, parent }
   }
 
-  /** Fetches a block's changes from the first prover that has them, and returns whether there is one. */
-  async #fetchChanges(block: WithInputs, fetching: Promise<Contents | Failure>): Promise<boolean> {
+  /** Fetches a block's changes from the first prover that has them. */
+  async #fetchChanges(
+    block: WithInputs,
+    fetching: Promise<Contents | Failure>,
+  ): Promise<ProverInput | undefined> {
     const contents = await fetching
-    if ('kind' in contents) return false
-    for (const prover of this.#proversFor(block.header, 'none'))
-      if (prover.basis === 'changes' && 'block' in (await inputOf(prover, block, contents))) return true
-    return false
+    if ('kind' in contents) return undefined
+
+    for (const prover of this.#proversFor(block.header, 'none')) {
+      const input = prover.basis === 'changes' ? await inputOf(prover, block, contents) : undefined
+      if (input !== undefined && 'block' in input) return input
+    }
+    return undefined
   }
 
   #backoffFor(key: Prover | BlockRules['kind']): BlockBackoff {

@@ -1,5 +1,4 @@
 /** The provers that take a block's state changes from the node, one for each change source. */
-import type { Source as FrameSource } from '#ethereum/chain/block/frame.ts'
 import { encodeDelta } from '#cluster/feed/codec/delta-section.ts'
 import { SECTION_BYTES_MAX } from '#cluster/feed/codec/section.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
@@ -10,20 +9,35 @@ import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import type { ProofFailure } from '#master/profile/remedies.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import { assert } from '#base/lib/assert.ts'
-import type { ProvenBlock } from '#master/execute/messages.ts'
-import type { ChangeSource } from './changes/change-source.ts'
+import type { ClaimedBlock, ProvenBlock } from '#master/execute/messages.ts'
+import {
+  type ChangeSource,
+  FRAME_SOURCES,
+  type ProvenChanges,
+  type Unavailable,
+} from './changes/change-source.ts'
 import { type ClaimSourceDeps, createClaimSources } from './changes/claim-sources.ts'
 import { createTrieSources, type TrieSourceDeps } from './changes/trie-sources.ts'
-import { attemptOf, droppedBlock, type Prover, PRUNED, unavailable } from './prover.ts'
+import type { LocalStore } from './local-store.ts'
+import {
+  attemptOf,
+  droppedBlock,
+  type Failure,
+  type Prover,
+  type ProverName,
+  PRUNED,
+  unavailable,
+} from './prover.ts'
 
 export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
   readonly profile: Pick<ProfileTracker, 'now'>
+  readonly store?: Pick<LocalStore, 'phase' | 'reportObstacle'> | undefined
 }
 
 /**
- * Creates the provers in the order of preference. The first two need no P2P connection. The walk comes
- * before the hints because the node executes nothing for it, and because it misses no key.
- * docs/reference/benchmarks.md has the cost of each.
+ * Creates the provers in the order of preference. The first four need no P2P connection, and each costs the node more
+ * than the one before. The walk comes before the hints because the node executes nothing for it, and because it misses
+ * no key. docs/reference/benchmarks.md has the cost of each.
  *
  * @param signal closes the connection to the node's P2P port
  */
@@ -33,37 +47,74 @@ export function changeProvers(
   signal: AbortSignal,
 ): readonly Prover[] {
   const probing = withProofProbe(client, deps)
-  const { bal, outcome } = createClaimSources(probing, deps)
+  const hasTrie = (): boolean => deps.store?.phase() === 'ready'
+  const { notification, bal, outcome, keys } = createClaimSources(probing, { ...deps, hasTrie })
   const { walk, hints } = createTrieSources(probing, deps, signal)
-  return [bal, outcome, walk, hints].map((source) => proverOf(source, signal))
+  return [notification, bal, outcome, keys, walk, hints].map((source) => proverOf(source, deps, signal))
 }
 
-function proverOf(source: ChangeSource, signal: AbortSignal): Prover {
+function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: AbortSignal): Prover {
+  /** Converts an error into a failure. A lost connection says nothing about a source, and is thrown. */
+  const toFailure = (error: unknown): Failure => {
+    if (signal.aborted || faultCode(error) === 'master/client-lost') throw error
+    return unavailable(faultCode(error) === 'master/client-busy' ? (error as Fault) : messageOf(error))
+  }
+
   return {
     source: source.name,
     basis: 'changes',
+    isFree: source.isFree,
+    isOffered: () => source.isOffered?.() !== false,
+
     async fetch(_, contents) {
       assert(contents !== undefined, 'changes are fetched for a block whose contents are proven')
-      const { frame, parent } = contents
-      const { block } = frame
-      try {
-        const found = await source.fetch({ header: block.header, parent, body: block }, signal)
-        if (found === 'gap') return PRUNED
-        if ('unavailable' in found) return unavailable(found.unavailable)
-        // Replicas would reject the frame, and no master could replace it.
-        const { length } = encodeDelta(found.delta)
-        if (length <= SECTION_BYTES_MAX) return { block, proven: { ...frame, ...found, source: source.name } }
-        return unavailable(
-          `the block's changes have ${length} bytes, but a frame holds ${SECTION_BYTES_MAX}: continue after it with a new feed`,
-        )
-      } catch (error) {
-        // A lost connection says nothing about a source.
-        if (signal.aborted || faultCode(error) === 'master/client-lost') throw error
-        return unavailable(faultCode(error) === 'master/client-busy' ? (error as Fault) : messageOf(error))
+      const { block } = contents.frame
+      const frame = { ...contents.frame, source: FRAME_SOURCES[source.name] }
+
+      const fetching = source.fetch({ header: block.header, parent: contents.parent, body: block }, signal)
+      const found = await fetching.catch(toFailure)
+      if (found === 'gap') return PRUNED
+      if ('kind' in found) return found
+
+      if ('claims' in found) {
+        const proveAtNode = () =>
+          found.proveAtNode().then((changes) => withChanges(frame, changes), toFailure)
+        return { block, claimed: { block: { ...frame, claims: found.claims }, proveAtNode } }
       }
+      const proven = withChanges(frame, found)
+      return 'kind' in proven ? proven : { block, proven }
     },
-    prove: async ({ proven }, executor) => attemptOf(await executor.request('accept', proven as ProvenBlock)),
+
+    async prove({ proven, claimed }, executor) {
+      if (claimed === undefined) return attemptOf(await executor.request('accept', proven as ProvenBlock))
+
+      const local = await executor.request('proveClaims', claimed.block)
+      if ('frame' in local) return attemptOf(local)
+      if ('obstacle' in local) store?.reportObstacle(local)
+
+      // Ask the node for its trie nodes, which also tells a wrong claim from a wrong local trie.
+      const atNode = await claimed.proveAtNode()
+      if ('kind' in atNode) return atNode
+
+      const reason = `the proven changes of block ${atNode.block.header.number} fail on its trie`
+      if ('rejection' in local) store?.reportObstacle({ obstacle: 'damaged', reason })
+      return attemptOf(await executor.request('accept', atNode))
+    },
   }
+}
+
+/** Adds the changes to a block, unless they are too large. Replicas would reject that frame, and nothing could replace it. */
+function withChanges(
+  frame: Omit<ClaimedBlock, 'claims'>,
+  changes: ProvenChanges | Unavailable,
+): ProvenBlock | Failure {
+  if ('unavailable' in changes) return unavailable(changes.unavailable)
+
+  const { length } = encodeDelta(changes.delta)
+  if (length <= SECTION_BYTES_MAX) return { ...frame, ...changes }
+  return unavailable(
+    `the block's changes have ${length} bytes, but a frame holds ${SECTION_BYTES_MAX}: continue after it with a new feed`,
+  )
 }
 
 /** Where the profile has no proofs, makes concurrent calls of `eth_getProof` wait for the first, and share its error. */
@@ -83,7 +134,7 @@ function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps):
 }
 
 export interface ProbedSources {
-  readonly proving: readonly FrameSource[]
+  readonly proving: readonly ProverName[]
   readonly failures: readonly ProofFailure[]
   /** True if the block has its parent's state root. A source can then prove it without asking the node. */
   readonly isStateUnchanged: boolean
@@ -100,7 +151,9 @@ export async function probeChangeSources(
 ): Promise<ProbedSources | undefined> {
   const head = await fetchRef(client, 'latest')
   if (head === undefined || head.number === 0) return undefined
-  const [proving, failures]: [FrameSource[], ProofFailure[]] = [[], []]
+
+  const proving: ProverName[] = []
+  const failures: ProofFailure[] = []
   const done = new AbortController()
   let isStateUnchanged = false
   try {
@@ -108,7 +161,11 @@ export async function probeChangeSources(
     const parent = opaque && (await fetchHeader(client, opaque.frame.block.header.parentHash))
     if (opaque === undefined || parent === undefined) throw droppedBlock(head.number)
     isStateUnchanged = equalBytes(opaque.frame.block.header.stateRoot, parent.stateRoot)
-    for (const { source, fetch } of changeProvers(client, deps, done.signal)) {
+
+    // A notification is sent only once, and the local trie is not what is being tried.
+    const atNode = { ...deps, notifications: undefined, store: undefined }
+    for (const { source, fetch, isOffered } of changeProvers(client, atNode, done.signal)) {
+      if (isOffered?.() === false) continue
       const found = await fetch(head.hash, { ...opaque, parent })
       if (found && 'reason' in found) failures.push({ source, reason: found.reason })
       else proving.push(source)

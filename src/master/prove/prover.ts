@@ -5,6 +5,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type {
   BlockRejection,
+  ClaimedBlock,
   EncodedFrame,
   ExecutionInput,
   ExecutionResult,
@@ -12,14 +13,19 @@ import type {
   ProvenBlock,
 } from '#master/execute/messages.ts'
 import type { OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
+import type { ChangeSourceName } from './changes/change-source.ts'
+
+export type ProverName = FrameSource | ChangeSourceName
 
 export interface Prover {
-  /** The source of its frames, for operators. */
-  readonly source: FrameSource
+  /** Its name for operators, which is usually the source that its frames have. */
+  readonly source: ProverName
   /** Whose state it executes a block on, or `changes` if it gets the block's state changes without executing it. */
   readonly basis: 'store' | 'node' | 'replica' | 'changes'
   /** Returns false while it is known not to work. */
   isOffered?(): boolean
+  /** True if an attempt costs the node nothing, so that it never backs off. */
+  readonly isFree?: true | undefined
   /**
    * Fetches its input for a block, which may happen before the parent is proven.
    *
@@ -40,6 +46,12 @@ export interface Contents extends OpaqueBlock {
 export interface ProverInput extends ExecutionInput {
   /** The block with its changes, if the basis is `changes`. */
   readonly proven?: ProvenBlock
+  /** In place of `proven`, if the changes are left to the local trie. */
+  readonly claimed?: {
+    readonly block: ClaimedBlock
+    /** Proves them on the node's trie instead. Throws like `fetch`. */
+    proveAtNode(): Promise<ProvenBlock | Failure>
+  }
 }
 
 export type Attempt = { readonly kind: 'proven'; readonly frame: EncodedFrame } | Failure

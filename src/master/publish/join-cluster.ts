@@ -44,7 +44,7 @@ export async function joinCluster(session: Session, given: JoinDeps, scope: Scop
     async newFeed() {
       const feed = await retryForever(
         session,
-        () => clientSync.wait(signal).then(() => chain.newFeed()),
+        () => clientSync.wait(signal).then(() => chain.newFeed({ executor: session.deps.executor })),
         signal,
       )
       const format = options.traceFormat ?? chain.profile.now().traceFormat

@@ -4,7 +4,7 @@
  */
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import type { Source as FrameSource } from '#ethereum/chain/block/frame.ts'
+import type { ProverName } from '#master/prove/prover.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -102,7 +102,7 @@ export interface Session {
   /** See `ReadBack.isHoldingUp`. */
   isHoldingUp?: (own: BlockRef) => boolean
   /** Returns the source of the state on which blocks are executed, once it is chosen. */
-  source?: () => FrameSource
+  source?: () => ProverName
   /** The node's profile, once it has been probed. */
   profile?: ProfileTracker
   /** Present once the feed is open, except beside a dev node, which may revert any block. */

@@ -7,6 +7,7 @@ import { jsonWebToken } from '#base/io/node/http/json-web-token.ts'
 import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
 import { FORWARDED_CALL_MS_MAX } from '#master/client-limits.ts'
 import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
+import { ChainNotifications } from '#master/client/chain-notifications.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
@@ -46,9 +47,11 @@ export function connectClient(values: MasterOptions, { clock, random, log, scope
     { ...clientUrls, timeoutMs: values.clientTimeoutMs },
     clientDeps,
   )
+  const notifications = new ChainNotifications(values.clientUrl, clientDeps)
+  scope.defer(() => notifications.close())
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
   const peer = { dialer, clientHost: clientHostOf(values.clientUrl) }
-  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe }
+  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe, notifications }
 }
 
 /** Creates the connections for forwarded calls. They share no queue or timeout with the master's own. */

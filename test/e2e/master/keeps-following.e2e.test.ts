@@ -218,7 +218,7 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
   await t.test('a gateway reports a stop in /ready and in drover status', async () => {
     const refuses = ({ method, params }: Call): boolean =>
       /^(admin_nodeInfo|eth_config)$/.test(method) ||
-      (method === 'eth_getProof' && JSON.stringify(params).includes(second.parentHash))
+      (method === 'eth_getProof' && JSON.stringify(params).includes(second.hash))
     const { clientUrl: client } = await setupOf('witness', { refuses })
     const cluster = await startCluster({
       client,
@@ -230,7 +230,7 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     await waitFor('the stop at the gateway', 60_000, async () => {
       assert.match(await (await fetch(`${url}/ready`)).text(), /fork\/stopped/)
       const { output } = await DroverProcess.run('status', '--gateway', url)
-      assert.match(output, /No source proves block 1: .*hints: .*remedy/)
+      assert.match(output, /No source proves block 2: .*hints: .*remedy/)
       return true
     })
   })

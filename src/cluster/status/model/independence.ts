@@ -34,7 +34,7 @@ export function independenceOf({
   const using = (...sources: string[]): string =>
     masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
   const [local, onClient] = [using('execute'), using('witness', 'bal', 'proofs')]
-  const notExecuting = using('outcome', 'walk', 'hints')
+  const notExecuting = using('notification', 'outcome', 'keys', 'walk', 'hints')
   return {
     syncProgress,
     provingLocally: local,

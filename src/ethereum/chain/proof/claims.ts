@@ -5,10 +5,10 @@
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
-import type { AccountDiff, SlotDiff } from '#ethereum/chain/delta/state-diff.ts'
+import { type AccountDiff, hasNewCode, type SlotDiff } from '#ethereum/chain/delta/state-diff.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { bigintTo, equalBytes, fromHex, type Hex, trimZeros } from '#base/lib/bytes.ts'
+import { bigintTo, equalBytes, fromHex, type Hex, toHex, trimZeros } from '#base/lib/bytes.ts'
 import type { AccountLeaf } from './account-leaf.ts'
 
 /** The values of one account after a block. A field that is undefined keeps its value. */
@@ -59,6 +59,17 @@ export function diffOfClaim(claim: AccountClaim, parent: ParentState): AccountDi
     slots.set(wordKey(slotHash), { hash: slotHash, key, before: parent.slot(hash, slotHash), after: value })
   }
   return { hash, address, before, after, code, slots: [...slots.values()] }
+}
+
+/** Returns true if an account is claimed twice, which no delta can express. */
+export function hasDuplicates(claims: readonly AccountClaim[]): boolean {
+  return new Set(claims.map(({ address }) => toHex(address))).size < claims.length
+}
+
+/** Returns true if an account has a new code hash, but not the code that belongs to it. */
+export function lacksCode(diff: AccountDiff): boolean {
+  const { after, code } = diff
+  return after !== undefined && hasNewCode(diff) && !(code && equalBytes(keccak256(code), after.codeHash))
 }
 
 function accountAfter(claim: AccountClaim, before: AccountLeaf | undefined): AccountDiff['after'] {

@@ -30,6 +30,7 @@ export interface LeafChange {
   readonly value: Uint8Array | undefined
 }
 
+/** A trie that resolves its nodes from a set of preimages, and throws {@link MissingNode} where one is lacking. */
 export class PartialTrie {
   readonly #nodes: Preimages
   #root: Child | undefined

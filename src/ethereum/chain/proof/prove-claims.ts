@@ -8,14 +8,13 @@ import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBytes } from '#ethereum/chain/codec/rlp-fields.ts'
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
-import { type AccountDiff, deltaFromDiffs, hasNewCode } from '#ethereum/chain/delta/state-diff.ts'
+import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { accountRlp, groupByAccount, type HashedChanges } from '#ethereum/chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
-import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
 import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { type AccountLeaf, accountLeaf } from './account-leaf.ts'
-import { type AccountClaim, diffOfClaim, type ParentState } from './claims.ts'
+import { type AccountClaim, diffOfClaim, hasDuplicates, lacksCode, type ParentState } from './claims.ts'
 import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
 import type { Preimages } from './preimages.ts'
 import { KeySet } from './state-keys.ts'
@@ -46,8 +45,7 @@ export function* proveClaims(
   roots: { readonly before: Uint8Array; readonly after: Uint8Array },
   nodes: Preimages,
 ): Generator<void, ClaimsVerdict> {
-  if (new Set(claims.map(({ address }) => toHex(address))).size < claims.length)
-    return { kind: 'wrong', reason: 'an account is listed twice' }
+  if (hasDuplicates(claims)) return { kind: 'wrong', reason: 'an account is listed twice' }
   const state = new PartialState(roots.before, nodes)
   const diffs: AccountDiff[] = []
   const missing = new KeySet()
@@ -77,11 +75,6 @@ export function* proveClaims(
   const reason = `the changes lead to state root ${toHex(root)}, but the header has ${toHex(roots.after)}`
   const keys = state.withUnknownSibling(diffs)
   return keys.size > 0 ? { kind: 'missingSiblings', keys, reason } : { kind: 'wrong', reason }
-}
-
-function lacksCode(diff: AccountDiff): boolean {
-  const { after, code } = diff
-  return after !== undefined && hasNewCode(diff) && !(code && equalBytes(keccak256(code), after.codeHash))
 }
 
 /** The parent's tries. A read throws MissingNode if a node on its path is unknown. */

@@ -1,24 +1,48 @@
 /**
  * The interface of a change source, which gets a block's state changes from the node without executing
- * the block. The node is not trusted: a source returns changes only if they turn the parent's state root into the
- * block's.
+ * the block. The node is not trusted: changes count only if they turn the parent's state root into the block's.
  */
 import type { SenderlessBlock } from '#ethereum/chain/block/block-rlp.ts'
-import type { Source } from '#ethereum/chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { isResponseTooLarge } from '#master/client/calls.ts'
 
+/** Each source's name, with the one that its frames have. The feed's format has only one for the three of reth. */
+export const FRAME_SOURCES = {
+  notification: 'outcome',
+  bal: 'bal',
+  outcome: 'outcome',
+  keys: 'outcome',
+  walk: 'walk',
+  hints: 'hints',
+} as const
+export type ChangeSourceName = keyof typeof FRAME_SOURCES
+
 export interface ChangeSource {
-  readonly name: Source
+  readonly name: ChangeSourceName
+  /** Returns false while it is known not to work. */
+  isOffered?(): boolean
+  /** True if an attempt costs the node nothing, so that it is made for every block however many have failed. */
+  readonly isFree?: true
   /**
-   * Returns the block's changes, proven complete against both headers' state roots.
+   * Returns the block's changes, proven complete against both headers' state roots, or else left to the local trie.
    *
    * @returns `gap` if the node has pruned the state that the proof needs
    * @throws Fault master/client-lost, master/client-busy, and the signal's reason
    */
-  fetch(block: BlockWithParent, signal: AbortSignal): Promise<ProvenChanges | Unavailable | 'gap'>
+  fetch(
+    block: BlockWithParent,
+    signal: AbortSignal,
+  ): Promise<ProvenChanges | ClaimedChanges | Unavailable | 'gap'>
+}
+
+/** Changes that are not proven yet, because the master's local trie can do that once the block's turn has come. */
+export interface ClaimedChanges {
+  readonly claims: readonly AccountClaim[]
+  /** Proves them on the node's trie instead. Throws like `fetch`. */
+  proveAtNode(): Promise<ProvenChanges | Unavailable>
 }
 
 export interface BlockWithParent {

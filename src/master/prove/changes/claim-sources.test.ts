@@ -12,6 +12,8 @@ import type { SlotChange } from '#ethereum/chain/delta/delta.ts'
 import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import { proveClaimsOnRows } from '#ethereum/chain/proof/prove-claims-on-rows.ts'
+import { stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { MapState } from '#ethereum/evm/testing/map-state.ts'
 import { fullWitness, proofNodes } from '#ethereum/evm/testing/witness.ts'
@@ -291,6 +293,119 @@ for (const method of Object.keys(FORMS) as (keyof typeof FORMS)[]) {
       }
   })
 }
+
+/** Serves a block as Base's node does over its stock namespaces: a witness with keys, plain reads, and traces. */
+function createKeysScene(seed: number) {
+  const prng = createPrng(seed)
+  const first = drawAccounts(prng, { mayWipe: false })
+  const claims = drawAccounts(prng, { mayWipe: false })
+  const before = stateOf(first)
+  const after = stateOf(first, claims)
+  const parent = { hash: toHex(word(1)), stateRoot: rootOf(before) } as Header
+  const header = {
+    hash: toHex(word(2)),
+    stateRoot: rootOf(after),
+    beneficiary: addressOf(98),
+    number: 1,
+  } as Header
+
+  // The block also reads accounts and slots that it does not change.
+  const used = [...new Set([...claims.keys(), 0, 1])].filter((n) => after.accounts.has(toHex(addressOf(n))))
+  const keys = used.flatMap((n) => [addressOf(n), ...[0, 1, 2, 3].map(word)].map((key) => toHex(key)))
+  const accountOf = (address: unknown) => after.accounts.get(`${address}`)
+  const codeOf = (address: unknown) =>
+    toHex(after.code(accountOf(address)?.codeHash ?? word(0)) ?? new Uint8Array(0))
+
+  const calls: string[] = []
+  const methods: Methods = {
+    debug_executionWitness: () => ({
+      state: fullWitness(parent, before).state.map((node) => toHex(node)),
+      keys,
+    }),
+    eth_getBalance: ([address]) => quantity(`${accountOf(address)?.balance ?? 0}`),
+    eth_getTransactionCount: ([address]) => quantity(`${accountOf(address)?.nonce ?? 0}`),
+    eth_getCode: ([address]) => codeOf(address),
+    eth_getStorageAt: ([address, key]) => toHex(after.slots.get(`${address}`)?.get(`${key}`) ?? word(0)),
+    debug_traceBlockByHash() {
+      calls.push('trace')
+      return [
+        { result: { pre: Object.fromEntries([...claims.keys()].map((n) => [toHex(addressOf(n)), {}])) } },
+      ]
+    },
+  }
+
+  const fetch = (more: Methods = {}) => {
+    const profile = {
+      now: () => ({ witness: { kind: 'offered', method: 'debug_executionWitness', hasKeys: true } as const }),
+    }
+    const { keys: source } = createClaimSources(clientOf({ ...methods, ...more }), {
+      clock: createVirtualClock(),
+      profile,
+    })
+    const body = { transactions: [{}], ommers: [] }
+    return source.fetch({ header, parent, body } as unknown as BlockWithParent, new AbortController().signal)
+  }
+  const deletes = [...before.accounts.keys()].some((address) => !after.accounts.has(address))
+  return { expected: changesBetween(before, after), isEmpty: keys.length === 0, deletes, calls, fetch }
+}
+
+test("the keys of a witness yield the block's delta, and a trace is needed only if it deletes an account", async () => {
+  const seen = new Set<boolean>()
+  for (let seed = 0; seed < 40; seed++) {
+    const { expected, isEmpty, deletes, calls, fetch } = createKeysScene(seed)
+    if (isEmpty) continue
+
+    const found = await fetch()
+    assert.ok(typeof found === 'object' && 'delta' in found, `seed ${seed}: ${JSON.stringify(found)}`)
+    assert.deepEqual([deltaHash(found.delta), found.before], [deltaHash(expected.delta), expected.before])
+    assert.deepEqual(calls, deletes ? ['trace'] : [], `seed ${seed}`)
+    seen.add(deletes)
+  }
+  assert.equal(seen.size, 2)
+})
+
+test('a wrong value of a key is refused', async () => {
+  const { fetch } = createKeysScene(1)
+  for (const method of ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'])
+    assert.match(
+      JSON.stringify(await fetch({ [method]: () => '0x77' })),
+      /the changes lead to state root/,
+      method,
+    )
+})
+
+test('claims that are left to a stored trie get the same delta there, and no lie passes', async () => {
+  for (let seed = 0; seed < 12; seed++) {
+    const { first, claims, before, after } = createScene(seed, 'reth_getBlockExecutionOutcome', 'witness')
+    const trie = stagedRows({ get: () => undefined })
+    updateStateTrie(trie, changesBetween(new MapState(), before).delta)
+
+    const prove = async (listed: Accounts, slotsMax = 100) => {
+      const client = clientOf({
+        reth_getBlockExecutionOutcome: () => FORMS.reth_getBlockExecutionOutcome(listed),
+        eth_getCode: ([address]) => listed.get(Number(address))?.code,
+      })
+      const deps = { clock: createVirtualClock(), profile: { now: () => assert.fail() }, hasTrie: () => true }
+      const block = { header: { hash: toHex(word(2)) } } as BlockWithParent
+      const found = await createClaimSources(client, deps).outcome.fetch(block, new AbortController().signal)
+      assert.ok(typeof found === 'object' && 'claims' in found)
+      return proveClaimsOnRows(found.claims, trie, { root: rootOf(after), slotsMax })
+    }
+
+    const proof = await prove(claims)
+    const expected = changesBetween(before, after)
+    assert.ok(proof.kind === 'proven', `seed ${seed}`)
+    assert.deepEqual([deltaHash(proof.delta), proof.before], [deltaHash(expected.delta), expected.before])
+
+    const wipes = [...claims].some(([n, account]) => account?.isWiped && before.hasStorage(addressOf(n)))
+    assert.equal((await prove(claims, 0)).kind, wipes ? 'tooLarge' : 'proven')
+
+    for (const lie of falsified(claims)) {
+      const isHarmless = toHex(rootOf(stateOf(first, lie))) === toHex(rootOf(after))
+      assert.equal((await prove(lie)).kind, isHarmless ? 'proven' : 'wrong')
+    }
+  }
+})
 
 test('claims are refused if they list an account twice, or code that does not match its hash', async () => {
   const bal = createScene(1, 'eth_getBlockAccessList', 'witness')

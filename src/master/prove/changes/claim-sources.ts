@@ -1,25 +1,35 @@
 /**
- * The change sources for which the node lists a block's changes under their plain keys: `bal`, the block access
- * list, and `outcome`, reth's execution outcome. The list is only a claim, which is proven on the parent's trie
- * (prove-claims.ts).
+ * The change sources for which the node lists a block's changes under their plain keys. The list is only a claim, which
+ * is proven on the parent's trie (prove-claims.ts).
  *
- * The trie nodes come from the block's witness or from `eth_getProof`, and each completes the other. A witness is
- * preferred, because it is one call and reth serves proofs only at its head by default.
+ * - `notification`: reth's chain notification, which costs the node no execution.
+ * - `bal`: the block access list.
+ * - `outcome`: reth's execution outcome.
+ * - `keys`: the values of the keys that a witness lists, which needs only the `debug` namespace.
+ *
+ * A master with a local trie proves the first three there. Otherwise the trie nodes come from the block's witness or
+ * from `eth_getProof`, and each completes the other. A witness is preferred, because it is one call and reth serves
+ * proofs only at its head by default.
  */
-import type { Source } from '#ethereum/chain/block/frame.ts'
 import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { nodesBeforeCollapse } from '#ethereum/chain/proof/collapsed-nodes.ts'
+import { MissingNode, PartialTrie } from '#ethereum/chain/proof/partial-trie.ts'
 import { Preimages } from '#ethereum/chain/proof/preimages.ts'
+import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
 import { proveClaims, type UnprovenClaims } from '#ethereum/chain/proof/prove-claims.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { orAborted } from '#base/lib/abort.ts'
+import { fromHex, type Hex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import type { ChainNotifications } from '#master/client/chain-notifications.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchAccessList, isWritten } from '#master/client/fetch-access-list.ts'
-import { fetchOutcome } from '#master/client/fetch-outcome.ts'
+import { fetchOutcome, withNewCode } from '#master/client/fetch-outcome.ts'
 import { fetchProofs } from '#master/client/fetch-proofs.ts'
-import { fetchWitnessNodes } from '#master/client/fetch-witness.ts'
+import { fetchValues } from '#master/client/fetch-values.ts'
+import { fetchWitnessNodes, type WitnessNodes } from '#master/client/fetch-witness.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import {
   type BlockWithParent,
@@ -28,6 +38,7 @@ import {
   reasonOf,
   type Unavailable,
 } from './change-source.ts'
+import { fetchLikelyKeys } from './fetch-hints.ts'
 import { TimeSlices } from './time-slices.ts'
 
 export interface ClaimSourceDeps {
@@ -37,6 +48,9 @@ export interface ClaimSourceDeps {
   readonly heavy?: ExecutionClient | undefined
   /** The node's Engine API, on which geth serves access lists. */
   readonly engine?: EngineClient | undefined
+  readonly notifications?: Pick<ChainNotifications, 'accountsOf'> | undefined
+  /** Returns true while the next blocks can be proven on the master's local trie. */
+  readonly hasTrie?: () => boolean
 }
 
 type FetchClaims = (block: BlockWithParent) => Promise<readonly AccountClaim[] | Unavailable>
@@ -44,36 +58,125 @@ type FetchClaims = (block: BlockWithParent) => Promise<readonly AccountClaim[] |
 /** Returns more of the parent's trie nodes, or undefined if it has none that would change the verdict. */
 type NodeFetcher = (verdict: UnprovenClaims) => Promise<readonly Uint8Array[]> | undefined
 
-/** Creates the sources `bal` and `outcome`. They never report a gap, because a refusal may have other causes. */
+type ClaimSourceName = 'notification' | 'bal' | 'outcome' | 'keys'
+
+/** Creates the sources of claims. They never report a gap, because a refusal may have other causes. */
 export function createClaimSources(
   client: ExecutionClient,
   deps: ClaimSourceDeps,
-): { readonly bal: ChangeSource; readonly outcome: ChangeSource } {
-  const { heavy = client, engine } = deps
-  const sourceOf = (name: Source, fetchClaims: FetchClaims): ChangeSource => ({
+): Readonly<Record<ClaimSourceName, ChangeSource>> {
+  const { heavy = client, engine, notifications, clock } = deps
+
+  const sourceOf = (name: ClaimSourceName, fetchClaims: FetchClaims): ChangeSource => ({
     name,
     async fetch(block, signal) {
-      const slices = new TimeSlices(deps.clock, signal)
-      const attempt = async (): Promise<ProvenChanges | Unavailable> => {
-        const claims = await fetchClaims(block)
-        if ('unavailable' in claims) return claims
-        return prove(claims, block, { fetchers: nodeFetchers(client, block, deps), slices })
+      const claims = await orReason(fetchClaims(block), signal)
+      if ('unavailable' in claims) return claims
+
+      const proveAtNode = () => {
+        const fetchers = nodeFetchers(client, block, deps)
+        return orReason(prove(claims, block, { fetchers, slices: new TimeSlices(clock, signal) }), signal)
       }
-      const outcome = await orAborted(
-        attempt().catch((error) => ({ unavailable: reasonOf(error) })),
-        signal,
-      )
-      if (outcome === undefined || signal.aborted) throw signal.reason
-      return outcome
+      return deps.hasTrie?.() ? { claims, proveAtNode } : proveAtNode()
     },
   })
+
+  const notification = sourceOf('notification', async ({ header }) => {
+    const accounts = (await notifications?.accountsOf(header)) ?? 'the master does not subscribe'
+    return typeof accounts === 'string'
+      ? { unavailable: accounts }
+      : withNewCode(client, accounts, header.hash)
+  })
+
   return {
+    notification: { ...notification, isFree: true, isOffered: () => notifications !== undefined },
     bal: sourceOf('bal', async ({ header }) => {
       const list = await fetchAccessList({ client: heavy, engine }, header.hash)
       return 'refusal' in list ? { unavailable: list.refusal } : list.accounts.filter(isWritten)
     }),
     outcome: sourceOf('outcome', ({ header }) => fetchOutcome(heavy, header.hash)),
+    keys: {
+      name: 'keys',
+      isOffered: () => mayListKeys(deps.profile.now()),
+      fetch: (block, signal) => orReason(proveByKeys(client, block, { ...deps, signal }), signal),
+    },
   }
+}
+
+/** Returns false if the node's witnesses are known to list no keys. */
+function mayListKeys({ witness }: Pick<ClientProfile, 'witness'>): boolean {
+  return witness.kind === 'unknown' || (witness.kind === 'offered' && witness.hasKeys === true)
+}
+
+/** Converts an error that affects only this source into its reason. @throws any other, and the signal's reason */
+async function orReason<T>(work: Promise<T>, signal: AbortSignal): Promise<T | Unavailable> {
+  const outcome = await orAborted(
+    work.catch((error) => ({ unavailable: reasonOf(error) })),
+    signal,
+  )
+  if (outcome === undefined || signal.aborted) throw signal.reason
+  return outcome
+}
+
+/** Reads the keys that the block's witness lists, and proves their values on that witness. */
+async function proveByKeys(
+  client: ExecutionClient,
+  block: BlockWithParent,
+  deps: ClaimSourceDeps & { readonly signal: AbortSignal },
+): Promise<ProvenChanges | Unavailable> {
+  const { hash } = block.header
+  const { nodes, keys } = await fetchNodes(client, block, deps)
+  if (keys.size === 0) return { unavailable: 'the witness lists no keys' }
+
+  const slices = new TimeSlices(deps.clock, deps.signal)
+  const proveOnWitness = (claims: readonly AccountClaim[]) =>
+    prove(claims, block, { fetchers: [async () => nodes], slices })
+
+  // An account that is listed and empty was empty before, and the block has only read it.
+  const listed = (await fetchValues(client, keys, hash)).filter(({ isEmpty }) => !isEmpty)
+  const proven = await proveOnWitness(listed)
+  if (!('unavailable' in proven)) return proven
+
+  // A witness lists no account that its block deletes, but a trace or the block's body names it.
+  const existed = accountsIn(nodes, block.parent.stateRoot)
+  const others = new KeySet()
+  for (const address of (await fetchLikelyKeys(client, block)).keys.keys())
+    if (!keys.has(address) && existed(address)) others.add(address)
+
+  const deleted = (await fetchValues(client, others, hash)).filter(({ isEmpty }) => isEmpty)
+  return deleted.length === 0 ? proven : proveOnWitness([...listed, ...deleted])
+}
+
+/** Returns a function that tells whether these trie nodes show that an account exists. */
+function accountsIn(nodes: readonly Uint8Array[], root: Uint8Array): (address: Hex) => boolean {
+  const preimages = new Preimages()
+  for (const node of nodes) preimages.add(node)
+  const trie = new PartialTrie(root, preimages)
+
+  return (address) => {
+    try {
+      return trie.get(keccak256(fromHex(address))) !== undefined
+    } catch (error) {
+      if (error instanceof MissingNode) return false
+      throw error
+    }
+  }
+}
+
+/** @throws Fault master/client-error if there is no witness, and the errors of ExecutionClient.request */
+async function fetchNodes(
+  client: ExecutionClient,
+  { header }: BlockWithParent,
+  { heavy = client, profile }: ClaimSourceDeps,
+): Promise<WitnessNodes> {
+  const { witness } = profile.now()
+  const outcome = await fetchWitnessNodes(
+    heavy,
+    header.hash,
+    'method' in witness ? witness.method : undefined,
+  )
+  if ('witness' in outcome) return outcome.witness
+  throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
 }
 
 /** Proves claims, and adds trie nodes for as long as some are missing. Each fetcher is used at most once. */
@@ -116,19 +219,11 @@ function takeFirst(unused: Set<NodeFetcher>, verdict: UnprovenClaims): ReturnTyp
 
 function nodeFetchers(
   client: ExecutionClient,
-  { header, parent }: BlockWithParent,
-  { heavy = client, profile }: ClaimSourceDeps,
+  block: BlockWithParent,
+  deps: ClaimSourceDeps,
 ): readonly NodeFetcher[] {
-  const { witness: support } = profile.now()
-  const witness: NodeFetcher = async () => {
-    const outcome = await fetchWitnessNodes(
-      heavy,
-      header.hash,
-      'method' in support ? support.method : undefined,
-    )
-    if ('witness' in outcome) return outcome.witness
-    throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
-  }
+  const { header, parent } = block
+  const witness: NodeFetcher = async () => (await fetchNodes(client, block, deps)).nodes
   const paths: NodeFetcher = (verdict) =>
     verdict.kind === 'missingPaths'
       ? fetchProofs(client, verdict.keys, parent.hash).then(({ nodes }) => nodes)
@@ -138,5 +233,6 @@ function nodeFetchers(
       ? fetchProofs(client, verdict.keys, header.hash).then(({ nodes }) => nodes.flatMap(nodesBeforeCollapse))
       : undefined
   // A master that starts from the genesis does not probe witnesses, so its node may serve them after all.
-  return support.kind === 'refused' ? [paths, siblings, witness] : [witness, paths, siblings]
+  const isRefused = deps.profile.now().witness.kind === 'refused'
+  return isRefused ? [paths, siblings, witness] : [witness, paths, siblings]
 }

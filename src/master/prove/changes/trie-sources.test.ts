@@ -186,7 +186,7 @@ class World {
     const fetching = source.fetch(this.block, NEVER)
     await this.clock.advance(waitMs)
     const found = await fetching
-    assert.ok(found !== 'gap')
+    assert.ok(found !== 'gap' && !('claims' in found))
     if ('unavailable' in found) return found.unavailable
     const expected = expectedChanges(...this.served)
     assert.deepEqual([deltaHash(found.delta), found.before], [deltaHash(expected.delta), expected.before])

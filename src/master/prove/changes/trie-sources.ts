@@ -3,7 +3,6 @@
  * trie nodes: `walk` by path from the node's P2P port, and `hints` as the proofs of keys that the node suggests.
  * Neither knows a rule of the chain.
  */
-import type { Source } from '#ethereum/chain/block/frame.ts'
 import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { anySignal, orAborted } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -55,7 +54,7 @@ export function createTrieSources(
   const known = new KnownKeys()
 
   const sourceOf = (
-    name: Source,
+    name: 'walk' | 'hints',
     derive: (attempt: Attempt) => Promise<readonly AccountDiff[]>,
   ): ChangeSource => ({
     name,

@@ -141,7 +141,7 @@ export class TrieSources implements AsyncDisposable {
   /** Returns the changes, or the reason why they are unavailable. */
   async #run(name: string, source: ChangeSource, block: BlockWithParent): Promise<ProvenChanges | string> {
     const found = await source.fetch(block, this.#stop.signal)
-    assert.ok(found !== 'gap')
+    assert.ok(found !== 'gap' && !('claims' in found))
     const counts = this.tally.get(name) ?? { runs: 0, plain: 0, hashed: 0 }
     this.tally.set(name, counts)
     counts.runs++

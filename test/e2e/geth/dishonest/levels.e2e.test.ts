@@ -98,8 +98,10 @@ function isSame(frame: Frame | undefined, truth: Frame | undefined): boolean {
 /** Runs the master of a new cluster until the block is its head, or until it stops below it. */
 async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
   let falsified = 0
+  let hasFeed = (): boolean => false
   const counted: Lie = (json, call) => {
-    const forged = lie(json, call)
+    // A master creates no feed beside a node that already lies about the first block.
+    const forged = setup.store || hasFeed() ? lie(json, call) : json
     if (forged !== json) falsified++
     return setup.hasRules === false ? WITHOUT_RULES(forged, call) : forged
   }
@@ -109,6 +111,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
   const store = setup.store && { genesisFile: net.genesisFile, edit }
   try {
     await using masters = startMasters([{ clientUrl: proxy.url, store, hasPeer: setup.source === 'walk' }])
+    hasFeed = () => masters.logs().includes('chose start block')
     return await masters.until(`the end of ${setup.level} by ${setup.source}`, (view) => {
       const frame = view.frames.get(FALSIFIED_BLOCK)
       if (view.head === FALSIFIED_BLOCK) return { falsified, frame }

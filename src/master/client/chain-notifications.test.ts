@@ -1,0 +1,150 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { WebSocketClient } from '#base/io/net/web-socket.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { bigintTo, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { ChainNotifications } from './chain-notifications.ts'
+
+const HEAD = 10
+const word = (value: number): Uint8Array => bigintTo(BigInt(value), 32)
+
+/** Blocks of another branch have another state root. */
+function headerOf(number: number, branch = 0): Header {
+  return { number, parentHash: toHex(word(number - 1)), stateRoot: word(1_000 * branch + number) } as Header
+}
+
+/** Builds a notification in which the account with the first block's number is deleted. */
+function notificationOf(kind: 'Commit' | 'Reorg', ...headers: Header[]): object {
+  const blocks = headers.map(({ number, parentHash, stateRoot }) => {
+    const header = { number: `0x${number.toString(16)}`, parentHash, stateRoot: toHex(stateRoot) }
+    return [number, { block: { header: { header } } }]
+  })
+  const state = { [toHex(bigintTo(BigInt(headers[0]?.number ?? 0), 20))]: { info: null } }
+  return { [kind]: { new: { blocks: Object.fromEntries(blocks), execution_outcome: { bundle: { state } } } } }
+}
+
+/** Starts a node at block `HEAD`. */
+function open() {
+  const clock = createVirtualClock()
+  const node = {
+    isRefusing: false,
+    connections: 0,
+    isOpen: false,
+    notify: (_result: unknown) => {},
+    lose: () => {},
+  }
+
+  const connect = async () => {
+    node.connections++
+    node.isOpen = true
+    let receive = (_text: string): void => {}
+    node.notify = (result) =>
+      receive(JSON.stringify({ method: 'reth_subscribeChainNotifications', params: { result } }))
+    return {
+      send(text: string) {
+        const { id, method } = JSON.parse(text)
+        const result = method === 'eth_blockNumber' ? `0x${HEAD.toString(16)}` : '0x1'
+        const response = node.isRefusing
+          ? { error: { code: -32601, message: 'Method not found' } }
+          : { result }
+        clock.after(1, () => receive(JSON.stringify({ id, ...response })))
+      },
+      onMessage: (handler: typeof receive) => void (receive = handler),
+      onLost: (handler: (cause: unknown) => void) =>
+        void (node.lose = () => handler(new Fault('net/closed', 'closed'))),
+      close: () => void (node.isOpen = false),
+    }
+  }
+  const notifications = new ChainNotifications('ws://node', {
+    clock,
+    webSocket: { connect } as WebSocketClient,
+  })
+
+  /** Asks for a block, runs `meanwhile` after 100 ms, and returns the outcome with the time that it took. */
+  const ask = async (header: Header, meanwhile = (): void => {}) => {
+    const startMs = clock.nowMs()
+    const timer = clock.after(100, meanwhile)
+    const asking = notifications.accountsOf(header).then((found) => ({ found, ms: clock.nowMs() - startMs }))
+    await clock.advance(3_000)
+    timer.cancel()
+
+    const { found, ms } = await asking
+    return { isFound: typeof found !== 'string', hasWaited: ms >= 100, hasTimedOut: ms >= 2_000 }
+  }
+  return { clock, node, notifications, ask }
+}
+
+const AT_ONCE = { hasWaited: false, hasTimedOut: false }
+const AFTER_WAIT = { hasWaited: true, hasTimedOut: false }
+
+test('a new block waits for its notification, and one from before the subscription does not', async () => {
+  const { node, ask } = open()
+  assert.deepEqual(await ask(headerOf(HEAD)), { isFound: false, ...AT_ONCE })
+
+  const next = headerOf(HEAD + 1)
+  assert.deepEqual(await ask(next, () => node.notify(notificationOf('Commit', next))), {
+    isFound: true,
+    ...AFTER_WAIT,
+  })
+  assert.deepEqual(await ask(next), { isFound: true, ...AT_ONCE })
+})
+
+test('a block of a reorg gets its own outcome, and several blocks of one notification get none', async () => {
+  const { node, ask } = open()
+  await ask(headerOf(HEAD))
+
+  node.notify(notificationOf('Commit', headerOf(11)))
+  assert.deepEqual(await ask(headerOf(11, 1)), { isFound: false, ...AT_ONCE })
+  node.notify(notificationOf('Reorg', headerOf(11, 1)))
+  assert.deepEqual(await ask(headerOf(11, 1)), { isFound: true, ...AT_ONCE })
+
+  const merged = [headerOf(12), headerOf(13)] as const
+  assert.deepEqual(await ask(merged[0], () => node.notify(notificationOf('Commit', ...merged))), {
+    isFound: false,
+    ...AFTER_WAIT,
+  })
+  assert.deepEqual(await ask(merged[1]), { isFound: false, ...AT_ONCE })
+})
+
+test('a node that is silent, or sends an unknown form, delays only one block', async () => {
+  for (const send of [() => undefined, () => ({ Commit: { new: { blocks: { 11: 'unknown' } } } })]) {
+    const { node, ask } = open()
+    const first = await ask(headerOf(11), () => send() && node.notify(send()))
+
+    assert.deepEqual([first.isFound, first.hasWaited], [false, true])
+    assert.deepEqual(await ask(headerOf(12)), { isFound: false, ...AT_ONCE })
+  }
+})
+
+test('a lost connection ends the wait, and is opened again for a later block', async () => {
+  const { node, ask } = open()
+  assert.deepEqual(await ask(headerOf(11), () => node.lose()), { isFound: false, ...AFTER_WAIT })
+
+  const next = headerOf(12)
+  assert.deepEqual(await ask(next, () => node.notify(notificationOf('Commit', next))), {
+    isFound: true,
+    ...AFTER_WAIT,
+  })
+  assert.equal(node.connections, 2)
+})
+
+test('a node that refuses the subscription is asked once a minute, and no block waits for it', async () => {
+  const { node, notifications, ask } = open()
+  node.isRefusing = true
+
+  for (let i = 1; i <= 30; i++)
+    assert.deepEqual(await ask(headerOf(HEAD + i)), { isFound: false, ...AT_ONCE })
+  assert.deepEqual([node.connections, node.isOpen], [2, false])
+  assert.match(String(await notifications.subscribe()), /Method not found/)
+})
+
+test('the subscription ends when no block has needed it for a minute', async () => {
+  const { clock, node, ask } = open()
+  await ask(headerOf(HEAD))
+  assert.equal(node.isOpen, true)
+
+  await clock.advance(60_000)
+  assert.equal(node.isOpen, false)
+})

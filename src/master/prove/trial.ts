@@ -1,0 +1,121 @@
+/**
+ * Proves a block on trial, as a master without a local store would, and discards its frame. A profile only shows which
+ * methods a node serves, not whether their results add up to a block's roots. Masters choose their start block with it,
+ * and `drover doctor` predicts what they will do.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { silent } from '#base/io/logger.ts'
+import { anySignal } from '#base/lib/abort.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { type RulesSubject, type RulesTracker, trackRules } from '#master/rules/chain-config.ts'
+import { BlockProver } from './block-prover.ts'
+import { isOutage, REFUSAL_TIMEOUT_MS } from './decide.ts'
+import { droppedBlock, type Prover, type ProverName } from './prover.ts'
+import { createProvers, type ProverDeps } from './provers.ts'
+import { StateRetention } from './state-retention.ts'
+
+/** A master turns to other sources only once a refusal has lasted. */
+const ATTEMPTS_MAX = 3
+
+export interface TrialDeps
+  extends Pick<ProverDeps, 'heavy' | 'engine' | 'profile' | 'sharedPeer' | 'bestEffortCalls' | 'clock'>,
+    Omit<RulesSubject, 'records'> {
+  /** Its head stays where it is, and it need not be open. */
+  readonly executor: ExecutorClient
+}
+
+/** With `failed`, a master's head would stop at the block. With `unknown`, it would wait, or skip the block. */
+export type TrialOutcome =
+  | { readonly kind: 'proven'; readonly source: ProverName }
+  | { readonly kind: 'failed' | 'unknown'; readonly reason: string }
+
+/**
+ * Returns a function that tries to prove a block of the node's chain. Trials share no record of failures, no trust in the
+ * rules and no metrics with a master's own proofs.
+ *
+ * It throws the errors of ExecutionClient.request that mean that the node is unreachable, and the signal's reason.
+ */
+export function createTrials(
+  client: ExecutionClient,
+  { signal, ...deps }: TrialDeps & { readonly signal: AbortSignal },
+): (block: BlockRef) => Promise<TrialOutcome> {
+  const rules = trackRules(client, { ...deps, records: () => ({ own: undefined, others: [] }) }, silent)
+  let refreshed: Promise<unknown> | undefined
+
+  return async (block) => {
+    refreshed ??= rules.refresh()
+    await refreshed
+    return tryBlock(client, block, { ...deps, rules, signal })
+  }
+}
+
+async function tryBlock(
+  client: ExecutionClient,
+  block: BlockRef,
+  { signal, ...deps }: TrialDeps & { readonly rules: RulesTracker; readonly signal: AbortSignal },
+): Promise<TrialOutcome> {
+  const done = new AbortController()
+  let stop: string | undefined
+  try {
+    const prover = await createProver(client, deps, {
+      onStop: (text) => (stop = text),
+      signal: anySignal(signal, done.signal),
+    })
+
+    for (let attempt = 1; ; attempt++) {
+      stop = undefined
+      try {
+        const fetched = await prover.fetch(block.hash)
+        if (typeof fetched !== 'object') throw droppedBlock(block.number)
+
+        const outcome = await prover.prove(fetched)
+        if (outcome === 'gap')
+          return { kind: 'unknown', reason: `the node has pruned the state below block ${block.number}` }
+        if (outcome === 'rejected') return { kind: 'failed', reason: String(stop) }
+        return { kind: 'proven', source: prover.source(undefined) }
+      } catch (error) {
+        if (!(error instanceof Fault) || isOutage(error)) throw error
+        if (!isTransientClientError(error)) stop = error.message
+
+        if (attempt === ATTEMPTS_MAX)
+          return { kind: stop === undefined ? 'unknown' : 'failed', reason: stop ?? error.message }
+        await deps.clock.sleep(REFUSAL_TIMEOUT_MS, signal)
+      }
+    }
+  } finally {
+    done.abort()
+  }
+}
+
+async function createProver(
+  client: ExecutionClient,
+  deps: TrialDeps & { readonly rules: RulesTracker },
+  { onStop, signal }: { readonly onStop: (text: string | undefined) => void; readonly signal: AbortSignal },
+): Promise<BlockProver> {
+  const { heavy, engine, profile, sharedPeer, bestEffortCalls, clock, rules } = deps
+
+  const retention = new StateRetention(client, profile, clock)
+  const common = { profile, retention, store: undefined, isFarBehind: () => false }
+  const connections = { heavy, engine, bestEffortCalls, ...(sharedPeer && { sharedPeer }) }
+  const all = await createProvers(client, { ...common, ...connections, clock, log: silent }, signal)
+  const provers = () => all.filter((one) => one.isOffered?.() !== false) as [Prover, ...Prover[]]
+
+  const request: ExecutorClient['request'] = (method, input) =>
+    deps.executor.request(method, { ...(input as object), isTrial: true } as never)
+  return new BlockProver(
+    { ...common, provers, storeWaitMs: 0, rules: () => rules, wasCreatedTooEarly: async () => false },
+    {
+      client,
+      executor: { request, close() {} },
+      clock,
+      log: silent,
+      metrics: createMasterMetrics(createMeterRegistry()),
+      onStop: (report) => onStop(report?.text),
+    },
+  )
+}
