@@ -24,6 +24,8 @@ export interface AttachedCluster {
   readonly secretArg: string
   /** Returns the internal addresses of a role's processes, separated by commas. */
   addressesOf(role: 'feed' | 'master' | 'replica'): string
+  /** Returns the HTTP port of the first master. */
+  masterPort(): number
   /** Kills the process of a role (`m1`, `r2`) with SIGKILL, and waits until it has been restarted. */
   kill(id: string): Promise<void>
   stop(): Promise<void>
@@ -34,10 +36,12 @@ export interface AttachedCluster {
  *
  * @param options.isRight probes the gateway for a correct response. It may throw while nothing responds.
  * @param options.more extra options for `drover dev`
+ * @param options.env extra variables, which its roles inherit
  */
 export async function startAttached(options: {
   readonly client: string
   readonly more?: readonly string[]
+  readonly env?: NodeJS.ProcessEnv
   readonly isRight: (url: string) => Promise<boolean>
   readonly firstResponseMsMax: number
 }): Promise<AttachedCluster> {
@@ -51,7 +55,11 @@ export async function startAttached(options: {
     `--dashboard-port=${dashboardPort}`,
     ...baseArgs,
     ...(options.more ?? []),
-  )
+  ).withEnv(options.env ?? {})
+  const processesOf = (role: string) =>
+    readClusterFile(join(dir, 'drover.yaml')).machines.flatMap(
+      ({ processes }) => processes.find((one) => one.role === role) ?? [],
+    )
   const stop = async (): Promise<void> => {
     await dev.stop()
     rmSync(dir, { recursive: true, force: true })
@@ -79,9 +87,10 @@ export async function startAttached(options: {
     firstResponseMs: performance.now() - startedMs,
     secretArg: `--secret-file=${join(dir, 'secret')}`,
     addressesOf: (role) =>
-      readClusterFile(join(dir, 'drover.yaml'))
-        .machines.flatMap(({ processes }) => processes.find((one) => one.role === role)?.address ?? [])
+      processesOf(role)
+        .flatMap(({ address }) => address ?? [])
         .join(),
+    masterPort: () => Number(processesOf('master')[0]?.options['port']?.text),
     async kill(id) {
       const killed = processOf(dev.pid, id)
       if (killed === undefined) throw new Error(`${id} is not running`)

@@ -49,6 +49,12 @@ export class DroverProcess {
     return this
   }
 
+  /** Adds variables to its environment from the next start on. */
+  withEnv(more: NodeJS.ProcessEnv): this {
+    this.#env = { ...this.#env, ...more }
+    return this
+  }
+
   /** Adds arguments from the next start on, in place of those of an earlier call. */
   withArgs(...more: readonly string[]): this {
     this.#more = more

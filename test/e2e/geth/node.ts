@@ -219,7 +219,8 @@ export class GethNode {
       signal: AbortSignal.timeout(scaled(RESPONSE_TIMEOUT_MS)),
     })
     const response = JSON.parse(text) as { result?: unknown; error?: { message: string } }
-    if (response.error !== undefined) throw new Error(`${method}: ${response.error.message}`)
+    if (response.error !== undefined)
+      throw new Error(`${method}: ${response.error.message}`, { cause: response.error })
     return response.result
   }
 }
