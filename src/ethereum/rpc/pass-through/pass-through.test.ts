@@ -6,6 +6,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { mayRevealBlock } from '#ethereum/rpc/client/revealed-head.ts'
 import { type KnownChain, needOf, withoutTags } from '#ethereum/rpc/methods/need.ts'
+import { boundOf } from '#ethereum/rpc/node-load/bounds.ts'
 import { forbiddenBecause } from './forbidden.ts'
 import { type BlockParam, PASS_THROUGH } from './table.ts'
 
@@ -27,7 +28,7 @@ function pin(method: string, params: unknown, only?: BlockParam) {
   }
 }
 
-test('every method of geth, reth and BSC is listed, needs its exact name, or is refused', () => {
+test('every method of geth, reth, Base and BSC is listed, needs its exact name, or is refused', () => {
   const text = readFileSync(new URL('./testdata/client-methods.txt', import.meta.url), 'utf8')
   const sections = [...text.matchAll(/^\[([\w-]+)\]\n([^[]+)/gm)]
   assert.equal(sections.length, 3)
@@ -38,6 +39,12 @@ test('every method of geth, reth and BSC is listed, needs its exact name, or is 
         expected,
         method,
       )
+})
+
+test("of the methods of Base's node, only those that execute no transactions are bounded", () => {
+  const own = [...PASS_THROUGH].filter(([, { clients }]) => clients === 'base-reth').map(([method]) => method)
+  const bounded = own.filter((method) => boundOf({ method, params: [hashOf(1)] }, 0).kind === 'bounded')
+  assert.deepEqual(bounded, ['debug_proofsSyncStatus', 'base_transactionStatus'])
 })
 
 test('the dangerous methods of other execution clients are refused too, and the signing methods that Drover answers', () => {

@@ -178,6 +178,8 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_dbAncients: database('geth, bor, BSC'),
   debug_dbGet: database('geth, reth, bor, BSC'),
   debug_dumpBlock: impermanent(range('geth, bor, BSC', block(0))),
+  // It builds a block from the caller's transactions.
+  debug_executePayload: like('debug_executionWitness', row('unbounded', 'witness')('base-reth', hash(0))),
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor, BSC', block(0)),
   debug_executionWitnessByBlockHash: { ...witness('reth', block(0)), ...sameAs('debug_executionWitness') },
   debug_executionWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
@@ -200,6 +202,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_getRawTransactions: like('eth_getBlockByNumber', read('reth', block(0))),
   debug_preimage: database('geth, bor, BSC'),
   debug_printBlock: like('eth_getBlockByNumber', read('geth, bor, BSC', block(0))),
+  debug_proofsSyncStatus: atHead('base-reth'),
   debug_replayBadBlock: dump('geth'),
   debug_simulateV1: {
     ...unbounded('Nethermind', latest(1)),
@@ -258,6 +261,18 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   reth_getBalanceChangesInBlock: read('reth', block(0)),
   // The second parameter is a number of blocks, which may reach beyond the served head.
   reth_getBlockExecutionOutcome: { ...range('reth', block(0)), readsHead: true },
+
+  // These two execute a block and compute its state root. Their results are timings.
+  base_meterBlockByHash: {
+    ...impermanent(unbounded('base-reth', hash(0))),
+    ...sameAs('base_meterBlockByNumber'),
+  },
+  base_meterBlockByNumber: impermanent(unbounded('base-reth', block(0))),
+  // These two execute the caller's transactions on the newest flashblock, whatever block the bundle names.
+  base_meterBundle: like('eth_call', { ...pool('base-reth'), workload: 'unbounded' }),
+  base_meteredPriorityFeePerGas: like('base_meterBundle', { ...pool('base-reth'), workload: 'unbounded' }),
+  // The node asks its sequencer, if it has one.
+  base_transactionStatus: pool('base-reth'),
 
   erigon_blockNumber: like('eth_blockNumber', atHead('Erigon')),
   erigon_forks: read('Erigon'),
