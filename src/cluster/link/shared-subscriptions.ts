@@ -36,7 +36,7 @@ interface Group<Reader> {
  */
 export function shareSubscriptions<Reader extends Member>(
   open: Subscribe,
-  deliver: (readers: readonly Reader[], result: Uint8Array) => void,
+  deliver: (readers: ReadonlySet<Reader>, result: Uint8Array, params: string) => void,
 ): Subscribe<Reader> {
   const groups = new Map<string, Group<Reader>>()
   const start = (params: string): Group<Reader> => {
@@ -46,7 +46,7 @@ export function shareSubscriptions<Reader extends Member>(
         group.isStarted = true
         for (const reader of [...readers]) reader.onStarted()
       },
-      onNotification: (result) => deliver([...readers], result),
+      onNotification: (result) => deliver(readers, result, params),
       onEnded(error) {
         groups.delete(params)
         const ended = [...readers]

@@ -12,8 +12,8 @@ import { openHarness, rpc } from '#gateway/testing/harness.ts'
 const REFUSAL = { code: -32602, message: 'Invalid params' }
 const MISSED = [[1013, 'notifications were missed, subscribe again']]
 
-/** A node that sends a first notification, `hello`, right after it has accepted a subscription. */
-function createNode(kind: 'accepts' | 'refuses' | 'silent') {
+/** A node that by default sends a first notification, `hello`, right after it has accepted a subscription. */
+function createNode(kind: 'accepts' | 'refuses' | 'silent', { greets = true } = {}) {
   const subscriptions = new Map<string, string>()
   let deliver = (_text: string): void => {}
   let lose = (): void => {}
@@ -27,7 +27,7 @@ function createNode(kind: 'accepts' | 'refuses' | 'silent') {
       return deliver(JSON.stringify({ id, result: subscriptions.delete(params[0]) }))
     subscriptions.set(`0x${id}`, JSON.stringify(params))
     deliver(JSON.stringify({ id, result: `0x${id}` }))
-    notify(`0x${id}`, 'hello')
+    if (greets) notify(`0x${id}`, 'hello')
   }
   const webSocket: WebSocketClient = {
     connect: async () => ({
@@ -127,6 +127,49 @@ test('callers with equal parameters share a subscription, which ends with the la
   assert.deepEqual(node.subscribed(), [])
 })
 
+const addressOf = (i: number): string => `0x${i.toString(16).padStart(40, '0')}`
+
+test('any number of pendingLogs filters share one subscription, which ends with the last of them', async () => {
+  const node = createNode('accepts', { greets: false })
+  await using cluster = await rig(node)
+  const [many, one, all] = [cluster.connect(), cluster.connect(), cluster.connect()]
+  const count = gatewayLimits.clientSubscriptionsMax.value + 10
+  for (let i = 0; i < count; i++)
+    many.socket.emitMessage(rpc('eth_subscribe', ['pendingLogs', { address: addressOf(i) }]))
+  const { result: id } = await one.call('eth_subscribe', 'pendingLogs', { address: addressOf(1) })
+  await all.call('eth_subscribe', 'pendingLogs')
+  await cluster.clock.advance(200)
+  assert.deepEqual(node.subscribed(), ['["pendingLogs"]'])
+
+  const logs = [1, count - 1, count, 1].map((i) => ({ address: addressOf(i), topics: [], removed: false }))
+  for (const log of logs.slice(0, 3)) node.publish('pendingLogs', log)
+  await cluster.clock.advance(10)
+  await one.call('eth_unsubscribe', id)
+  node.publish('pendingLogs', logs[3])
+  await cluster.clock.advance(10)
+  assert.deepEqual([many.results(), one.results(), all.results()], [logs.toSpliced(2, 1), [logs[0]], logs])
+
+  for (const caller of [many, all]) caller.socket.disconnect()
+  await cluster.clock.advance(10)
+  assert.deepEqual(node.subscribed(), [])
+})
+
+test('a pendingLogs filter in an unknown form gets the error of the node', async () => {
+  await using cluster = await rig(createNode('refuses'))
+  const { error } = await cluster.connect().call('eth_subscribe', 'pendingLogs', { Address: addressOf(1) })
+  assert.deepEqual(error, REFUSAL)
+})
+
+test('a notification of pendingLogs that is not a log closes the WebSocket', async () => {
+  const node = createNode('accepts', { greets: false })
+  await using cluster = await rig(node)
+  const caller = cluster.connect()
+  await caller.call('eth_subscribe', 'pendingLogs', { address: addressOf(1) })
+  node.publish('pendingLogs', [{ address: addressOf(1), topics: [] }])
+  await cluster.clock.advance(10)
+  assert.deepEqual([caller.results(), caller.socket.closed], [[], MISSED])
+})
+
 test("a subscription passes over nodes that refuse or stay silent, and otherwise gets a node's error", async () => {
   const node = createNode('accepts')
   await using cluster = await rig(createNode('refuses'), createNode('silent'), node)
@@ -169,5 +212,5 @@ test('one caller can neither take all subscriptions nor send parameters that wou
   assert.ok((await greedy.call('eth_subscribe', 'newFlashblocks')).result, 'joining costs no permit')
   assert.equal((await other.call('eth_subscribe', 'pendingLogs', 'x'.repeat(70_000))).error?.code, -32602)
   greedy.socket.disconnect()
-  assert.ok((await cluster.connect().call('eth_subscribe', 'pendingLogs')).result)
+  assert.ok((await cluster.connect().call('eth_subscribe', 'newVotes')).result)
 })

@@ -2,6 +2,8 @@
  * Relays the subscriptions that only a node has (cluster/link/shared-subscriptions.ts). Each runs at the first
  * master whose node accepts it. If that master or its node goes away, the callers' connections are closed, as
  * the node's own would be, because another node could not continue at the same notification.
+ *
+ * The subscribers of `pendingLogs` share one subscription even if their filters differ (pending-logs.ts).
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -18,6 +20,7 @@ import { isForwardedSubscription } from '#gateway/forward/policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
+import { ALL_PENDING_LOGS, pendingLogCriteria, PendingLogFilters } from './pending-logs.ts'
 
 const PARAMS_BYTES_MAX = gatewayLimits.clientSubscriptionBytesMax.value
 const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
@@ -43,10 +46,20 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
     deliver: ({ consumer }, result) => consumer.notify(result),
     onOverflow: ({ consumer }) => consumer.onLost('slow'),
   })
-  const subscribe = shareSubscriptions<Reader>(
-    (params, reader) => subscribeAtMaster(params, reader, deps),
-    (readers, result) => broadcast.publish(readers, [{ result, at: undefined }]),
-  )
+  const logFilters = new PendingLogFilters<Reader>()
+  const deliver = (readers: ReadonlySet<Reader>, result: Uint8Array, params: string): void => {
+    const matching = params === ALL_PENDING_LOGS ? logFilters.readersOf(result) : [...readers]
+    if (matching === undefined) {
+      // End the subscriptions, because nobody can tell which of them would miss this notification.
+      for (const { consumer } of [...readers]) consumer.onLost('unreadable')
+      return
+    }
+
+    // Skip the readers of an earlier subscription, whose filters remain until their connections have closed.
+    const current = matching.filter((reader) => readers.has(reader))
+    broadcast.publish(current, [{ result, at: undefined }])
+  }
+  const subscribe = shareSubscriptions((params, reader) => subscribeAtMaster(params, reader, deps), deliver)
   const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
   /** For each distinct subscription, its readers and the caller whose permit it holds. */
   const usage = new Map<string, { readers: number; readonly callerKey: PendingReader['callerKey'] }>()
@@ -54,10 +67,13 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
     has: (name, keyLists = {}) =>
       deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
     open(given, consumer) {
-      const params = wellFormed(JSON.stringify(given))
+      const text = wellFormed(JSON.stringify(given))
       // A node may close its connection for a large message, and with it everybody's subscriptions.
-      if (params.length > PARAMS_BYTES_MAX)
+      if (text.length > PARAMS_BYTES_MAX)
         throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
+
+      const criteria = pendingLogCriteria(given)
+      const params = criteria === undefined ? text : ALL_PENDING_LOGS
       if (!usage.has(params) && !permits.tryAcquire(consumer.callerKey))
         throw retryFailure('subscription_limit')
       const used = usage.get(params) ?? { readers: 0, callerKey: consumer.callerKey }
@@ -74,9 +90,11 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
         },
         onEnded: (error) => (isStarted ? consumer.onLost('unreadable') : reject(new RpcFailure(error))),
       }
+      const removeFilter = criteria && logFilters.add(reader, criteria)
       const close = subscribe(params, reader)
       const stop = (): void => {
         reader.line = undefined
+        removeFilter?.()
         close()
         resolve()
         if (--used.readers === 0 && usage.delete(params)) permits.release(used.callerKey)

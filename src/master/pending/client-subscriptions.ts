@@ -34,7 +34,7 @@ export function createClientSubscriptions(options: ClientOptions, deps: Deps): S
       return session.subscribe(params, reader)
     },
     (readers, result) => {
-      for (const reader of readers) reader.onNotification(result)
+      for (const reader of [...readers]) reader.onNotification(result)
     },
   )
 }

@@ -36,7 +36,13 @@ interface Group {
 
 const ANY_ADDRESS = ''
 
-export function createLogMatcher(): Matcher<LogCriteria> {
+interface LogMatcher extends Matcher<LogCriteria> {
+  /** Lists the consumers whose addresses and topics match one log, whatever its block. */
+  idsMatching(log: Pick<Log, 'address' | 'topics'>): string[]
+}
+
+/** Creates a matcher without consumers. */
+export function createLogMatcher(): LogMatcher {
   const groups = new Map<string, Group>()
   const groupOf = new Map<string, string>()
   const byAddress = new Map<string, Set<Group>>()
@@ -76,6 +82,10 @@ export function createLogMatcher(): Matcher<LogCriteria> {
       if (group.ids.size > 0) return
       groups.delete(key)
       removeGroup(group)
+    },
+    idsMatching(log) {
+      const candidates = [log.address, ANY_ADDRESS].flatMap((at) => [...(byAddress.get(at) ?? [])])
+      return candidates.filter((group) => hasTopics(group, log)).flatMap(({ ids }) => [...ids])
     },
     match({ block, isRemoved }, json, isDue) {
       const logs = logsIn(json)
@@ -120,9 +130,13 @@ function logsIn(receipts: string): readonly Log[] {
   return (JSON.parse(receipts) as readonly { readonly logs: readonly Log[] }[]).flatMap(({ logs }) => logs)
 }
 
-function matches({ topics, criteria }: Group, log: Log, number: number): boolean {
-  const { fromBlock, toBlock } = criteria
+function matches(group: Group, log: Log, number: number): boolean {
+  const { fromBlock, toBlock } = group.criteria
   if (number < (fromBlock ?? 0) || number > (toBlock ?? Number.POSITIVE_INFINITY)) return false
+  return hasTopics(group, log)
+}
+
+function hasTopics({ topics }: Group, log: Pick<Log, 'topics'>): boolean {
   if (topics.length > log.topics.length) return false
   return topics.every((any, i) => any.size === 0 || any.has(log.topics[i] as string))
 }
