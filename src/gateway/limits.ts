@@ -41,7 +41,7 @@ export const gatewayLimits = {
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
-    what: 'subscriptions that only the node has, counting equal ones once; one caller may open 80 %',
+    what: 'subscriptions that only the node has, counting equal ones once, and all filters of pendingLogs as one; one caller may open 80 %',
     over: 'rejected with -32005',
   },
   clientSubscriptionBytesMax: {
@@ -49,6 +49,12 @@ export const gatewayLimits = {
     unit: 'bytes',
     what: 'parameters of a subscription that only the node has',
     over: 'rejected with -32602',
+  },
+  pendingRecoveryMs: {
+    value: 10_000,
+    unit: 'ms',
+    what: 'time for which a node must keep up after it has failed or lagged, with --preconfirmations',
+    over: 'its callers read pending from it again',
   },
   heldRequestsMax: {
     value: 512,

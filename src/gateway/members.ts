@@ -18,14 +18,18 @@ const POOLED_CHUNKS_MAX = 512
 export type Members = ReturnType<typeof createMembers>
 
 /** Creates the links, which dial nobody until `followMembers` connects them. */
-export function createMembers({ id, secret }: GatewaySettings, deps: Environment, scope: Scope) {
+export function createMembers(
+  { id, secret, preconfirmations }: GatewaySettings,
+  deps: Environment,
+  scope: Scope,
+) {
   const { clock, conditions, worker, usesGossip = false } = deps
   const links = new Links(
     { gateway: id, secret, feeds: deps.sharing ? 'several' : 'one' },
     { ...deps, chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX), chain: worker?.chain },
     scope,
   )
-  const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster })
+  const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster, preconfirmations })
   const endpointSettings = new EndpointSettings()
   return {
     links,

@@ -33,7 +33,8 @@ export function createReads(options: GatewaySettings, deps: Deps) {
   const responses = new Responses(options.cacheBytes ?? 0)
   const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
-  const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })
+  const { preconfirmations } = options
+  const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce, preconfirmations })
   const readsAt = (head: HeadView, earlier?: EarlierHead) => {
     const { standIns } = forwarder
     const router = new Router({ ...members, head, loop, standIns, checksum, clock, metrics, log })

@@ -271,8 +271,8 @@ export class CallRoute {
     const isOptional = this.#isOptional()
     const mayForward = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
-    const others = () =>
-      mayForward ? forwarder.sourcesFor<Served>({ ...pinned, isOptional, search }, this.#attempts, send) : []
+    const request = { ...pinned, isOptional, search, callerKey: this.#context.limits.caller.callerKey }
+    const others = () => (mayForward ? forwarder.sourcesFor<Served>(request, this.#attempts, send) : [])
     const reason = this.#reason()
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
     const hasAsked = this.#attempts.some(({ source }) => source.tier !== 'replica')

@@ -9,6 +9,9 @@
  * speak for one with a longer. Both are decided here for all methods alike, from the call's blocks and the response.
  *
  * A heavy call may be what brings a node down, so it goes nowhere else while it is in flight, or once it is lost.
+ *
+ * With `--preconfirmations`, a read of `pending` goes to the caller's own node, and is not hedged, because another node
+ * may be a flashblock ahead or behind. It does not ask for the node's head, so its response is not held (hold.ts).
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { clientOf } from '#gateway/routing/members.ts'
@@ -22,6 +25,7 @@ import {
   type Server,
 } from '#gateway/routing/route-loop.ts'
 import type { Clock } from '#base/io/clock.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { keepsMore, lookupOf, oldestAt } from '#cluster/link/client-data.ts'
 import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
@@ -62,6 +66,8 @@ export interface ForwardOptions {
   readonly isOptional?: boolean | undefined
   /** Set if all nodes are searched. For a transaction that may be old, one node gets a head start. */
   readonly search?: 'recent' | 'anyAge' | undefined
+  /** Selects the node for a read of `pending`, if callers have their own nodes. */
+  readonly callerKey?: CallerKey
 }
 
 interface Deps {
@@ -72,6 +78,7 @@ interface Deps {
   readonly clock: Clock
   /** Lets identical calls to one source share a response. */
   readonly coalesce?: ((source: string, ask: Ask) => Ask) | undefined
+  readonly preconfirmations?: boolean | undefined
 }
 
 export class Forwarder {
@@ -93,7 +100,8 @@ export class Forwarder {
     const attempts: Sent<ForwardResponse>[] = []
     const isRepeatable = methodOf(call.method)?.repeatable === true
     const send = (ask: Ask, each: CallLimits) => (budget?.within(ask) ?? ask)(call, each)
-    const view = () => ({ sources: this.sourcesFor(call, attempts, send) })
+    const { callerKey } = limits.caller
+    const view = () => ({ sources: this.sourcesFor({ ...call, callerKey }, attempts, send) })
     const end = await this.#deps.loop.run({
       limits,
       attempts,
@@ -155,27 +163,28 @@ export class Forwarder {
     attempts: readonly Sent<T>[],
     send: (ask: Ask, limits: CallLimits) => Promise<Reply<T>>,
   ): Server<T>[] {
-    const { upstreams, coalesce } = this.#deps
+    const { upstreams, coalesce, preconfirmations } = this.#deps
     const { method, isOptional } = call
     const { isPending } = needOf(call)
     const isExclusive = isHeavy(call)
+    const skipsHold = preconfirmations && isPending
     const serverOf = (source: Source, ask: Ask | undefined): Server<T> => ({
       ...source,
       isOptional,
       isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
+    const askOf =
+      (link: Link, node: NodeSource): Ask =>
+      async (request, limits) => {
+        const sent = skipsHold ? { ...request, reportHeadFrom: undefined } : request
+        const own = await this.#askNode(link, sent, limits)
+        const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
+        const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
+        return node.lacksHead ? weigh(reply, request, node) : reply
+      }
     const nodes = this.#byHistory(this.#nodesFor(call, attempts), call, attempts).map(({ link, ...node }) =>
-      serverOf(
-        node,
-        link &&
-          ((...args) =>
-            this.#askNode(link, ...args).then((own) => {
-              const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
-              const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
-              return node.lacksHead ? weigh(reply, args[0], node) : reply
-            })),
-      ),
+      serverOf(node, link && askOf(link, node)),
     )
     if (isPending || methodOf(method)?.forwarded !== true) return nodes
     // The call waits for a busy upstream only if no other has a response.
@@ -193,10 +202,13 @@ export class Forwarder {
     const { isPending, isOpen } = needOf(call)
     // With gossip, a master can join at any time.
     if (masters.count() === 0) return coverage.expectsMaster() ? [masters.together()] : []
+    const own = isPending ? masters.sourcesOfCaller(call.callerKey) : undefined
+    if (own !== undefined) return own
+
     const history = historyOf(call)
     const nodes = isPending
       ? masters.pendingSources()
-      : masters.sources(history && orderForHistory(masters.ordered(), history), call.head?.head)
+      : masters.sources(this.#orderFor(call), call.head?.head)
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const hedgeAfterMsOf = (link: Link): number | undefined => {
       if (search === undefined) return isLight && history === undefined ? slowAfterMs([link]) : undefined
@@ -214,6 +226,19 @@ export class Forwarder {
       if (node.lacksHead && isOpen) return { ...node, state: 'behind' }
       return hasNoMore(node.link) ? [] : { ...node, hedgeAfterMs: hedgeAfterMsOf(node.link) }
     })
+  }
+
+  /** Orders the masters for a read that is not of `pending`. Returns undefined for the usual order. */
+  #orderFor(call: ForwardRequest & ForwardOptions): readonly Link[] | undefined {
+    const { masters } = this.#deps
+
+    // Take a receipt from the caller's own node, so that its next read of `pending` includes that transaction.
+    const isReceipt = call.method === 'eth_getTransactionReceipt'
+    const own = isReceipt ? masters.sourcesOfCaller(call.callerKey) : undefined
+    if (own !== undefined) return own.flatMap(({ link }) => link ?? [])
+
+    const history = historyOf(call)
+    return history && orderForHistory(masters.ordered(), history)
   }
 
   /**

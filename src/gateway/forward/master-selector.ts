@@ -7,6 +7,10 @@
  *
  * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
  * pool and would return the same nonce twice.
+ *
+ * With `--preconfirmations`, each caller has a node of its own instead, because nodes differ in their newest flashblock.
+ * It follows from the caller's address, so it is the same at every gateway and worker. A node that fails or lags loses
+ * its callers until it has kept up for a while, so that they do not go back and forth with every block.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -16,11 +20,13 @@ import { clientOf, hasForked, isResponsive } from '#gateway/routing/members.ts'
 import { isUp, type Source } from '#gateway/routing/plan.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { Clock } from '#base/io/clock.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Listeners } from '#base/lib/listeners.ts'
 import type { Link, Status } from '#cluster/link/client.ts'
 import { hasHead, SKEW_BLOCKS } from '#cluster/link/client-data.ts'
 import type { ClientStatus, MasterStatus } from '#cluster/link/codec/master-status.ts'
 import { nearestFirst } from '#cluster/net/distance.ts'
+import { rankFor } from './rendezvous.ts'
 
 /** 500 ms. With each block, one node is briefly behind another. */
 const CATCH_UP_MS = gatewayLimits.headWaitMaxMs.value
@@ -29,6 +35,8 @@ const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
 /** While a node is not ready, statuses arrive more often than this, unless this process is paused. */
 const PAUSE_MS_MIN = 400
+/** 10 s. */
+const RECOVERY_MS = gatewayLimits.pendingRecoveryMs.value
 
 export interface NodeSource extends Source {
   readonly link?: Link | undefined
@@ -51,6 +59,8 @@ interface Node {
   client: ClientStatus | undefined
   /** The last served head that it had, unless it has left that while another node kept it. */
   had: BlockRef | undefined
+  /** When it last failed or lagged while another node was `ready`. Undefined until it has been `ready` itself. */
+  failedMs: number | undefined
 }
 
 interface Deps {
@@ -58,6 +68,7 @@ interface Deps {
   readonly clock: Clock
   /** Set in a worker, so that all workers read `pending` from the same node. */
   readonly pendingMaster?: SharedChoice<string> | undefined
+  readonly preconfirmations?: boolean | undefined
 }
 
 export class MasterSelector {
@@ -102,11 +113,13 @@ export class MasterSelector {
       const client = clientOf(link) ?? last?.client
       const { state, had } = this.#stateOf(link, last, isHeld)
       if (last?.state === state && last.link === link) return Object.assign(last, { client, had })
-      const now = { address, link, state, sinceMs: nowMs, unreadySinceMs: nowMs, client, had }
+      const failedMs = last?.failedMs
+      const now = { address, link, state, sinceMs: nowMs, unreadySinceMs: nowMs, client, had, failedMs }
       if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
       if (last && last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
       return now
     })
+    noteFailures(this.#nodes, nowMs)
     if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
     return this.#nodes
   }
@@ -157,8 +170,16 @@ export class MasterSelector {
   /**
    * Returns the masters whose nodes have the served head. The one that serves reads of `pending` is first. The list
    * is briefly empty after each block, until that node has the block.
+   *
+   * @param callerKey the caller whose reads these are, if any
    */
-  atHead(): readonly Link[] {
+  atHead(callerKey?: CallerKey): readonly Link[] {
+    const own = this.sourcesOfCaller(callerKey)
+    if (own !== undefined) {
+      const ready = own.flatMap(({ state, link }) => (state === 'ready' && link) || [])
+      return own[0]?.state === 'ready' ? ready : []
+    }
+
     const found = linksOf(this.refresh(), 'ready')
     if (this.#deps.clock.nowMs() < this.#firstExpectedUntilMs()) return []
     const isFirst = ({ address }: Link): number => Number(address === this.#first.get())
@@ -208,17 +229,30 @@ export class MasterSelector {
 
   /** Lists all nodes for a read of the pool or of `pending`, which must not be older than the served head. */
   pendingSources(): NodeSource[] {
-    return this.#inOrder(this.atHead()).map(
-      ({ address: id, link, client, state, sinceMs, unreadySinceMs }) => ({
-        id,
-        tier: 'node',
-        link,
-        client,
-        state,
-        sinceMs: state === 'behind' ? unreadySinceMs : sinceMs,
-        notBeforeMs: this.#firstExpectedUntilMs(),
-      }),
-    )
+    const nodes = this.#inOrder(this.atHead())
+    const notBeforeMs = this.#firstExpectedUntilMs()
+    return nodes.map((node) => ({ ...toPendingSource(node), notBeforeMs }))
+  }
+
+  /** Lists the same nodes with a caller's own node first. Returns undefined unless callers have their own nodes. */
+  sourcesOfCaller(callerKey: CallerKey): NodeSource[] | undefined {
+    if (!this.#deps.preconfirmations || callerKey === undefined) return undefined
+
+    const nodes = this.refresh().map((node) => ({ ...node, id: node.address }))
+    const nowMs = this.#deps.clock.nowMs()
+    const ranked = rankFor(String(callerKey), nodes)
+    const working = ranked.filter((node) => !isFailing(node, nowMs))
+
+    // Put the nodes that have failed recently last, in the order of their failures, so that a recovery moves nobody.
+    const failedMs = (node: Node): number => Math.max(node.failedMs ?? -Infinity, nowMs - RECOVERY_MS)
+    const nearest = nearestFirst(working, ({ link }) => link?.roundTrip)
+    const ordered = nearest.toSorted((a, b) => failedMs(a) - failedMs(b))
+
+    const [first] = ordered
+    const isAwaited = first !== undefined && first.state !== 'ready'
+    const notBeforeMs = isAwaited ? first.unreadySinceMs + CATCH_UP_MS : -Infinity
+    const failing = ranked.filter((node) => isFailing(node, nowMs))
+    return [...ordered, ...failing].map((node) => ({ ...toPendingSource(node), notBeforeMs }))
   }
 
   /** Returns one source that stands for all nodes, as in a broadcast. It briefly waits for one to reach the head. */
@@ -257,6 +291,25 @@ export class MasterSelector {
 function afterPause(node: Node, pausedMs: number): Node {
   const sinceMs = node.sinceMs + (isAvailable(node) ? 0 : pausedMs)
   return { ...node, sinceMs, unreadySinceMs: node.unreadySinceMs + pausedMs }
+}
+
+/** Records which nodes are losing their callers to another one. */
+function noteFailures(nodes: readonly Node[], nowMs: number): void {
+  if (!nodes.some(({ state }) => state === 'ready')) return
+
+  for (const node of nodes) {
+    if (node.state === 'ready') node.failedMs ??= -Infinity
+    else if (node.failedMs !== undefined && isFailing(node, nowMs)) node.failedMs = nowMs
+  }
+}
+
+/** Returns true if a node is down, or has been behind or silent for longer than nodes usually differ. */
+function isFailing({ state, unreadySinceMs }: Node, nowMs: number): boolean {
+  return state === 'down' || (state !== 'ready' && nowMs >= unreadySinceMs + CATCH_UP_MS)
+}
+
+function toPendingSource({ address: id, link, client, state, sinceMs, unreadySinceMs }: Node): NodeSource {
+  return { id, tier: 'node', link, client, state, sinceMs: state === 'behind' ? unreadySinceMs : sinceMs }
 }
 
 function isAvailable({ state }: Node): boolean {

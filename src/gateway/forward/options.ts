@@ -66,7 +66,7 @@ export const routeOptions = {
     flag: 'preconfirmations',
     type: 'switch',
     group: 'Routing',
-    help: 'Return a receipt as soon as the node has it, as from a flashblock. Its block may then be unknown to the next request, or never exist',
+    help: 'Return receipts and reads of pending as soon as the node has them, as from a flashblock, and keep each caller with one node. Their block may then be unknown to the next request, or never exist',
   },
   idempotentSends: {
     flag: 'idempotent-sends',

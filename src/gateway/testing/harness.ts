@@ -185,8 +185,9 @@ export async function openHarness(config: HarnessOptions) {
     /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
     async addGateway() {
       const apart = { directory: createDirectory(members), meter: createMeterRegistry() }
+      const { preconfirmations = false } = config
       const other = startGateway(
-        { ...GATEWAY_DEFAULTS, id: 'other', secret: SECRET, ...LIMITS },
+        { ...GATEWAY_DEFAULTS, id: 'other', secret: SECRET, ...LIMITS, preconfirmations },
         { ...deps, ...own, ...apart },
         scope,
       )

@@ -13,7 +13,6 @@
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { toHex, utf8 } from '#base/lib/bytes.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { Caller } from '#cluster/link/requests.ts'
 import {
@@ -23,6 +22,7 @@ import {
   gatewayError,
 } from '#gateway/forward/master-request.ts'
 import { type MasterSelector, type NodeSource, slowAfterMs } from '#gateway/forward/master-selector.ts'
+import { rankFor } from '#gateway/forward/rendezvous.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
@@ -38,7 +38,6 @@ import {
   type Sent,
   type Server,
 } from '#gateway/routing/route-loop.ts'
-import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { DeliveryOrder } from './delivery-order.ts'
 import { transactionHash } from './raw-transaction.ts'
 import { checkAtServedHead } from './served-account.ts'
@@ -170,7 +169,8 @@ class Submission {
       lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
     const placeOf = (node: NodeSource): number =>
       isOut(node) ? 2 : Number(overdue.get(batch)?.has(node.id) ?? 0)
-    const ranked = rankFor(transaction?.senderNonce?.from, masters.sources(undefined, masters.head)).toSorted(
+    const from = transaction?.senderNonce?.from ?? ''
+    const ranked = rankFor(from, masters.sources(undefined, masters.head)).toSorted(
       (a, b) => placeOf(a) - placeOf(b),
     )
     /** Returns until when a node keeps the transaction from those after it. One that works through a queue is not silent. */
@@ -238,12 +238,12 @@ class Submission {
   }
 
   /**
-   * Reads of `pending` go to one master, so this waits briefly for it: a caller that has the hash must find the
-   * transaction counted there. A batch waits for a slow master only once.
+   * A caller's reads of `pending` go to one master, so this waits briefly for it: a caller that has the hash must find
+   * the transaction counted there. A batch waits for a slow master only once.
    */
   async #deliverToOthers(): Promise<void> {
     const { masters, order, clock } = this.#deps
-    const [first] = masters.atHead()
+    const [first] = masters.atHead(this.#sender.callerKey)
     const others = masters.alive().filter((link) => !this.#asked.has(link))
     const isAwaited =
       first !== undefined && others.includes(first) && !order.isBehind(this.#sender.batch, first)
@@ -280,16 +280,6 @@ class Submission {
     this.#inFlight.set(link, request)
     return request
   }
-}
-
-/** Orders the nodes for a sender. The masters of one node stay together, and all gateways know them by the same names. */
-function rankFor(from = '', nodes: readonly NodeSource[]): readonly NodeSource[] {
-  if (nodes.length < 2) return nodes
-  const scored = nodes.map((node) => {
-    const name = node.link?.member.name ?? String(node.id)
-    return { node, score: toHex(keccak256(utf8(`${from} ${node.client?.chain?.clientId ?? name}`))) + name }
-  })
-  return scored.sort((a, b) => (a.score < b.score ? -1 : 1)).map(({ node }) => node)
 }
 
 /**

@@ -1,0 +1,22 @@
+/** Rendezvous hashing over the nodes, by which all gateways choose the same node for a key without talking to each other. */
+import { toHex, utf8 } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import type { Link } from '#cluster/link/client.ts'
+import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
+
+interface RankedNode {
+  readonly id: unknown
+  readonly link?: Link | undefined
+  readonly client?: ClientStatus | undefined
+}
+
+/** Orders the nodes for a key. The masters of one node stay together, and all gateways know them by the same names. */
+export function rankFor<N extends RankedNode>(key: string, nodes: readonly N[]): readonly N[] {
+  if (nodes.length < 2) return nodes
+
+  const scored = nodes.map((node) => {
+    const name = node.link?.member.name ?? String(node.id)
+    return { node, score: toHex(keccak256(utf8(`${key} ${node.client?.chain?.clientId ?? name}`))) + name }
+  })
+  return scored.sort((a, b) => (a.score < b.score ? -1 : 1)).map(({ node }) => node)
+}
