@@ -106,7 +106,6 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/chains/across-forks.e2e.test.ts',
   'test/e2e/chains/agreed-rules.e2e.test.ts',
   'test/e2e/chains/bor-replay.e2e.test.ts',
-  'test/e2e/chains/flashblocks.e2e.test.ts',
   'test/e2e/chains/geth-dev.e2e.test.ts',
   'test/e2e/chains/later-op-forks.e2e.test.ts',
   'test/e2e/chains/next-fork.e2e.test.ts',

@@ -36,6 +36,7 @@ import { probeChangeSources } from '#master/prove/change-sources.ts'
 import { describeRejections } from '#master/rules/choose-rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import { checkDiskSpace, type DiskPlan } from './disk-space.ts'
+import { checkFlashblocks } from './flashblocks.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
@@ -136,6 +137,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ...(isReady && options.isThorough
         ? await checkPortableCalls(client, hasRules && !hasUntrustedForks, file)
         : []),
+      ...(isReady && options.isThorough ? await checkFlashblocks(client, clock) : []),
       ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
       ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(sources
