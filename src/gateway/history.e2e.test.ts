@@ -232,6 +232,8 @@ const NEVER_CACHED = [
   'debug_stateSize',
   'eth_getBlobSidecars',
   'eth_getBlobSidecarByTxHash',
+  'base_meterBlockByHash',
+  'base_meterBlockByNumber',
 ]
 
 test('each method that names a finalized block costs two nodes one call, and then none', async () => {
