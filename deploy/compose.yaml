@@ -22,6 +22,8 @@ services:
     volumes:
       - /etc/drover:/etc/drover:ro
       - data:/var/lib/drover
+      # Beside reth, lets the replica copy the full state. Also set replica.rethDatadir to /mnt/reth. One machine is enough.
+      # - /var/lib/reth/db:/mnt/reth/db:ro
   # Mount the directory of the node's socket here only. The container is idle on a machine without a master.
   master:
     <<: *drover

@@ -63,6 +63,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/control/etcd-gateways.e2e.test.ts',
   'test/e2e/deploy/deploy.e2e.test.ts',
   'test/e2e/execution-clients/reth-outage.e2e.test.ts',
+  'test/e2e/execution-clients/reth-state.e2e.test.ts',
   'test/e2e/geth/network.e2e.test.ts',
   'test/e2e/kafka/attached.e2e.test.ts',
   'test/e2e/kafka/hosts.e2e.test.ts',

@@ -691,17 +691,42 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
       'peer/no-snap': {
         cause: 'the node does not offer snap/1, as with reth and Erigon',
         remedy:
-          'name another node with `--state-sync-enode`, or [import a dump](../operations/full-state.md)',
+          "let a replica [read reth's database](../operations/full-state.md#copy-from-reth), or name another node with `--state-sync-enode`",
       },
       'peer/other-chain': { cause: 'the node has another genesis block', remedy: 'fix `--state-sync-enode`' },
       'peer/protocol': { cause: 'the address is not a P2P port', remedy: 'fix `--state-sync-enode`' },
+      'reth-db/not-readable': {
+        cause: "reth's `db/mdbx.dat` does not exist, or the replica may not read it",
+        remedy: 'set `--reth-datadir`, and [grant read access](../operations/full-state.md#copy-from-reth)',
+      },
+      'reth-db/other-chain': {
+        cause: 'the database has another genesis block',
+        remedy: 'fix `--reth-datadir`',
+      },
+      'reth-db/format': {
+        cause: "this release does not know the format of reth's database",
+        remedy: 'upgrade Drover, or [import a dump](state-dump.md)',
+      },
+      'reth-db/damaged': {
+        cause: "a page or a bytecode in reth's database is damaged",
+        remedy: "check the node's disk, or use another source",
+      },
+      'reth-db/behind': {
+        cause:
+          "for three minutes, reth's database has not been at a block that the replica has from the feed",
+        remedy: 'wait until reth has synced and has imported a few more blocks',
+      },
+      'reth-db/mismatch': {
+        cause: "two copies of reth's database have had the wrong state root",
+        remedy: "check the node's database and restart the replica, or use another source",
+      },
       'state-import/no-replica': {
         cause: '`--datadir` holds no store that has followed a feed',
         remedy: 'start the replica first',
       },
       'state-import/malformed': {
         cause:
-          'a file of the dump is missing, cut short or not in [the format](../operations/full-state.md#the-dumps-format)',
+          'a file of the dump is missing, cut short or not in [the format](state-dump.md#the-dumps-format)',
         remedy: 'write it again',
       },
       'state-import/mismatch': {

@@ -368,6 +368,7 @@ groups:
       - alert: DroverSyncStalled
         expr: |-
           drover_replica_condition{code="state-sync/stalled"} == 1
+          or drover_replica_condition{code="state-sync/wrong-root"} == 1
           or drover_replica_condition{code="trie/stalled"} == 1
           or drover_replica_condition{code="backfill/stalled"} == 1
           or drover_replica_condition{code="snapshot/unreadable"} == 1 or drover_master_condition{code="snapshot/unreadable"} == 1
@@ -379,13 +380,15 @@ groups:
         annotations:
           summary: |-
             {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: the node serves the missing state (state-sync/stalled){{ end }}
+            {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: a copy of reth's database did not have the state root, and was discarded without being served (state-sync/wrong-root){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: the node serves the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}{{ $labels.instance }}: the replica cannot start from the feed alone, and no complete replica offers a join point: retrying (replica/no-join-point){{ end }}
             {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master needs its node's state for each block (master/local-store){{ end }}
           description: |-
-            {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica or the node's P2P port; it retries automatically.{{ end }}
+            {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically.{{ end }}
+            {{- if eq $labels.code "state-sync/wrong-root" }}The replica copies it once more. If that fails too, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason, such as low disk space; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
@@ -441,7 +444,7 @@ groups:
             {{- if eq $labels.code "replica/no-masters" }}Start the replica with --masters.{{ end }}
             {{- if eq $labels.code "replica/trace-format-mismatch" }}Set --trace-format on all replicas: to the node's format once your callers expect it, or else to the present one. The log names both.{{ end }}
             {{- if eq $labels.code "replica/short-history" }}Raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks.{{ end }}
-            {{- if eq $labels.code "state-sync/no-source" }}Name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`.{{ end }}
+            {{- if eq $labels.code "state-sync/no-source" }}Beside reth, let one replica read the node's data directory, and name it with --reth-datadir. Otherwise name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode.{{ end }}
             {{- if eq $labels.code "trie/no-state" }}Set --state sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.{{ end }}
             {{- if eq $labels.code "feed/low-retention" }}Avoid stopping this replica for long, and increase the retention of the feed.{{ end }}
             {{- if eq $labels.code "gateway/duplicate-id" }}The gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory.{{ end }}

@@ -36,6 +36,7 @@ export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RET
 export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER_PROXYD']) : undefined
 
 const SUITES = [
+  'base-reth',
   'bor-devnet',
   'bsc-devnet',
   'etcd-raft',

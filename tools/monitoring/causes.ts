@@ -95,12 +95,13 @@ export const CONDITION_ALERTS = {
     alert: 'DroverMisconfigured',
     details: 'To do without [the full state](../operations/full-state.md), set `replica.state: on-demand`.',
   },
+  'state-sync/wrong-root': { alert: 'DroverSyncStalled' },
   'trie/no-state': { alert: 'DroverMisconfigured' },
   'trie/stalled': { alert: 'DroverSyncStalled' },
   'trie/mismatch': {
     alert: 'DroverReplicaFaulty',
     details:
-      'Wait for [that repair](../concepts/failures.md#damaged-files), or beside reth [import a new dump](../operations/full-state.md#import-a-dump). Then set `trie` on the other replicas, so that they check their copies too.',
+      'Wait for [that repair](../concepts/failures.md#damaged-files). Then set `trie` on the other replicas, so that they check their copies too.',
   },
   'replica/wrong-state': {
     alert: 'DroverReplicaFaulty',

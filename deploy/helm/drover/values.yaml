@@ -74,6 +74,10 @@ replica:
   # A second volume for the replica's snapshot, which may be slower. With a `dataSource`, a new pod serves from a clone at once:
   # { size: 300Gi, storageClass: gp3, dataSource: { apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: drover-base } }
   basePersistence: {}
+  # Beside reth, one replica must run on its Kubernetes node and read the folder `db` there. On other nodes the folder is empty.
+  # Also set config.replica.rethDatadir to /mnt/reth.
+  # extraVolumes: [{ name: reth, hostPath: { path: /var/lib/reth/db, type: DirectoryOrCreate } }]
+  # extraVolumeMounts: [{ name: reth, mountPath: /mnt/reth/db, readOnly: true }]
 
 # Replicas without a volume, which start in seconds and fetch state from the complete ones.
 onDemand:

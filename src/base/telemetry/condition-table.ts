@@ -90,7 +90,7 @@ export const CONDITIONS = {
     message: 'state sync is stalled: the node serves the missing state',
     resolved: 'state sync has resumed',
     remedy:
-      "the replica's log names the source that fails: the snapshot storage, another replica or the node's P2P port; it retries automatically",
+      "the replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
@@ -98,7 +98,15 @@ export const CONDITIONS = {
     message: 'state sync has no source: state is fetched on demand from the node',
     resolved: 'state sync has found a source',
     remedy:
-      'name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`',
+      "beside reth, let one replica read the node's data directory, and name it with --reth-datadir. Otherwise name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'state-sync/wrong-root': {
+    message: "a copy of reth's database did not have the state root, and was discarded without being served",
+    resolved: 'state sync is complete',
+    remedy:
+      "the replica copies it once more. If that fails too, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode",
     ready: 'ready',
     level: 'warn',
   },

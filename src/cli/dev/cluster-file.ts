@@ -195,6 +195,7 @@ function sectionsOf(
     replica: {
       rpcThreads: 1,
       ...given('replica'),
+      rethDatadir: values.rethDataPath && resolve(values.rethDataPath),
       ...(isOnDemand && { state: 'on-demand' }),
       // Discovery skips the masters of a dev node. With a genesis, they only serve traces beyond the state history.
       ...(isDev &&

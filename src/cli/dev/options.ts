@@ -32,6 +32,7 @@ export const roleOptions = {
   },
   trustRulesAt: masterOptions.trustRulesAt,
   stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Node' },
+  rethDataPath: { ...stateSyncOptions.rethDataPath, group: 'Node' },
   lenientParams: gatewayOptions.lenientParams,
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
   denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
@@ -159,10 +160,14 @@ export function completeOptions({ values, origins }: ParsedOptions<typeof devOpt
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
   const syncsState =
     values.clientUrl !== undefined && values.genesisPath === undefined && values.state === 'sync'
-  if (values.stateSyncEnodes.length > 0 && !syncsState)
+  const sourceFlag =
+    values.stateSyncEnodes.length > 0
+      ? '--state-sync-enode'
+      : values.rethDataPath !== undefined && '--reth-datadir'
+  if (sourceFlag && !syncsState)
     throw new Fault(
       'options/invalid',
-      '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
+      `${sourceFlag} applies only to state sync: add --client, and omit --genesis and --state on-demand`,
     )
   // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
   const redundancy = values.clientUrl === undefined ? 2 : 1

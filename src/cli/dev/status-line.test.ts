@@ -24,7 +24,7 @@ test('renderLine says when state sync is stalled or has no source', () => {
   )
   assert.match(
     line({ conditions: ['state-sync/no-source'] }),
-    /r1 at head, state on demand .* drover state import/,
+    /r1 at head, state on demand .* --reth-datadir/,
   )
 })
 

@@ -64,7 +64,7 @@ export function renderLine(status: GatewayStatus): string {
   const isClientDown = status.masters.some(({ client }) => client === 'unreachable')
   const client = isClientDown ? '  node unreachable' : ''
   const hint = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
-    ? '  (no source of state: see --state-sync-enode or drover state import)'
+    ? '  (no source of state: see --reth-datadir or --state-sync-enode)'
     : ''
   const calls = status.rules ? '  no trusted rules: the node serves traces and fees' : ''
   return `${head}${verified}${client}${calls}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s${hint}`

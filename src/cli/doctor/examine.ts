@@ -40,7 +40,7 @@ import { checkFlashblocks } from './flashblocks.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
-import { checkPeerPort } from './peer-port.ts'
+import { checkStateSync } from './state-sync.ts'
 import { checkPortableCalls } from './portable-calls.ts'
 import { checkBlockProof } from './prove-block.ts'
 import { createReadOnlyPeer } from './read-only-peer.ts'
@@ -125,7 +125,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const mayProve =
       options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
     const proof = mayProve && subject ? [await checkBlockProof(client, { ...proving, ...subject })] : []
-    proven.abort() // frees the peer slot for `checkPeerPort`
+    proven.abort() // frees the peer slot for `checkStateSync`
     const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
     const findings = [
       rules,
@@ -148,7 +148,9 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
         ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
         : []),
       ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile, { hasRules })] : []),
-      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock, file }, scope.signal)] : []),
+      ...(needsPeer
+        ? [await checkStateSync(client, { url, profile, clock, file, genesisHash }, scope.signal)]
+        : []),
     ]
     return { profile, findings }
   } finally {

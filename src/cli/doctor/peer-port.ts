@@ -14,9 +14,10 @@ import { dialCandidates, parseEnode } from '#ethereum/devp2p/enode.ts'
 import { readPeerHello } from '#ethereum/devp2p/peer.ts'
 
 const topic = 'state sync'
-const OTHER_SOURCES = 'name a node that serves snap/1 with --state-sync-enode, or use drover state import'
+const OTHER_SOURCES =
+  "name a node that serves snap/1 with --state-sync-enode, or run a replica on reth's machine with --reth-datadir"
 
-interface PeerPortDeps {
+export interface PeerPortDeps {
   readonly url: string
   readonly profile: ClientProfile
   readonly clock: Clock

@@ -24,9 +24,14 @@ const UNUSABLE_RETRY_MS: Readonly<Record<string, number>> = {
   'peer/other-chain': 60_000,
   'peer/address': 60_000,
   'state-sync/no-source': 2_000,
+  'reth-db/not-readable': 5_000,
+  'reth-db/other-chain': 60_000,
+  'reth-db/format': 60_000,
+  'reth-db/damaged': 60_000,
+  'reth-db/mismatch': 60_000,
 }
 /** Faults that are a source's own doing. Others are normal while members start and stop. */
-const WARNED = /^(peer|chain|store|state-import)\/|^state-sync\/(no-code|malformed)$/
+const WARNED = /^(peer|chain|store|state-import|reth-db)\/|^state-sync\/(no-code|malformed)$/
 
 /** Why state sync makes no progress. `no-source` means that waiting will not help. */
 export interface SyncProblem {
@@ -74,9 +79,14 @@ export class Failover {
     if (isLocal) return false
     const sources = this.#deps.sources()
     const used = sources.find((one) => one.name === name)
+    if (used === undefined) return true
+
+    // `next` would choose the same source again over one that is listed after it.
     const isBetter = (one: SourceCandidate): boolean =>
-      one.isLocal || isFarther(used?.roundTrip, one.roundTrip)
-    return used === undefined || sources.some((one) => isBetter(one) && !this.#records.has(one.name))
+      one.isLocal || isFarther(used.roundTrip, one.roundTrip)
+    return sources
+      .slice(0, sources.indexOf(used))
+      .some((one) => isBetter(one) && !this.#records.has(one.name))
   }
 
   /** Records that `source` has delivered state or, without one, that no state is needed. */

@@ -9,7 +9,7 @@ export const stateSyncOptions = {
     default: 'from-replicas',
     value: 'mode',
     group: 'State sync',
-    help: 'How to get the full state in the background: from-replicas copies it from replicas found by gossip, and from-node downloads it from the P2P port of a node. With sync, which a cluster file selects, one replica downloads it and the others copy. on-demand starts at the head, needs no --datadir, and fetches only what callers read',
+    help: "How to get the full state in the background: from-replicas copies it from replicas found by gossip, and from-node takes it from the P2P port of a node or from reth's database. With sync, which a cluster file selects, one replica downloads it and the others copy. on-demand starts at the head, needs no --datadir, and fetches only what callers read",
   },
   stateFrom: {
     flag: 'state-from',
@@ -27,6 +27,13 @@ export const stateSyncOptions = {
     value: 'enode,...',
     group: 'State sync',
     help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: those of the masters)',
+  },
+  rethDataPath: {
+    flag: 'reth-datadir',
+    type: 'text',
+    value: 'dir',
+    group: 'State sync',
+    help: 'The --datadir of a reth on this machine, from whose db/mdbx.dat the state is copied. Read access is enough (default: that of a running reth of this chain, unless --state-sync-enode is set)',
   },
   syncDutyCyclePercent: {
     flag: 'sync-duty-cycle',

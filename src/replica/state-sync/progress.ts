@@ -9,7 +9,7 @@ import { compareBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { accountIn, Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { EtaEstimator } from './eta.ts'
-import type { Source } from './source.ts'
+import type { Source, SourceCandidate } from './source.ts'
 
 const LOG_EVERY_MS = 30_000
 /** Busy contracts whose size is queried for the progress estimate; others count as average. */
@@ -72,9 +72,9 @@ export function createProgress({
       isInterrupted = true
     },
     /** Excludes one-time preparation from the estimate, because it does not predict the remaining time. */
-    preparing(): void {
+    preparing({ isLocal }: Pick<SourceCandidate, 'isLocal'>): void {
       lastMs = clock.nowMs()
-      if (isTimeToLog())
+      if (!isLocal && isTimeToLog())
         log.info("fetching state changes since the source replica's sync, before the state itself")
     },
     /** Returns the seconds that remain after this range, or 0 if they are not known yet. */

@@ -1,6 +1,6 @@
 /**
- * The interface of a state sync source (a node's P2P port, another replica or an imported dump), and the
- * choice of the block at which state is read.
+ * The interface of a state sync source (a node's P2P port, reth's database, another replica or an imported dump), and
+ * the choice of the block at which state is read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'

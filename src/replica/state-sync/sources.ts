@@ -1,7 +1,6 @@
 /**
- * Builds the sources of state sync from the options and from gossip: an imported dump, other replicas, and the
- * P2P ports of nodes that the operator or a master names. Also fetches join points from
- * other replicas.
+ * Builds the sources of state sync from the options and from gossip: an imported dump, other replicas, reth's
+ * database, and the P2P ports of nodes that the operator or a master names. Also fetches join points from other replicas.
  */
 import { type Exchange, openExchange } from '#cluster/net/exchange.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -24,6 +23,7 @@ import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { PIPELINE_DEPTH } from './limits.ts'
 import { memberSource } from './member-source.ts'
 import { type StateSyncOptions, syncsFromNode } from './options.ts'
+import type { RethSource } from './reth/reth-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { dialClient } from '#ethereum/devp2p/dial-client.ts'
 import { hostOfLink, parseEnode } from '#ethereum/devp2p/enode.ts'
@@ -80,6 +80,7 @@ export interface SourceDeps extends CallDeps {
   readonly dialer: PeerDialer
   readonly copy: KeyValue
   readonly dump: VerifiedDump
+  readonly reth?: RethSource | undefined
 }
 
 /**
@@ -99,12 +100,20 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     },
   })
   const imported = importSource(deps.dump, deps)
-  const nodes = createNodeSources(options, deps)
+  const peers = createNodeSources(options, deps)
+  const isElected = (): boolean => !deps.found?.().state?.isFollowing
   return () => {
     const { state } = deps.found?.() ?? {}
     const dump = deps.dump.exists() ? [imported] : []
     const { attempts } = withView(deps.store, (storeView) => storeView.repairMarker())
     const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
+    // A follower looks for the database too, because the election prefers a replica that can read it.
+    const mayRead = syncsFromNode(options) || attempts > 0
+    const database = mayRead ? deps.reth?.candidate(() => attempts > 0 || isElected()) : undefined
+    const nodes = (): SourceCandidate[] => {
+      if (database === undefined) return peers()
+      return database.isUsable ? [database, ...peers()] : [...peers(), database]
+    }
     // A wrong copy probably came from the first replica. The next one comes with a node's proofs, or from another.
     // Nodes are used whatever `--state` says, because all replicas may have discarded the same wrong copy.
     if (attempts > 0) {
@@ -113,7 +122,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return orNone(all, 'no master or replica has been discovered')
     }
     const sources = [...dump, ...stateFrom.map(member)]
-    if (syncsFromNode(options) && !state?.isFollowing)
+    if (syncsFromNode(options) && isElected())
       return [
         ...sources,
         ...orNone(nodes(), 'no master has been discovered'),
@@ -158,7 +167,7 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
       if (enode === '')
         throw new Fault(
           'peer/address',
-          'its P2P address is unknown, because it does not offer admin_nodeInfo to the master. If it serves snap/1, pass its enode to --state-sync-enode',
+          'its P2P address is unknown, because it does not offer admin_nodeInfo to the master. If it serves snap/1, pass its enode to --state-sync-enode. If it is reth, set --reth-datadir',
         )
       return dialClient(enode, hostOfLink(address), {
         dial: (peer) => dial(peer, signal),

@@ -12,6 +12,8 @@ import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { type StateSyncerDeps, runStateSyncer } from './syncer.ts'
+import type { RethFiles } from './reth/find-database.ts'
+import { RethSource } from './reth/reth-source.ts'
 import { createStateServer } from './serve/state-server.ts'
 import { JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
@@ -20,12 +22,20 @@ import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { syncsFromNode } from './options.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
-const CONDITIONS = ['state-sync/stalled', 'state-sync/no-source', 'snapshot/unreadable'] as const
+const CONDITIONS = [
+  'state-sync/stalled',
+  'state-sync/no-source',
+  'state-sync/wrong-root',
+  'snapshot/unreadable',
+] as const
 const POLL_INTERVAL_MS = 250
 /** Gossip offers a source at most this often. */
 const SOURCE_INTERVAL_MS = 1_000
 
-export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem'> {
+export interface StateSyncDeps
+  extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem' | 'reth'> {
+  /** The files that may be reth's database. */
+  readonly rethFiles?: RethFiles
   readonly sharedStatus: SharedStatus
   readonly condition: LabelledGauge<{ code: typeof CONDITIONS }>
   /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
@@ -75,7 +85,10 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     // If no member of the cluster syncs the state, having no source is not a failure.
     const isIdle = (): boolean =>
       deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
-    const sources = createSources(options, { ...deps, store })
+    const onMismatch = (reason: string): void => conditions.set('state-sync/wrong-root', true, { reason })
+    const files = deps.rethFiles
+    const reth = files && new RethSource(options.syncDutyCyclePercent, { ...deps, store, files, onMismatch })
+    const sources = createSources(options, { ...deps, store, reth })
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
       await waitForTick(clock, SOURCE_INTERVAL_MS, signal)
     await runStateSyncer(
@@ -86,7 +99,10 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
         sources,
         onProblem,
         version: () => [sharedStatus.sequence(), sharedStatus.conditions()].join(),
-        onComplete: deps.dump.remove,
+        onComplete() {
+          conditions.set('state-sync/wrong-root', false)
+          deps.dump.remove()
+        },
         fetched: sharedStatus.baseProgress,
       },
       signal,

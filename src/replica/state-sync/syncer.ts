@@ -23,6 +23,7 @@ import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state
 import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
 import { clearOverlay } from '#store/base-state/local-layer.ts'
+import { discardStagedState, stagedBytes } from '#store/base-state/staged-state.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { withView, type Store } from '#store/store.ts'
 import { createJoinPointUpdater, type JOIN_POINT_INTERVAL } from './serve/join-points.ts'
@@ -97,6 +98,7 @@ export async function runStateSyncer(
       progress.show(mark)
       if (isEnd(mark.next)) {
         clearOverlay(deps.copy) // all its rows have been merged
+        discardStagedState(deps.copy)
         updateJoinPoint()
         deps.onComplete?.()
         failover.succeeded()
@@ -182,9 +184,11 @@ async function syncFrom(
 ): Promise<void> {
   const { store, copy, progress, failover, candidate } = deps
   const preparing = (): void => {
+    // A source that stages the state fills the disk before its first range.
+    if (candidate.isLocal) deps.space.hold(bytesFrom(mark.next, progress, deps))
     deps.space.check(0)
     failover.succeeded(candidate)
-    progress.preparing()
+    progress.preparing(candidate)
   }
   progress.resume()
   for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate); ) {
@@ -213,10 +217,15 @@ async function syncFrom(
 }
 
 /** Estimates the disk space that the copy needs from the key `next` on. Returns 0 if it is not known yet. */
-function bytesFrom(next: Uint8Array, progress: Progress, { store, needsTrie }: StateSyncerDeps): number {
+function bytesFrom(
+  next: Uint8Array,
+  progress: Progress,
+  { store, copy, needsTrie }: StateSyncerDeps,
+): number {
   const { genesisHash } = withView(store, (storeView) => storeView.identity())
   const { stateBytes, trieBytes } = estimateStore(genesisHash, progress.totalLeaves())
-  return isEnd(next) ? 0 : (1 - fractionBelow(next)) * stateBytes + (needsTrie ? trieBytes : 0)
+  const missingBytes = Math.max(0, (1 - fractionBelow(next)) * stateBytes - stagedBytes(copy))
+  return isEnd(next) ? 0 : missingBytes + (needsTrie ? trieBytes : 0)
 }
 
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {

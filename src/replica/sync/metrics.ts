@@ -33,6 +33,7 @@ export const REPLICA_CONDITIONS = [
   'replica/short-history',
   'state-sync/stalled',
   'state-sync/no-source',
+  'state-sync/wrong-root',
   'trie/mismatch',
   'trie/no-state',
   'trie/stalled',

@@ -2,7 +2,7 @@
 import { type FileOption, type FileOptions, resolveOptions } from '#service/options/parse.ts'
 import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
 import { parseGroupName } from '#service/options/roles/control.ts'
-import { checkEnodes, checkServeMode } from '#service/options/roles/replica.ts'
+import { checkEnodes, checkRethDatadir, checkServeMode } from '#service/options/roles/replica.ts'
 import { locationKind } from '#service/options/roles/snapshot.ts'
 import { checkLinkAddress } from '#service/runtime/members.ts'
 import { GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
@@ -171,6 +171,7 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
     const values = valuesOf(PROCESS_OPTIONS.replica)
     return {
       'state-sync-enode': () => checkEnodes(values),
+      'reth-datadir': () => checkRethDatadir(values),
       snapshots: () => checkLocations(values.snapshots.filter((one) => one !== GOSSIP_LOCATION)),
       serve: () => checkServeMode(values),
       masters: () => values.masters.map((address) => checkLinkAddress(address, '--masters')),

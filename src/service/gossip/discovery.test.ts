@@ -178,7 +178,7 @@ test('of replicas with --state sync, one downloads from the node, and another ta
   const elect = ({ member, address }: typeof first): void => {
     const election = new StateElection()
     member.watch(() => {
-      election.update(member.membership, progress, clock.nowMs())
+      election.update(member.membership, { progress }, clock.nowMs())
       member.announce({ state: election.isFollowing ? undefined : 'syncing' })
       downloading[election.isFollowing ? 'delete' : 'add'](address)
     })
@@ -197,6 +197,38 @@ test('of replicas with --state sync, one downloads from the node, and another ta
   const [successor, ...more] = await after(6_000)
   assert.deepEqual([typeof successor, more], ['string', []])
   assert.equal((await after(92_000)).length, 3, 'without progress, each turns to the node')
+})
+
+test("the state election prefers a replica that can read reth's database, and then the one whose copy is further", async () => {
+  const { clock, startMany } = createTestCluster()
+  const replicas = await startMany(3)
+  const permilles: (number | undefined)[] = []
+  const isDownloading: boolean[] = []
+  for (const [i, { member }] of replicas.entries()) {
+    const election = new StateElection()
+    member.watch(() => {
+      election.update(member.membership, { progress: 0, rethPermille: permilles[i] }, clock.nowMs())
+      isDownloading[i] = !election.isFollowing
+      member.announce({
+        state: isDownloading[i] ? 'syncing' : undefined,
+        rethPermille: isDownloading[i] ? permilles[i] : undefined,
+      })
+    })
+  }
+  const downloadsAfter = async (ms: number, ...next: typeof permilles): Promise<number[]> => {
+    permilles.splice(0, 3, ...next)
+    await clock.advance(ms)
+    return isDownloading.flatMap((is, i) => (is ? i : []))
+  }
+  assert.deepEqual(await downloadsAfter(4_000), [0])
+  assert.deepEqual(await downloadsAfter(4_000, undefined, undefined, 0), [2])
+  assert.deepEqual(await downloadsAfter(300_000, undefined, 0, 1), [2], 'followers wait for the whole copy')
+  assert.deepEqual(
+    await downloadsAfter(4_000, undefined, 500, 2),
+    [1],
+    'a restarted replica resumes its copy',
+  )
+  assert.deepEqual(await downloadsAfter(4_000, undefined, undefined, 2), [2], 'one that fails is replaced')
 })
 
 test('a gateway discovers only the roles that its options do not list', async () => {

@@ -98,7 +98,8 @@ export async function joinAsReplica(
   const untilMs = runtime.clock.nowMs() + MEMBERSHIP_SYNC_TIMEOUT_MS
   const filled = await fillOptions(configured, { member, cache: join.cache }, runtime)
   // The master of a dev node is never discovered as a source of state, and a feed from genesis needs none.
-  const hasSource = !discovers || filled.masters.length + configured.stateSyncEnodes.length > 0
+  const hasNamedSource = configured.stateSyncEnodes.length > 0 || configured.rethDataPath !== undefined
+  const hasSource = !discovers || filled.masters.length > 0 || hasNamedSource
   if (syncsFromNode(configured) && !hasSource)
     runtime.log.info('state sync is off: no master has a node that it could use')
   const withoutNode = syncsFromReplicas(configured) ? 'from-replicas' : 'on-demand'
@@ -148,9 +149,14 @@ export async function joinAsReplica(
   if (hasSyncer)
     member.watch(() => {
       syncedRatio = syncProgress()
-      if (findsState && usesNode) election.update(membership, neededProgress(), runtime.clock.nowMs())
+      const rethPermille = sharedStatus.rethProgress()?.permille
+      if (findsState && usesNode)
+        election.update(membership, { progress: neededProgress(), rethPermille }, runtime.clock.nowMs())
       const state = syncedRatio === 1 ? 'full' : usesNode && !election.isFollowing ? 'syncing' : undefined
-      member.announce({ state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state })
+      member.announce({
+        state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state,
+        rethPermille: state === 'syncing' ? rethPermille : undefined,
+      })
     })
   const syncClient = {
     progress: () => (usesNode && !election.isFollowing ? undefined : neededProgress()),

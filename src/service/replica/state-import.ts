@@ -1,5 +1,5 @@
 /**
- * Gives a replica the full state from a dump (docs/operations/full-state.md).
+ * Gives a replica the full state from a dump (docs/reference/state-dump.md).
  *
  * An import stages the dump in a database of its own, computes its state root, finds the block with that root
  * and waits until it is finalized. It then renames the database, and the replica's state sync loads it from
@@ -137,7 +137,7 @@ async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; 
     if (dump[table].length === 0)
       throw new Fault(
         'state-import/malformed',
-        `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/operations/full-state.md describes`,
+        `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/reference/state-dump.md describes`,
       )
   }
   return { dump, origin: JSON.stringify(origin) }

@@ -13,7 +13,7 @@ import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import { type StateSyncOptions, syncsFromNode } from '#replica/state-sync/options.ts'
-import { checkEnodes } from '#service/options/roles/replica.ts'
+import { checkEnodes, checkRethDatadir } from '#service/options/roles/replica.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
@@ -67,10 +67,11 @@ export function verifiedDump(options: DataDirOptions): VerifiedDump {
  * @throws Fault options/invalid, peer/address
  */
 export function isStateSyncEnabled(options: StateSyncOptions & ReplicaOptions): boolean {
-  const { stateMode, stateSyncEnodes, stateFrom, masters } = options
+  const { stateMode, stateSyncEnodes, rethDataPath, stateFrom, masters } = options
   const usesNode = syncsFromNode(options)
   checkEnodes(options)
-  if (usesNode && stateSyncEnodes.length === 0 && masters.length === 0)
+  checkRethDatadir(options)
+  if (usesNode && stateSyncEnodes.length === 0 && rethDataPath === undefined && masters.length === 0)
     throw new Fault(
       'options/invalid',
       `--state ${stateMode} needs to reach a node: add --masters or --state-sync-enode`,

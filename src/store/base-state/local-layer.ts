@@ -66,7 +66,7 @@ export function readLocalRows(
  *
  * @throws Fault state-sync/malformed if a key or value has the wrong length
  */
-export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
+export function putOverlay(tx: Pick<WriteTx, 'put'>, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
     if (key.length !== taggedBytes(key, 0) || value.length > (TABLES[key[0] as number]?.valueBytesMax ?? -1))
       throw new Fault('state-sync/malformed', 'invalid state change: account or slot has the wrong length')
@@ -84,7 +84,11 @@ export function clearOverlay(kv: KeyValue): void {
  * Merges the overlay's values into a range. The result ends early if the overlay has more than `changesMax`
  * rows within the range.
  */
-export function applyOverlay(tx: ReadTx, range: Range, changesMax: number): Range {
+export function applyOverlay(
+  tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
+  range: Range,
+  changesMax: number,
+): Range {
   const changes: Entry[] = []
   let { to } = range
   for (let row = tx.seek(OVERLAY, range.from); row && compareBytes(row.key, to) < 0; row = tx.next(OVERLAY)) {

@@ -53,6 +53,8 @@ const FIELDS = {
   rejoinCommon: 32,
   hasStatePeer: 33,
   awaitsState: 34,
+  rethPermille: 35,
+  rethSeconds: 36,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -121,6 +123,9 @@ export interface SharedStatus {
   /** How much of the base snapshot is available locally, or undefined if there is none. */
   baseProgress(): DownloadProgress | undefined
   setBaseProgress(progress: DownloadProgress | undefined): void
+  /** The progress of a copy from reth's database, or undefined unless the replica needs one and can read that file. */
+  rethProgress(): DownloadProgress | undefined
+  setRethProgress(progress: DownloadProgress | undefined): void
   /** The replica lacks the full state, although it can get it. */
   awaitsState(): boolean
   setAwaitsState(awaits: boolean): void
@@ -291,6 +296,14 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setBaseProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
       set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
       set('basePermille', permille + 1)
+    },
+    rethProgress() {
+      const permille = get('rethPermille') - 1
+      return permille < 0 ? undefined : { permille, secondsLeft: get('rethSeconds') }
+    },
+    setRethProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
+      set('rethSeconds', Math.min(secondsLeft, 0xffff_ffff))
+      set('rethPermille', permille + 1)
     },
     awaitsState: () => get('awaitsState') === 1,
     setAwaitsState: (awaits) => set('awaitsState', Number(awaits)),

@@ -1,6 +1,6 @@
 /**
  * A cluster beside a node that serves no snap/1 gets the full state from a dump and from another node. With
- * DROVER_RETH, that node is reth and the dump is made as docs/operations/full-state.md describes. Otherwise it
+ * DROVER_RETH, that node is reth and the dump is made as docs/reference/state-dump.md describes. Otherwise it
  * is a geth with snap turned off, and the dump is read from an archive node.
  */
 import '#test/support/wasm.ts'
@@ -61,7 +61,7 @@ test(
     const fast = ['--sync-duty-cycle', '100']
     const [gateway, r1, r2] = await Promise.all([
       pool.gateway([]),
-      pool.replica('r1', '--state=sync', ...fast),
+      pool.replica('r1', '--state=sync', '--reth-datadir=/nonexistent', ...fast),
       pool.replica('r2', ...fast),
     ])
     const expectStatus = (expected: readonly unknown[]) =>
@@ -75,7 +75,7 @@ test(
         return true
       })
     await expectStatus([['state-sync/no-source'], []])
-    await r1.process.waitForLog(/does not serve state: it offers eth\/.*drover state import/)
+    await r1.process.waitForLog(/does not serve state: it offers eth\/.*--reth-datadir.*--state-sync-enode/)
     const balance = ['eth_getBalance', [toHex(new Uint8Array(20).fill(9)), 'latest']] as const
     assert.equal(await result(gateway.url, ...balance), await result(rig.twin, ...balance))
 

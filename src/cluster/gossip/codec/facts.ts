@@ -56,6 +56,8 @@ export const memberRecordSchema = v.object({
   genesis: v.optional(hashSchema),
   /** Replicas only: it has the full state from before the feed, or is syncing it from a node. */
   state: v.optional(v.picklist(['full', 'syncing'])),
+  /** Set by a `syncing` replica that can read reth's database: the progress of its copy. */
+  rethPermille: v.optional(integer()),
   /** Set by a replica that has the full state, from any source, and so serves keys to those that lack it. */
   isComplete: v.optional(v.literal(true)),
   /** The newest complete snapshot of each generation that it serves on its link. */

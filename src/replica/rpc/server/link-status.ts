@@ -54,7 +54,7 @@ export function linkStatus({
     const hasSource = !conditions.includes('state-sync/no-source')
     const state = copied
       ? hasSource
-        ? stateSyncProgress(copied)
+        ? stateSyncProgress(copied, sharedStatus)
         : undefined
       : base && { what: 'state', ...base }
     const repair = storeView.repairMarker()
@@ -96,8 +96,11 @@ export function linkStatus({
   }
 }
 
-function stateSyncProgress({ next, secondsLeft }: StateSyncMarker): SyncProgress {
-  return { what: 'state', permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
+/** Reports state sync. A copy from reth's database does most of its work before the marker moves. */
+function stateSyncProgress({ next, secondsLeft }: StateSyncMarker, sharedStatus: SharedStatus): SyncProgress {
+  const synced = { permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
+  const staged = sharedStatus.rethProgress()
+  return { what: 'state', ...(staged && staged.permille > synced.permille ? staged : synced) }
 }
 
 /** Reports the build of the store's trie. Gateways send calls that need a trie once it is complete. */

@@ -56,7 +56,7 @@ export async function readRows(
 export function malformed({ name }: Pick<DumpFile, 'name'>, reason: string): Fault {
   return new Fault(
     'state-import/malformed',
-    `cannot import ${name}: ${reason}. Write the file again, as docs/operations/full-state.md describes`,
+    `cannot import ${name}: ${reason}. Write the file again, as docs/reference/state-dump.md describes`,
   )
 }
 

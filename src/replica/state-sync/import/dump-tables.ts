@@ -1,5 +1,5 @@
 /**
- * Decodes the three tables of a state dump, which are named and laid out like reth's (docs/operations/full-state.md). A
+ * Decodes the three tables of a state dump, which are named and laid out like reth's (docs/reference/state-dump.md). A
  * table may be split over several files. Nothing in a dump is trusted until its state root has been computed.
  */
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'

@@ -127,7 +127,7 @@ export class Replica {
   conditions: readonly string[] = []
   problem: SyncProblem | undefined
   /** Sources to try before the one that `start` chooses. */
-  preferred: SourceCandidate[] = []
+  preferred: SourceCandidate[] | (() => SourceCandidate[]) = []
   needsTrie = false
   dutyCyclePercent = 100
   importTrie: TrieBuilderDeps['importTrie']
@@ -173,7 +173,7 @@ export class Replica {
       clock: this.#world.clock,
       meter: createMeterRegistry(),
       sources: () => [
-        ...this.preferred,
+        ...(typeof this.preferred === 'function' ? this.preferred() : this.preferred),
         server ? this.#member(server) : this.peer('the node', this.#world.node),
       ],
       // A kill can come between any two transactions, so reads must be correct there too.

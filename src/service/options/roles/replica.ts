@@ -50,3 +50,9 @@ export function checkEnodes(values: Pick<StateSyncOptions, 'stateMode' | 'stateS
     throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
 }
+
+/** Rejects a `--reth-datadir` that the replica would never read. @throws Fault options/invalid */
+export function checkRethDatadir(values: Pick<StateSyncOptions, 'stateMode' | 'rethDataPath'>): void {
+  if (values.rethDataPath !== undefined && values.stateMode === 'from-replicas')
+    throw new Fault('options/invalid', '--reth-datadir requires --state sync or from-node')
+}

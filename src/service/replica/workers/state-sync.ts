@@ -10,6 +10,7 @@ import { subscribeToPeers } from '#service/gossip/discovered-peers.ts'
 import { resolveSecret } from '#service/runtime/secret.ts'
 import { openChunkReader } from '#service/snapshot/locations.ts'
 import { startChunkService } from '#service/snapshot/replica.ts'
+import { createRethFiles } from '#service/replica/reth-files.ts'
 import { acceptRpcThreads } from '#service/replica/rpc-ports.ts'
 import { openSyncedState, syncedStatePath, verifiedDump } from '#service/replica/synced-state.ts'
 import { downloadsState } from '#service/replica/writer-threads.ts'
@@ -52,6 +53,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     (copy?.reusableBytes?.() ?? 0) + trieSpace() + setAsideBytes(syncedStatePath(options))
   const deps = {
     dump: verifiedDump(options),
+    rethFiles: createRethFiles(options),
     space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options), reusableBytes),
     needsTrie: options.isLocalStore === true,
     sharedStatus: createSharedStatus(sharedStatus),

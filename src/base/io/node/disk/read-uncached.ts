@@ -1,4 +1,8 @@
-/** Reads past the page cache, which would hide damage on the disk from a scrub until the next reboot. */
+/**
+ * Reads past the page cache. It would hide damage on the disk from a scrub until the next reboot, and a long scan would
+ * evict the pages that others need.
+ */
+import { readSync } from 'node:fs'
 import { constants, open } from 'node:fs/promises'
 
 /** Direct I/O needs its offset, length and buffer aligned to the disk's sectors. */
@@ -33,5 +37,29 @@ export async function readUncached(
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
     return undefined
+  }
+}
+
+/**
+ * Creates a synchronous `readUncached` for many small reads of files that are open with `O_DIRECT`. The reads share one
+ * aligned buffer, and each returns a copy.
+ */
+export function createUncachedReader(): (
+  file: number,
+  offset: number,
+  length: number,
+) => Uint8Array | undefined {
+  let buffer = new Uint8Array(0)
+  return (file, offset, length) => {
+    const skipped = offset % SECTOR_BYTES
+    const size = Math.ceil((skipped + length) / SECTOR_BYTES) * SECTOR_BYTES
+    if (size > buffer.length) buffer = new Uint8Array(new ArrayBuffer(size, { maxByteLength: size }), 0, size)
+    try {
+      const end = readSync(file, buffer, 0, size, offset - skipped)
+      return buffer.slice(skipped, Math.min(end, skipped + length))
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
+      return undefined
+    }
   }
 }

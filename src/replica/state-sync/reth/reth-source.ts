@@ -1,0 +1,256 @@
+/**
+ * State sync source that reads the database file of a reth on this machine, while reth runs (docs/internals/replica.md).
+ * Its ranges have no proofs, so it first stages the whole state (stage-state.ts), and yields nothing until that has
+ * the state root of a header from the feed. Bytecode is checked against its hash, and is not staged.
+ */
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { reading, type ReadTx } from '#base/io/storage/key-value.ts'
+import { FIRST_KEY, fractionBelow, isEnd } from '#store/base-state/entries.ts'
+import {
+  discardStagedState,
+  readStagedMarker,
+  readStagedRange,
+  releaseStagedBelow,
+} from '#store/base-state/staged-state.ts'
+import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { createThrottle } from '#store/progress/throttle.ts'
+import { withView } from '#store/store.ts'
+import type { Source, SourceCandidate } from '#replica/state-sync/source.ts'
+import { notReady } from '#replica/state-sync/store-reads.ts'
+import { findDatabase, type FoundDatabase, type RethFiles } from './find-database.ts'
+import { damaged, readCommit } from './mdbx.ts'
+import { type StagingDeps, stageState } from './stage-state.ts'
+import { readCode } from './tables.ts'
+
+const NAME = "reth's database"
+const SEARCH_INTERVAL_MS = 10_000
+const WAIT_INTERVAL_MS = 250
+/** reth keeps its newest blocks in memory, which on mainnet are those of two minutes. */
+const WAIT_MS_MAX = 180_000
+/** Complete copies with a wrong root before the source gives up. Each may take hours. */
+const COPIES_MAX = 2
+const LOG_EVERY_MS = 30_000
+/** Roughly the share of the time that each phase takes. */
+const WEIGHTS = { copying: 0.3, hashing: 0.5, loading: 0.2 }
+
+export interface RethSourceDeps extends StagingDeps {
+  readonly files: RethFiles
+  readonly sharedStatus: Pick<SharedStatus, 'setRethProgress'>
+  /** Called with the reason when a copy has had the wrong root. */
+  readonly onMismatch: (reason: string) => void
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** A candidate that is not usable fails at once, with the reason, unless the cause has gone. */
+export interface RethCandidate extends SourceCandidate {
+  readonly isUsable: boolean
+}
+
+export class RethSource {
+  readonly #dutyCyclePercent: number
+  readonly #deps: RethSourceDeps
+  #found: FoundDatabase | undefined
+  #searchedMs = Number.NEGATIVE_INFINITY
+  /** Set from a failure of the file until the next success. */
+  #hasFailed = false
+  #waitingSinceMs: number | undefined
+  #wrongCopies = 0
+  /** The first progress of the current run, from which the remaining time is extrapolated. */
+  #start: { readonly share: number; readonly atMs: number } | undefined
+  #loggedMs = Number.NEGATIVE_INFINITY
+
+  constructor(dutyCyclePercent: number, deps: RethSourceDeps) {
+    this.#dutyCyclePercent = dutyCyclePercent
+    this.#deps = deps
+  }
+
+  /**
+   * Returns the candidate, or undefined if there is no database or the state is complete. It also updates the shared
+   * status, by which the replicas elect the one that reads.
+   *
+   * @param isWanted returns false once another replica has been elected
+   */
+  candidate(isWanted: () => boolean): RethCandidate | undefined {
+    const found = this.#search()
+    this.#report()
+    if (found === undefined) return undefined
+    return {
+      name: `${NAME} ${found.path}`,
+      isLocal: true,
+      isUsable: this.#isUsable(),
+      open: async (signal) => {
+        if (found.fault !== undefined) throw found.fault
+        if (this.#wrongCopies >= COPIES_MAX)
+          throw new Fault(
+            'reth-db/mismatch',
+            `${COPIES_MAX} copies have had the wrong state root. Check the node's database and restart this replica, or use another source (docs/operations/full-state.md)`,
+          )
+        return this.#open(found.path, isWanted, signal)
+      },
+    }
+  }
+
+  #open(path: string, isWanted: () => boolean, signal: AbortSignal): Source {
+    const { copy, clock } = this.#deps
+    const throttle = createThrottle(this.#dutyCyclePercent, clock, signal)
+    // Even without a duty cycle, this thread must serve other members between two steps.
+    const pause = (): Promise<void> => (this.#dutyCyclePercent < 100 ? throttle() : clock.sleep(0, signal))
+    const stage = (preparing: () => void) =>
+      this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal }))
+    let readAt: BlockRef | undefined
+    let hasYielded = false
+    this.#start = undefined
+    return {
+      name: NAME,
+      async *ranges(from, preparing) {
+        readAt ??= await stage(preparing)
+        if (readAt === undefined) return
+        await pause()
+        // Not before a range is stored: from then on, a reorg of `readAt` discards the staged state with the marker.
+        if (hasYielded) releaseStagedBelow(copy, from)
+        hasYielded = true
+        yield { ...readStagedRange(copy, from), readAt }
+      },
+      slotCount: async () => undefined,
+      codes: (hashes) => this.#watched(() => this.#codes(path, hashes, signal)),
+    }
+  }
+
+  /** Returns the block whose state is staged and verified, or undefined if another replica has taken over. */
+  async #stage(
+    path: string,
+    run: { isWanted(): boolean; preparing(): void; pause(): Promise<void>; readonly signal: AbortSignal },
+  ): Promise<BlockRef | undefined> {
+    const { files, clock } = this.#deps
+    for (; run.isWanted(); await run.pause()) {
+      // Opened for each step, so that a file which the operator has replaced is not held open.
+      using file = files.open(path)
+      const step = stageState(file, this.#deps)
+      if (step.kind === 'mismatch') throw this.#discard(step.block)
+
+      if (step.kind === 'waiting') {
+        this.#waitingSinceMs ??= clock.nowMs()
+        if (clock.nowMs() - this.#waitingSinceMs >= WAIT_MS_MAX)
+          throw new Fault('reth-db/behind', step.reason)
+        this.#logRarely("waiting for reth's database", { path, reason: step.reason })
+        // Wait only a share of the interval, because the duty cycle takes this for work and adds the rest.
+        await clock.sleep((WAIT_INTERVAL_MS * this.#dutyCyclePercent) / 100, run.signal)
+      } else {
+        this.#waitingSinceMs = undefined
+        this.#hasFailed = false
+      }
+      run.preparing()
+      if (step.kind === 'verified') return step.block
+      if (step.kind === 'moved')
+        this.#logRarely("copying state from reth's database", { path, ...this.#report() })
+    }
+    return undefined
+  }
+
+  async #codes(path: string, hashes: readonly Uint8Array[], signal: AbortSignal): Promise<Uint8Array[]> {
+    const { files, store, clock } = this.#deps
+    const readAll = () => {
+      using file = files.open(path)
+      return readCommit(file, (commit) => hashes.map((hash) => readCode(commit, hash)))?.value
+    }
+    const untilMs = clock.nowMs() + WAIT_MS_MAX
+    let codes = readAll()
+    while (codes === undefined) {
+      if (clock.nowMs() >= untilMs) throw new Fault('reth-db/behind', 'reth commits during every read')
+      await clock.sleep(WAIT_INTERVAL_MS, signal)
+      codes = readAll()
+    }
+    await clock.sleep(0, signal)
+
+    return hashes.map((hash, i) => {
+      // The verified block may be newer than the database.
+      const code =
+        codes[i] ?? withView(store, (view) => view.stateAt(view.heads.head.number).code(hash)?.slice())
+      if (code !== undefined && equalBytes(keccak256(code), hash)) return code
+      throw damaged(`the bytecode with hash ${toHex(hash)} is missing or wrong`)
+    })
+  }
+
+  /** Runs `read`, and gives up this replica's claim in the election if the database fails it. */
+  async #watched<T>(read: () => Promise<T>): Promise<T> {
+    try {
+      return await read()
+    } catch (error) {
+      if (error instanceof Fault && error.code.startsWith('reth-db/')) this.#hasFailed = true
+      throw error
+    }
+  }
+
+  #discard(block: BlockRef): Fault {
+    const reason = `copy ${++this.#wrongCopies} of at most ${COPIES_MAX} does not have the state root of block ${describeBlock(block)}`
+    discardStagedState(this.#deps.copy)
+    this.#deps.onMismatch(reason)
+    return notReady(reason)
+  }
+
+  #isUsable(): boolean {
+    const isReadable = this.#found !== undefined && this.#found.fault === undefined
+    return isReadable && !this.#hasFailed && this.#wrongCopies < COPIES_MAX
+  }
+
+  #search(): FoundDatabase | undefined {
+    const { files, store, clock } = this.#deps
+    return withView(store, (storeView) => {
+      const isComplete = isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY)
+      if (isComplete || storeView.baseMarker() !== undefined) return (this.#found = undefined)
+
+      const isWorking = this.#isUsable() && this.#waitingSinceMs === undefined
+      if (isWorking || clock.nowMs() - this.#searchedMs < SEARCH_INTERVAL_MS) return this.#found
+
+      this.#searchedMs = clock.nowMs()
+      const { genesisHash } = storeView.identity()
+      return (this.#found = findDatabase(files, {
+        genesisHash,
+        hashAt: (number) => storeView.hashAt(number),
+      }))
+    })
+  }
+
+  /** Updates the shared status, and returns the progress. */
+  #report(): ReturnType<SharedStatus['rethProgress']> {
+    const { copy, clock, sharedStatus } = this.#deps
+    if (!this.#isUsable()) {
+      sharedStatus.setRethProgress(undefined)
+      return undefined
+    }
+
+    const share = reading(copy, shareDone)
+    if (this.#start === undefined || share <= this.#start.share) this.#start = { share, atMs: clock.nowMs() }
+    const done = share - this.#start.share
+    const seconds = (clock.nowMs() - this.#start.atMs) / 1_000
+    const progress = {
+      permille: Math.min(999, Math.floor(1_000 * share)),
+      secondsLeft: done > 0 ? Math.ceil((seconds * (1 - share)) / done) : 0,
+    }
+    sharedStatus.setRethProgress(progress)
+    return progress
+  }
+
+  #logRarely(message: string, fields: Parameters<Logger['info']>[1]): void {
+    const { clock, log } = this.#deps
+    if (clock.nowMs() - this.#loggedMs < LOG_EVERY_MS) return
+    this.#loggedMs = clock.nowMs()
+    log.info(message, fields)
+  }
+}
+
+/** Returns the share of all three phases that is done. */
+function shareDone(tx: ReadTx): number {
+  const { next, check } = readStagedMarker(tx)
+  if (check?.phase === 'verified')
+    return 1 - WEIGHTS.loading * (1 - fractionBelow(readSyncMarker(tx)?.next ?? FIRST_KEY))
+  const hashed = check?.phase === 'hashing' ? fractionBelow(fromHex(check.next)) : 0
+  return WEIGHTS.copying * fractionBelow(next) + WEIGHTS.hashing * hashed
+}

@@ -1,0 +1,146 @@
+/**
+ * Builds the staged state (store/base-state/staged-state.ts) from reth's database, one short step at a time. Each step
+ * starts from what is stored, so a kill, a reorg or a restart of the node can come between any two.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
+import { fromHex } from '#base/lib/bytes.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
+import { isEnd } from '#store/base-state/entries.ts'
+import {
+  cancelCheck,
+  hashStagedRange,
+  readStagedMarker,
+  stageRange,
+  stageRows,
+  startCheck,
+  unstageRange,
+} from '#store/base-state/staged-state.ts'
+import { hasApplied } from '#store/base-state/sync-marker.ts'
+import type { StoreView } from '#store/store-view.ts'
+import type { Store } from '#store/store.ts'
+import { blockToRead } from '#replica/state-sync/source.ts'
+import { withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { type Commit, type MdbxFile, readCommit } from './mdbx.ts'
+import { hasBlock, readCheckpoint, readStateRange } from './tables.ts'
+
+/** A range ends at either limit. The time keeps this thread responsive, and the read between two of reth's commits. */
+const RANGE_ENTRIES_MAX = 16_384
+const RANGE_MS_MAX = 100
+const ENTRIES_PER_CLOCK_READ = 128
+/** The store's rows that are copied in one step. */
+const ROWS_MAX = 8_192
+
+export type StagingStep =
+  | { readonly kind: 'moved' }
+  /** Nothing can be done until the node or the feed has moved on. */
+  | { readonly kind: 'waiting'; readonly reason: string }
+  | { readonly kind: 'verified' | 'mismatch'; readonly block: BlockRef }
+
+export interface StagingDeps {
+  readonly store: Pick<Store, 'view'>
+  readonly copy: KeyValue
+  readonly clock: Pick<Clock, 'nowMs'>
+  /** Smaller ranges than the default, for tests. */
+  readonly rangeEntriesMax?: number
+}
+
+const MOVED = { kind: 'moved' } as const
+
+/**
+ * Takes the next step towards a verified staged state.
+ *
+ * @throws Fault reth-db/*, state-sync/not-ready, store/*
+ */
+export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
+  const { store, copy } = deps
+  const { next, readAt, check } = reading(copy, readStagedMarker)
+  const isDropped = (block: BlockRef): boolean =>
+    withSyncedState(store, (storeView) => !hasApplied(storeView, block))
+
+  if (check === undefined) {
+    if (readAt !== undefined && isDropped(readAt)) unstageRange(copy)
+    else if (readAt !== undefined && isEnd(next)) beginCheck(readAt, deps)
+    else return copyRange(file, { next, readAt }, deps)
+    return MOVED
+  }
+
+  const { block } = check
+  if (isDropped(block)) {
+    cancelCheck(copy)
+    return MOVED
+  }
+  if (check.phase === 'verified') return { kind: 'verified', block }
+  if (check.phase === 'hashing') return hashStagedRange(copy, check) ? MOVED : { kind: 'mismatch', block }
+
+  // The rows undo the changes of the blocks above the check's, so the blocks of the ranges must still be canonical.
+  const rows = withSyncedState(store, (storeView) => {
+    const isCanonical = [block, readAt ?? block].every((one) => hasApplied(storeView, one))
+    if (!isCanonical || block.number < storeView.historyFrom) return undefined
+    return storeView.localRows(block.number, { from: fromHex(check.next), rowsMax: ROWS_MAX })
+  })
+  if (rows === undefined) cancelCheck(copy)
+  else stageRows(copy, check, rows)
+  return MOVED
+}
+
+/**
+ * Starts the check at a block that is unlikely to be reorged out, even if the ranges are newer: the store has the
+ * previous value of every key that has changed since. Only storage that was cleared cannot be restored.
+ */
+function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
+  const header = withSyncedState(store, (storeView) => {
+    if (!hasApplied(storeView, readAt)) return undefined
+    const settled = blockToRead(storeView)
+    const lacksSlots = Math.min(storeView.lastClearedAt, readAt.number) > settled.number
+    return lacksSlots ? storeView.header(readAt.number) : settled
+  })
+  if (header !== undefined) startCheck(copy, refOf(header), header.stateRoot)
+}
+
+/**
+ * Returns the block of the store's chain at which a commit's state was written, or why there is none. The store must
+ * have every change since the last block that is fully written, because these changes correct the rows.
+ */
+export function blockOfCommit(commit: Commit, storeView: StoreView, since: BlockRef): BlockRef | string {
+  const { number, written, isSyncing } = readCheckpoint(commit)
+  if (isSyncing) return 'reth is in a staged sync'
+  if (written < since.number)
+    return `reth has written its database only up to block ${written}, and this replica needs block ${since.number}. reth writes it every few blocks, and when it stops`
+
+  const hash = storeView.hashAt(number)
+  if (hash === undefined) return `reth's database is at block ${number}, which this replica does not have`
+  if (!hasBlock(commit, { hash })) return `reth's database is at a block ${number} that is not canonical`
+
+  for (let at = written; at <= number; at++)
+    if (storeView.isInGap(at)) return `reth's database is at block ${at}, which is in a gap of the feed`
+  return { number, hash }
+}
+
+function copyRange(
+  file: MdbxFile,
+  { next, readAt }: { readonly next: Uint8Array; readonly readAt: BlockRef | undefined },
+  { store, copy, clock, rangeEntriesMax = RANGE_ENTRIES_MAX }: StagingDeps,
+): StagingStep {
+  const read = readCommit(file, (commit) => {
+    // One view checks both blocks, so that they are on the same chain.
+    const block = withSyncedState(store, (storeView, { since }) =>
+      readAt === undefined || hasApplied(storeView, readAt)
+        ? blockOfCommit(commit, storeView, since)
+        : 'a reorg has dropped the block of the last range',
+    )
+    if (typeof block === 'string') return block
+
+    const untilMs = clock.nowMs() + RANGE_MS_MAX
+    const isFull = (entries: number): boolean =>
+      entries >= rangeEntriesMax || (entries % ENTRIES_PER_CLOCK_READ === 0 && clock.nowMs() >= untilMs)
+    return { block, range: readStateRange(commit, next, isFull) }
+  })
+  if (read === undefined)
+    return { kind: 'waiting', reason: 'reth commits more often than a range can be read' }
+  if (typeof read.value === 'string') return { kind: 'waiting', reason: read.value }
+
+  stageRange(copy, read.value.range, read.value.block)
+  return MOVED
+}

@@ -1,0 +1,183 @@
+/**
+ * The staged state: a copy of the full state whose ranges came without proofs. It lies in the database of the synced
+ * state, but in tables that no reader of any release looks at, so it is never served, exported or given to a peer.
+ *
+ * It is built in short transactions, and resumes after any of them:
+ * 1. Ranges are appended, each with the block at which it was read. A reorg removes those of the dropped blocks.
+ * 2. The store's own rows at one block are copied to an overlay (local-layer.ts). They cover every key that differs
+ *    between the blocks of the ranges and that block.
+ * 3. Ranges and overlay are hashed together, and the result is compared with that block's state root.
+ * 4. The syncer moves them to the synced state, which reuses their pages.
+ *
+ * Invariant: the staged state is discarded with the sync marker, so none of its ranges is older than `since`.
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { compareBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import { type KeyValue, reading, type ReadTx, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
+import { ByteWriter } from '#store/codec/bytes.ts'
+import { getParts, replaceParts } from '#store/parts.ts'
+import { type SavedStateRootBuilder, StateRootBuilder } from '#store/trie/compute-root.ts'
+import { END_KEY, FIRST_KEY, keyOf, type Range } from './entries.ts'
+import { applyOverlay, FIRST_ROW, type LocalRows, putOverlay } from './local-layer.ts'
+import { pack, unpack } from './packs.ts'
+import { decodeRange } from './synced-state.ts'
+
+/** Packs, each under the key of its last entry. */
+const PACKS = 'bodies'
+/** A `StagedRange` as JSON, under the key at which the range starts. */
+const RANGES = 'headers'
+/** Stand in for the overlay's tables, which may hold the rows of another replica at the same time. */
+const OVERLAY_TABLES = { changes: 'history', cleared: 'receipts' } as const
+/** The `StagedCheck` as JSON, in parts. */
+const CHECK = 'logs'
+const CHECK_KEY = utf8('check')
+/** Packs (1 MB) and rows of the overlay in one read. */
+const PACKS_MAX = 512
+const OVERLAY_ROWS_MAX = 16_384
+
+interface StagedRange {
+  readonly to: Hex
+  /** This range and all before it were read at this block or at its ancestors. */
+  readonly readAt: BlockRef
+}
+
+/** The comparison of the staged state with the state root of a block. */
+export type StagedCheck = { readonly block: BlockRef; readonly root: Hex } & (
+  | { readonly phase: 'overlay'; readonly next: Hex }
+  | { readonly phase: 'hashing'; readonly next: Hex; readonly builder?: SavedStateRootBuilder }
+  | { readonly phase: 'verified' }
+)
+
+export interface StagedMarker {
+  /** All entries below this key are staged. */
+  readonly next: Uint8Array
+  /** The newest block at which a range was read. */
+  readonly readAt: BlockRef | undefined
+  readonly check: StagedCheck | undefined
+}
+
+/** Reads how far the staged state has been built. */
+export function readStagedMarker(tx: Pick<ReadTx, 'get' | 'seekBefore'>): StagedMarker {
+  const last = parse<StagedRange>(tx.seekBefore(RANGES, END_KEY)?.value)
+  const check = parse<StagedCheck>(getParts(tx, CHECK, CHECK_KEY))
+  return { next: last ? fromHex(last.to) : FIRST_KEY, readAt: last?.readAt, check }
+}
+
+/** Appends the next range. `block` must be on the same chain as the marker's `readAt`. */
+export function stageRange(kv: KeyValue, { from, to, entries }: Range, block: BlockRef): void {
+  kv.write((tx) => {
+    const before = readStagedMarker(tx).readAt
+    const readAt = before !== undefined && before.number > block.number ? before : block
+    pack(entries, (bytes, _, last) => tx.append(PACKS, keyOf(last), bytes))
+    tx.append(RANGES, from, utf8(JSON.stringify({ to: toHex(to), readAt } satisfies StagedRange)))
+  })
+}
+
+/** Removes the last range. Any check must have been cancelled. */
+export function unstageRange(kv: KeyValue): void {
+  kv.write((tx) => {
+    const from = tx.seekBefore(RANGES, END_KEY)?.key.slice()
+    if (from === undefined) return
+    tx.remove(RANGES, from)
+    removePacks(tx, { from, to: END_KEY, countMax: Number.POSITIVE_INFINITY })
+  }, 'reserve')
+}
+
+/** Starts to check the complete staged state against the state root of a block. */
+export function startCheck(kv: KeyValue, block: BlockRef, root: Uint8Array): void {
+  for (const table of Object.values(OVERLAY_TABLES)) kv.clear(table)
+  kv.write((tx) => putCheck(tx, { block, root: toHex(root), phase: 'overlay', next: toHex(FIRST_ROW) }))
+}
+
+/** Forgets the check, and keeps the ranges. */
+export function cancelCheck(kv: KeyValue): void {
+  kv.clear(CHECK)
+}
+
+/** Adds the next page of the store's rows at the check's block to the overlay. */
+export function stageRows(kv: KeyValue, { block, root }: StagedCheck, { rows, next }: LocalRows): void {
+  kv.write((tx) => {
+    putOverlay({ put: (table, key, value) => tx.put(overlayTable(table), key, value) }, rows)
+    putCheck(tx, { block, root, phase: next ? 'overlay' : 'hashing', next: toHex(next ?? FIRST_KEY) })
+  })
+}
+
+/**
+ * Hashes the next part of the staged state. After the last, the check is `verified` if the root matches.
+ *
+ * @returns false if the staged state is not that of the check's block
+ */
+export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly phase: 'hashing' }): boolean {
+  const { block, root } = check
+  const { entries, to } = readStagedRange(kv, fromHex(check.next))
+  const builder = new StateRootBuilder(check.builder)
+  if (!entries.every((entry) => builder.add(entry))) return false
+
+  if (compareBytes(to, END_KEY) < 0) {
+    kv.write((tx) => putCheck(tx, { ...check, next: toHex(to), builder: builder.save() }))
+    return true
+  }
+  if (toHex(builder.root()) !== root) return false
+  kv.write((tx) => putCheck(tx, { block, root, phase: 'verified' }))
+  return true
+}
+
+/** Reads entries from the key `from` on, with their values at the check's block. The overlay must be complete. */
+export function readStagedRange(kv: KeyValue, from: Uint8Array): Range {
+  return reading(kv, (tx) => {
+    const packs = new ByteWriter()
+    let row = tx.seek(PACKS, from)
+    for (let count = 0; row !== undefined && count < PACKS_MAX; count++, row = tx.next(PACKS))
+      packs.raw(row.value)
+    const following = row && unpack(row.value)[0]
+    const range = decodeRange({ packs: packs.done(), to: following ? keyOf(following) : END_KEY }, from)
+
+    const overlay: Parameters<typeof applyOverlay>[0] = {
+      get: (table, key) => tx.get(overlayTable(table), key),
+      seek: (table, key) => tx.seek(overlayTable(table), key),
+      next: (table) => tx.next(overlayTable(table)),
+    }
+    return applyOverlay(overlay, range, OVERLAY_ROWS_MAX)
+  })
+}
+
+/** Frees packs whose entries are all below `key`. It frees up to twice as many as one read returns. */
+export function releaseStagedBelow(kv: KeyValue, key: Uint8Array): void {
+  kv.write((tx) => removePacks(tx, { from: FIRST_KEY, to: key, countMax: 2 * PACKS_MAX }), 'reserve')
+}
+
+/** Removes the staged state. It writes nothing if there is none. */
+export function discardStagedState(kv: KeyValue): void {
+  if (reading(kv, readStagedMarker).readAt === undefined) return
+  kv.write((tx) => {
+    for (const table of [CHECK, RANGES, PACKS, ...Object.values(OVERLAY_TABLES)] as const) tx.clear(table)
+  }, 'reserve')
+}
+
+/** Returns the disk space of the staged state that the synced state will reuse. */
+export function stagedBytes(kv: KeyValue): number {
+  return kv.bytes(PACKS)
+}
+
+function removePacks(
+  tx: WriteTx,
+  { from, to, countMax }: Pick<Range, 'from' | 'to'> & { readonly countMax: number },
+): void {
+  const keys: Uint8Array[] = []
+  let row = tx.seek(PACKS, from)
+  for (; row !== undefined && keys.length < countMax && compareBytes(row.key, to) < 0; row = tx.next(PACKS))
+    keys.push(row.key.slice())
+  for (const key of keys) tx.remove(PACKS, key)
+}
+
+function overlayTable(table: Table): Table {
+  return table === 'cleared' ? OVERLAY_TABLES.cleared : OVERLAY_TABLES.changes
+}
+
+function putCheck(tx: WriteTx, check: StagedCheck): void {
+  replaceParts(tx, CHECK, CHECK_KEY, utf8(JSON.stringify(check)))
+}
+
+function parse<T>(row: Uint8Array | undefined): T | undefined {
+  return row && (JSON.parse(fromUtf8(row)) as T)
+}
