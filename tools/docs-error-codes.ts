@@ -716,6 +716,10 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
           "for three minutes, reth's database has not been at a block that the replica has from the feed",
         remedy: 'wait until reth has synced and has imported a few more blocks',
       },
+      'reth-db/short-history': {
+        cause: 'the replica pruned the block with whose state root it was about to compare the copy',
+        remedy: 'raise `--state-history` if it recurs',
+      },
       'reth-db/mismatch': {
         cause: "two copies of reth's database have had the wrong state root",
         remedy: "check the node's database and restart the replica, or use another source",

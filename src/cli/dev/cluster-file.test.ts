@@ -43,6 +43,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   'forward-methods': 'custom_one,custom_two',
   'state-sync-enode':
     'enode://79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8@127.0.0.1:30303',
+  'reth-datadir': '/var/lib/reth',
   'min-free-disk': '1000000001',
   'max-response-size': '2GiB',
   integer: '77',
@@ -57,10 +58,8 @@ for (const spec of Object.values<OptionSpec>(roleOptions))
     const text =
       EXAMPLES[spec.flag] ?? spec.choices?.findLast((one) => one !== spec.default) ?? EXAMPLES[spec.type]
     const args = [spec.type === 'switch' ? `--${spec.flag}` : `--${spec.flag}=${text}`]
-    const file = await write(
-      args,
-      spec === roleOptions.stateSyncEnodes ? {} : { genesisPath: 'genesis.json' },
-    )
+    const namesSource = spec === roleOptions.stateSyncEnodes || spec === roleOptions.rethDataPath
+    const file = await write(args, namesSource ? {} : { genesisPath: 'genesis.json' })
     const roles = ROLES.filter((role) =>
       Object.values({ ...PROCESS_OPTIONS[role], ...logOptions }).some(({ flag }) => flag === spec.flag),
     )

@@ -81,12 +81,10 @@ export class Failover {
     const used = sources.find((one) => one.name === name)
     if (used === undefined) return true
 
-    // `next` would choose the same source again over one that is listed after it.
-    const isBetter = (one: SourceCandidate): boolean =>
-      one.isLocal || isFarther(used.roundTrip, one.roundTrip)
-    return sources
-      .slice(0, sources.indexOf(used))
-      .some((one) => isBetter(one) && !this.#records.has(one.name))
+    // A local source counts only if it is listed earlier, because `next` would otherwise choose the same one again.
+    const isBetter = (one: SourceCandidate, at: number): boolean =>
+      (one.isLocal === true && at < sources.indexOf(used)) || isFarther(used.roundTrip, one.roundTrip)
+    return sources.some((one, at) => isBetter(one, at) && !this.#records.has(one.name))
   }
 
   /** Records that `source` has delivered state or, without one, that no state is needed. */

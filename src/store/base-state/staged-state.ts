@@ -13,14 +13,19 @@
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
-import { type KeyValue, reading, type ReadTx, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
-import { ByteWriter } from '#store/codec/bytes.ts'
+import {
+  INLINE_VALUE_BYTES_MAX,
+  type KeyValue,
+  reading,
+  type ReadTx,
+  type Table,
+  type WriteTx,
+} from '#base/io/storage/key-value.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { type SavedStateRootBuilder, StateRootBuilder } from '#store/trie/compute-root.ts'
-import { END_KEY, FIRST_KEY, keyOf, type Range } from './entries.ts'
+import { compareEntries, END_KEY, FIRST_KEY, keyOf, type Range, splitKey } from './entries.ts'
 import { applyOverlay, FIRST_ROW, type LocalRows, putOverlay } from './local-layer.ts'
 import { pack, unpack } from './packs.ts'
-import { decodeRange } from './synced-state.ts'
 
 /** Packs, each under the key of its last entry. */
 const PACKS = 'bodies'
@@ -125,19 +130,30 @@ export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly ph
 /** Reads entries from the key `from` on, with their values at the check's block. The overlay must be complete. */
 export function readStagedRange(kv: KeyValue, from: Uint8Array): Range {
   return reading(kv, (tx) => {
-    const packs = new ByteWriter()
+    const packs = new Uint8Array(PACKS_MAX * INLINE_VALUE_BYTES_MAX)
+    let end = 0
     let row = tx.seek(PACKS, from)
-    for (let count = 0; row !== undefined && count < PACKS_MAX; count++, row = tx.next(PACKS))
-      packs.raw(row.value)
+    for (let count = 0; row !== undefined && count < PACKS_MAX; count++, row = tx.next(PACKS)) {
+      packs.set(row.value, end)
+      end += row.value.length
+    }
     const following = row && unpack(row.value)[0]
-    const range = decodeRange({ packs: packs.done(), to: following ? keyOf(following) : END_KEY }, from)
+    const to = following ? keyOf(following) : END_KEY
+
+    // The first pack ends at or after `from`, but may begin before it.
+    const entries = unpack(packs.subarray(0, end))
+    const start = splitKey(from)
+    entries.splice(
+      0,
+      entries.findIndex((entry) => compareEntries(entry, start) >= 0),
+    )
 
     const overlay: Parameters<typeof applyOverlay>[0] = {
       get: (table, key) => tx.get(overlayTable(table), key),
       seek: (table, key) => tx.seek(overlayTable(table), key),
       next: (table) => tx.next(overlayTable(table)),
     }
-    return applyOverlay(overlay, range, OVERLAY_ROWS_MAX)
+    return applyOverlay(overlay, { from, to, entries }, OVERLAY_ROWS_MAX)
   })
 }
 

@@ -1,8 +1,8 @@
 /** Computes a state root from the state's entries in key order, without storing a trie. */
-import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { shortLivedRlp } from '#ethereum/chain/codec/rlp.ts'
 import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
 import { RootBuilder, type SavedRootBuilder } from '#ethereum/chain/trie/root-builder.ts'
-import { equalBytes, fromHex, type Hex, toHex, trimZeros } from '#base/lib/bytes.ts'
+import { equalBytes, fromHex, type Hex, shortLived, toHex, trimZeros } from '#base/lib/bytes.ts'
 import type { Entry } from '#store/base-state/entries.ts'
 import { codeHashIn, decodeAccount } from '#store/rows/rows.ts'
 import { type Difference, difference } from './check-trie.ts'
@@ -65,7 +65,7 @@ export class StateRootBuilder {
       return true
     }
     if (this.#owner === undefined || !equalBytes(this.#owner.account, entry.account)) return false
-    this.#storage.leaf(entry.slot, encodeRlp(entry.value))
+    this.#storage.leaf(entry.slot, shortLivedRlp(entry.value))
     return true
   }
 
@@ -89,8 +89,8 @@ export class StateRootBuilder {
 
 /** Encodes a stored account as the RLP value of its state trie leaf. */
 export function encodeAccountLeaf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
-  const account = new Uint8Array(ACCOUNT_BYTES)
+  const account = shortLived(ACCOUNT_BYTES)
   decodeAccount(row, account)
   const [nonce, balance] = [account.subarray(0, 8), account.subarray(8, 40)]
-  return encodeRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
+  return shortLivedRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
 }

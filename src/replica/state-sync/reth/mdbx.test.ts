@@ -20,18 +20,21 @@ test('readStateRange gives the state root, wherever the ranges end', () => {
 })
 
 test('readCommit discards a read that overlaps a commit at any point, and its error', () => {
-  const other = writeDatabase({ chain: [createChangingChain(createPrng(2)).first], commitId: 2 })
-  const readWithCommitAt = (commitAt: number) => {
+  // One has its pages elsewhere, so a read fails. With the other, only the meta pages show the commit.
+  const moved = writeDatabase({ chain: [createChangingChain(createPrng(2)).first], commitId: 2 })
+  const inPlace = writeDatabase({ chain, commitId: 2 })
+  const readWithCommitAt = (commitAt: number, other: Uint8Array) => {
     let reads = 0
     const file = fileOf(() => (reads++ < commitAt ? image : other))
     const read = readCommit(file, (commit) => readStateRange(commit, FIRST_KEY, () => false))
     return { read, reads }
   }
-  const { read, reads } = readWithCommitAt(Number.POSITIVE_INFINITY)
+  const { read, reads } = readWithCommitAt(Number.POSITIVE_INFINITY, image)
   assert.ok(read)
   // The first and the last three reads are those of the meta pages.
   for (let commitAt = 3; commitAt <= reads - 3; commitAt++)
-    assert.equal(readWithCommitAt(commitAt).read, undefined, `read ${commitAt}`)
+    for (const other of [moved, inPlace])
+      assert.equal(readWithCommitAt(commitAt, other).read, undefined, `read ${commitAt}`)
 })
 
 test('readCommit ignores a meta page that is half written, and fails if all are', () => {

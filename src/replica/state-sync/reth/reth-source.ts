@@ -104,6 +104,7 @@ export class RethSource {
     const pause = (): Promise<void> => (this.#dutyCyclePercent < 100 ? throttle() : clock.sleep(0, signal))
     const stage = (preparing: () => void) =>
       this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal }))
+    const report = () => this.#report()
     let readAt: BlockRef | undefined
     let hasYielded = false
     this.#start = undefined
@@ -112,6 +113,7 @@ export class RethSource {
       async *ranges(from, preparing) {
         readAt ??= await stage(preparing)
         if (readAt === undefined) return
+        report()
         await pause()
         // Not before a range is stored: from then on, a reorg of `readAt` discards the staged state with the marker.
         if (hasYielded) releaseStagedBelow(copy, from)
