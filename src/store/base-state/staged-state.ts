@@ -23,7 +23,7 @@ import {
 } from '#base/io/storage/key-value.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { type SavedStateRootBuilder, StateRootBuilder } from '#store/trie/compute-root.ts'
-import { compareEntries, END_KEY, FIRST_KEY, keyOf, type Range, splitKey } from './entries.ts'
+import { compareEntries, END_KEY, FIRST_KEY, isEnd, keyOf, type Range, splitKey } from './entries.ts'
 import { applyOverlay, FIRST_ROW, type LocalRows, putOverlay } from './local-layer.ts'
 import { pack, unpack } from './packs.ts'
 
@@ -36,9 +36,11 @@ const OVERLAY_TABLES = { changes: 'history', cleared: 'receipts' } as const
 /** The `StagedCheck` as JSON, in parts. */
 const CHECK = 'logs'
 const CHECK_KEY = utf8('check')
-/** Packs (1 MB) and rows of the overlay in one read. */
-const PACKS_MAX = 512
+/** Packs (500 KB) and rows of the overlay in one read. */
+const PACKS_MAX = 256
 const OVERLAY_ROWS_MAX = 16_384
+/** One step of hashing. Its reads are small, so that their entries are garbage before they are ever collected. */
+const HASHING = { reads: 32, packs: 16 }
 
 interface StagedRange {
   readonly to: Hex
@@ -114,12 +116,16 @@ export function stageRows(kv: KeyValue, { block, root }: StagedCheck, { rows, ne
  */
 export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly phase: 'hashing' }): boolean {
   const { block, root } = check
-  const { entries, to } = readStagedRange(kv, fromHex(check.next))
   const builder = new StateRootBuilder(check.builder)
-  if (!entries.every((entry) => builder.add(entry))) return false
+  let next = fromHex(check.next)
+  for (let reads = 0; reads < HASHING.reads && !isEnd(next); reads++) {
+    const { entries, to } = readStagedRange(kv, next, HASHING.packs)
+    if (!entries.every((entry) => builder.add(entry))) return false
+    next = to
+  }
 
-  if (compareBytes(to, END_KEY) < 0) {
-    kv.write((tx) => putCheck(tx, { ...check, next: toHex(to), builder: builder.save() }))
+  if (!isEnd(next)) {
+    kv.write((tx) => putCheck(tx, { ...check, next: toHex(next), builder: builder.save() }))
     return true
   }
   if (toHex(builder.root()) !== root) return false
@@ -128,12 +134,12 @@ export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly ph
 }
 
 /** Reads entries from the key `from` on, with their values at the check's block. The overlay must be complete. */
-export function readStagedRange(kv: KeyValue, from: Uint8Array): Range {
+export function readStagedRange(kv: KeyValue, from: Uint8Array, packsMax = PACKS_MAX): Range {
   return reading(kv, (tx) => {
-    const packs = new Uint8Array(PACKS_MAX * INLINE_VALUE_BYTES_MAX)
+    const packs = new Uint8Array(packsMax * INLINE_VALUE_BYTES_MAX)
     let end = 0
     let row = tx.seek(PACKS, from)
-    for (let count = 0; row !== undefined && count < PACKS_MAX; count++, row = tx.next(PACKS)) {
+    for (let count = 0; row !== undefined && count < packsMax; count++, row = tx.next(PACKS)) {
       packs.set(row.value, end)
       end += row.value.length
     }
@@ -157,9 +163,9 @@ export function readStagedRange(kv: KeyValue, from: Uint8Array): Range {
   })
 }
 
-/** Frees packs whose entries are all below `key`. It frees up to twice as many as one read returns. */
+/** Frees packs whose entries are all below `key`. It frees up to as many as 16 reads return. */
 export function releaseStagedBelow(kv: KeyValue, key: Uint8Array): void {
-  kv.write((tx) => removePacks(tx, { from: FIRST_KEY, to: key, countMax: 2 * PACKS_MAX }), 'reserve')
+  kv.write((tx) => removePacks(tx, { from: FIRST_KEY, to: key, countMax: 16 * PACKS_MAX }), 'reserve')
 }
 
 /** Removes the staged state. It writes nothing if there is none. */

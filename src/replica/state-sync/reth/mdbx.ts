@@ -25,6 +25,8 @@ const NO_PAGE = 0xffff_ffff
 const DEPTH_MAX = 32
 /** Many times what a range of the state or a batch of bytecode takes. */
 const PAGES_MAX = 8_192
+/** A direct read has no read-ahead, and costs about as much CPU time for this many pages as for a few. */
+const ADJACENT_PAGES_MAX = 32
 /** Far more than the largest contract. */
 const VALUE_BYTES_MAX = 1 << 22
 const NOTHING: Uint8Array = new Uint8Array(0)
@@ -63,9 +65,9 @@ export class Commit {
   readonly #file: MdbxFile
   readonly #pageBytes: number
   readonly #mainRoot: number
-  readonly #branches = new Map<number, Uint8Array>()
+  readonly #pages = new Map<number, Uint8Array>()
   readonly #roots = new Map<string, number>()
-  #pagesRead = 0
+  #pagesVisited = 0
 
   constructor(file: MdbxFile, meta: Uint8Array) {
     this.#file = file
@@ -84,18 +86,28 @@ export class Commit {
     return new Cursor(this, this.page(this.#rootOf(table)), from)
   }
 
-  /** Reads a page of a tree. Returns undefined for the root of an empty tree. */
-  page(number: number): Uint8Array | undefined {
+  /**
+   * Reads a page of a tree. Returns undefined for the root of an empty tree.
+   *
+   * @param adjacent returns how many pages from this one on will be needed next. They are read at once
+   */
+  page(number: number, adjacent = (): number => 1): Uint8Array | undefined {
     if (number === NO_PAGE) return undefined
-    const page = this.#branches.get(number) ?? this.#read(number, this.#pageBytes)
-    if (u16At(page, PAGE.flags) === PageFlag.branch) this.#branches.set(number, page)
-    return page
+    if (++this.#pagesVisited > PAGES_MAX) throw damaged(`one read takes more than ${PAGES_MAX} pages`)
+
+    if (!this.#pages.has(number)) {
+      const count = adjacent()
+      const run = this.#read(number, count * this.#pageBytes)
+      for (let i = 0; i < count; i++)
+        this.#pages.set(number + i, within(run, i * this.#pageBytes, this.#pageBytes))
+    }
+    return numbered(this.#pages.get(number) as Uint8Array, number)
   }
 
   /** Reads a value that has pages of its own. */
   largeValue(number: number, length: number): Uint8Array {
     if (length > VALUE_BYTES_MAX) throw damaged(`the value at page ${number} has ${length} bytes`)
-    const pages = this.#read(number, PAGE.end + length)
+    const pages = numbered(this.#read(number, PAGE.end + length), number)
     if (u16At(pages, PAGE.flags) !== PageFlag.large) throw damaged(`page ${number} holds no value`)
     return pages.subarray(PAGE.end)
   }
@@ -114,10 +126,8 @@ export class Commit {
   }
 
   #read(number: number, length: number): Uint8Array {
-    if (++this.#pagesRead > PAGES_MAX) throw damaged(`one read takes more than ${PAGES_MAX} pages`)
     const bytes = this.#file.read(number * this.#pageBytes, length, 'uncached')
     if (bytes.length < length) throw damaged(`page ${number} is beyond the end of the file`)
-    if (u32At(bytes, PAGE.number) !== number) throw damaged(`page ${number} has another number`)
     return bytes
   }
 }
@@ -208,7 +218,16 @@ export class Cursor {
   }
 
   #nextChild(level: Level): Uint8Array {
-    const child = this.#commit.page(u32At(level.page, nodeAt(level.page, level.index++)))
+    const index = level.index++
+    const childAt = (at: number): number => u32At(level.page, nodeAt(level.page, at))
+    const adjacent = (): number => {
+      let count = 1
+      // A cursor that has not moved may be a lookup, which needs no further page.
+      const countMax = this.#node === 0 ? 1 : Math.min(ADJACENT_PAGES_MAX, level.count - index)
+      while (count < countMax && childAt(index + count) === childAt(index) + count) count++
+      return count
+    }
+    const child = this.#commit.page(childAt(index), adjacent)
     if (child === undefined) throw damaged('a branch has no child')
     return child
   }
@@ -271,6 +290,11 @@ function levelOf(page: Uint8Array, from: Uint8Array): Level {
     else high = middle
   }
   return { page, isLeaf, count, index: isLeaf ? low : low - 1 }
+}
+
+function numbered(page: Uint8Array, number: number): Uint8Array {
+  if (u32At(page, PAGE.number) !== number) throw damaged(`page ${number} has another number`)
+  return page
 }
 
 function rootIn(tree: Uint8Array): number {

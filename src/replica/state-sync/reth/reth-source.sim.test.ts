@@ -8,8 +8,13 @@ import test from 'node:test'
 import { compareBytes } from '#base/lib/bytes.ts'
 import { silent } from '#base/io/logger.ts'
 import { reading } from '#base/io/storage/key-value.ts'
-import { END_KEY, FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
-import { readStagedMarker, stagedBytes } from '#store/base-state/staged-state.ts'
+import { END_KEY, FIRST_KEY, isEnd, keyOf } from '#store/base-state/entries.ts'
+import {
+  readStagedMarker,
+  readStagedRange,
+  releaseStagedBelow,
+  stagedBytes,
+} from '#store/base-state/staged-state.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { type DatabaseContent, fileOf, writeDatabase } from '#replica/state-sync/testing/reth-database.ts'
@@ -187,4 +192,18 @@ test('a syncer that knows nothing of the staged state completes beside it', asyn
   replica.start()
   await world.clock.advance(600_000)
   await world.untilSynced()
+})
+
+test('releaseStagedBelow frees packs, and keeps every entry from its key on', async () => {
+  const rig = new Rig(1)
+  const { copy } = rig.replica
+  await rig.initialise()
+  while (stageState(rig.file, rig.deps).kind === 'moved');
+  const { entries } = readStagedRange(copy, FIRST_KEY)
+  const bytes = stagedBytes(copy)
+  for (const [i, entry] of entries.entries()) {
+    releaseStagedBelow(copy, keyOf(entry))
+    assert.deepEqual(readStagedRange(copy, keyOf(entry)).entries, entries.slice(i))
+  }
+  assert.ok(stagedBytes(copy) < bytes / 4)
 })

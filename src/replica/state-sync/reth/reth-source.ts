@@ -35,6 +35,8 @@ const WAIT_INTERVAL_MS = 250
 const WAIT_MS_MAX = 180_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
 const COPIES_MAX = 2
+/** Staged packs are freed after this many ranges, because each commit waits for the disk. */
+const RANGES_PER_RELEASE = 8
 const LOG_EVERY_MS = 30_000
 /** Roughly the share of the time that each phase takes. */
 const WEIGHTS = { copying: 0.3, hashing: 0.5, loading: 0.2 }
@@ -106,7 +108,7 @@ export class RethSource {
       this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal }))
     const report = () => this.#report()
     let readAt: BlockRef | undefined
-    let hasYielded = false
+    let loaded = 0
     this.#start = undefined
     return {
       name: NAME,
@@ -116,8 +118,7 @@ export class RethSource {
         report()
         await pause()
         // Not before a range is stored: from then on, a reorg of `readAt` discards the staged state with the marker.
-        if (hasYielded) releaseStagedBelow(copy, from)
-        hasYielded = true
+        if (++loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
         yield { ...readStagedRange(copy, from), readAt }
       },
       slotCount: async () => undefined,

@@ -27,7 +27,7 @@ import { type Commit, type MdbxFile, readCommit } from './mdbx.ts'
 import { hasBlock, readCheckpoint, readStateRange } from './tables.ts'
 
 /** A range ends at either limit. The time keeps this thread responsive, and the read between two of reth's commits. */
-const RANGE_ENTRIES_MAX = 16_384
+const RANGE_ENTRIES_MAX = 8_192
 const RANGE_MS_MAX = 100
 const ENTRIES_PER_CLOCK_READ = 128
 /** The store's rows that are copied in one step. */
