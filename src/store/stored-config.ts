@@ -3,7 +3,11 @@
  * chain, or the config in the feed's first record, and adds the forks that masters have reported since. The
  * config is loaded lazily, because an RPC thread starts before its store exists.
  */
-import { parseChainConfig, withoutUntestedRules } from '#ethereum/chain/fork/fork-schedule.ts'
+import {
+  isEthereumConfig,
+  parseChainConfig,
+  withoutUntestedRules,
+} from '#ethereum/chain/fork/fork-schedule.ts'
 import { parseConfigText } from '#ethereum/chain/fork/genesis-file.ts'
 import { presetOf } from '#ethereum/chain/fork/presets.ts'
 import type { ChainConfig, ScheduledFork } from '#ethereum/chain/fork/rules.ts'
@@ -77,6 +81,8 @@ export function initialConfig(
       'store/no-rules',
       'the store was created from a genesis file: pass the same file with --genesis',
     )
+
+  // Masters announce forks relative to this config, so all releases must agree on it. 0.3.0 has only Ethereum's presets.
   const preset = presetOf(identity.genesisHash)
-  return preset ? parseChainConfig(preset) : parseConfigText(identity.chainConfig)
+  return preset && isEthereumConfig(preset) ? parseChainConfig(preset) : parseConfigText(identity.chainConfig)
 }

@@ -2,10 +2,10 @@
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { dirname, resolve } from 'node:path'
-import { fetchChainId } from '#cli/doctor/require-client.ts'
+import { fetchChainId, fetchGenesisHash } from '#cli/doctor/require-client.ts'
 import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/command.ts'
 import { wrap } from '#cli/help.ts'
-import { PRESET_NAMES, presetConfig } from '#ethereum/chain/fork/presets.ts'
+import { PRESET_NAMES, presetConfig, presetGenesisHash } from '#ethereum/chain/fork/presets.ts'
 import { readChainId } from '#service/runtime/expected-chain.ts'
 import { isLocal } from '#base/io/net/transport.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -188,9 +188,13 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
 /** Returns the name of the node's chain if it is a public network, and otherwise its chain ID. */
 async function fetchChain(url: string): Promise<string> {
   const id = (await fetchChainId(url))?.toString()
-  if (id !== undefined) return PRESET_NAMES.find((name) => String(presetConfig(name)['chainId']) === id) ?? id
-  throw new Fault(
-    'options/missing',
-    'the node did not report its chain: start it, or name the chain, as in --chain mainnet',
-  )
+  if (id === undefined)
+    throw new Fault(
+      'options/missing',
+      'the node did not report its chain: start it, or name the chain, as in --chain mainnet',
+    )
+
+  // Devnets reuse the IDs of public chains, and a master would refuse such a node under the public name.
+  const name = PRESET_NAMES.find((one) => String(presetConfig(one)['chainId']) === id)
+  return name !== undefined && presetGenesisHash(name) === (await fetchGenesisHash(url)) ? name : id
 }

@@ -31,7 +31,12 @@ import {
 import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/chain/chain-check.ts'
-import { fetchRules, requireAgreement, type RulesSubject } from '#master/rules/chain-config.ts'
+import {
+  describeEndOfRules,
+  fetchRules,
+  requireAgreement,
+  type RulesSubject,
+} from '#master/rules/chain-config.ts'
 import { probeChangeSources } from '#master/prove/change-sources.ts'
 import { describeRejections } from '#master/rules/choose-rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
@@ -203,6 +208,8 @@ async function checkRules(
       const { text: why, remedy } = await describeMissingRules(client, verdict)
       return { ...limited(why, remedy), hasRules: false }
     }
+    const end = describeEndOfRules(verdict.config, verdict.head)
+    if (end) return { topic, status: 'ok', text: `${text}; ${end}`, subject, hasRules: false }
     if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
     if (missing)
       return limited(

@@ -5,7 +5,7 @@
 import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
-/** 50 slots. A public network does not miss that many in a row, and a clock is rarely that far off. */
+/** 50 of Ethereum's slots. A public network does not pause for that long, and a clock is rarely that far off. */
 const HEAD_AGE_MS_MAX = 600_000
 
 /** Returns a finding if the head is old. Any other chain may be idle, so it has none. */

@@ -2,6 +2,7 @@
 import { otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { COMPLETE_CONFIG_REMEDY, isOwnConfigRejected } from '#master/rules/chain-config.ts'
 import { describeRejections, type RulesVerdict } from '#master/rules/choose-rules.ts'
 
 type Client = Pick<ExecutionClient, 'request'>
@@ -20,6 +21,7 @@ export async function describeMissingRules(
     }
   const text = `${noRules ?? describeRejections(verdict)}, ${EFFECT}`
   if (otherChain(json) !== undefined) return { text }
+  if (isOwnConfigRejected(verdict)) return { text, remedy: COMPLETE_CONFIG_REMEDY }
   return {
     text,
     remedy: "if drover supports this chain, pass the node's config or genesis file (--chain FILE)",

@@ -12,6 +12,13 @@ import { redactUrl } from '#base/lib/url-format.ts'
 const TIMEOUT_MS = 5_000
 const RESPONSE_BYTES_MAX = 65_536
 const REQUEST = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_chainId', params: [] })
+/** geth prunes the body of block 0 with its old history, but keeps the header. */
+const GENESIS_REQUEST = JSON.stringify({
+  jsonrpc: '2.0',
+  id: 1,
+  method: 'eth_getHeaderByNumber',
+  params: ['0x0'],
+})
 
 type Outcome =
   | { readonly kind: 'ok'; readonly chainId?: bigint }
@@ -32,6 +39,19 @@ export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promis
 export async function fetchChainId(url: string): Promise<bigint | undefined> {
   const outcome = await requestChainId(url, TIMEOUT_MS)
   return outcome.kind === 'ok' ? outcome.chainId : undefined
+}
+
+/** Returns the hash of block 0 of the node at `url`, or undefined if it does not report one. */
+export async function fetchGenesisHash(url: string): Promise<string | undefined> {
+  try {
+    const text = url.startsWith('http')
+      ? (await httpRequest(url, { body: GENESIS_REQUEST, timeoutMs: TIMEOUT_MS })).text
+      : await requestOverSocket(url, GENESIS_REQUEST, TIMEOUT_MS)
+    const hash: unknown = JSON.parse(text)?.result?.hash
+    return typeof hash === 'string' ? hash : undefined
+  } catch {
+    return undefined // the chain ID still names the chain
+  }
 }
 
 async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
@@ -83,7 +103,7 @@ function explain(outcome: Outcome): string | undefined {
 async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> {
   const startedMs = performance.now()
   try {
-    if (!url.startsWith('http')) return outcomeOf(await requestOverSocket(url, timeoutMs), undefined)
+    if (!url.startsWith('http')) return outcomeOf(await requestOverSocket(url, REQUEST, timeoutMs), undefined)
     const { status, text } = await httpRequest(url, { body: REQUEST, timeoutMs })
     return status === 401 || status === 403 || status === 429
       ? { kind: 'notJsonRpc', status }
@@ -96,7 +116,7 @@ async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> 
   }
 }
 
-async function requestOverSocket(url: string, timeoutMs: number): Promise<string> {
+async function requestOverSocket(url: string, request: string, timeoutMs: number): Promise<string> {
   const connection = await createSocketClient().connect(url, {
     timeoutMs,
     messageBytesMax: RESPONSE_BYTES_MAX,
@@ -105,7 +125,7 @@ async function requestOverSocket(url: string, timeoutMs: number): Promise<string
   const timer = setTimeout(() => reject(new Error('timed out')), timeoutMs)
   connection.onLost(() => resolve(''))
   connection.onMessage(resolve)
-  connection.send(REQUEST)
+  connection.send(request)
   try {
     return await promise
   } finally {

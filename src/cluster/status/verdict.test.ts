@@ -97,6 +97,11 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
     "warning: Following without rules. The node serves traces, fees, and the calls that are not portable. This release does not know the fork moonTime 9. Blocks are proven by comparing their tries over the node's P2P port (walk). Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.",
   ],
   [
+    'a chain that is meant to run without rules',
+    cluster({ m1: has('fork/no-rules'), r1: has('fork/no-rules') }, { rules: { ...UNTRUSTED, remedy: '' } }),
+    'ok: Healthy. All 3 replicas are serving the latest block.',
+  ],
+  [
     'a master that is down, which the lack of rules does not hide',
     cluster({ m1: has('fork/no-rules'), m2: down() }, { rules: UNTRUSTED }),
     'warning: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',

@@ -228,7 +228,10 @@ const RULES = {
   jobFailing: ({ network }) => (network.failingJobs?.length ? [] : undefined),
   // These can last for months, so they must not hide another problem.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
-  noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
+  noRules: ({ members, rules }) =>
+    rules?.remedy === ''
+      ? undefined
+      : notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
   noStateSource: ({ replicas }) =>
     notDown(replicas.filter(({ conditions }) => conditions.includes('state-sync/no-source'))),
 } as const satisfies Readonly<Record<Problem, Rule>>

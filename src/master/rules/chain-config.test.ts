@@ -732,7 +732,7 @@ test('--chain FILE completes the config of an op-reth that names no OP Stack for
   const own = { ...opConfig(10, [0]), ...times }
   const node = opNode(own)
   const start = cluster(node, own)
-  assert.match(await start('m1').next(T + 1), /does not know the fork shanghaiTime/)
+  assert.match(await start('m1').next(T + 1), /it omits forks, because block 11 has withdrawalsRoot/)
   const file = opConfig(10, [0, 1, 2, 2, 2, 2, 3, 3, T])
   assert.match(await start('m1', undefined, file).next(T + 2), /karstTime \d+ have never run/)
   assert.equal(await start('m1', 12, file).next(T + 3), 'trusted')
@@ -744,10 +744,107 @@ test('Base gets no OP Stack rules, whether or not its node names its forks', asy
     [{ ...JOVIAN, osakaTime: T, base: { azul: T } }, /does not know the fork (osaka|base.azul)Time/],
     [{ ...JOVIAN, osakaTime: T }, /does not know the fork osakaTime/],
     // On its built-in chains, reth reports the genesis file, and adds Ethereum's forks in admin_nodeInfo.
-    [{ ...bedrock, shanghaiTime: 1, cancunTime: 2, pragueTime: 3 }, /does not know the fork shanghaiTime/],
-    [bedrock, /CLZ/],
+    [{ ...bedrock, shanghaiTime: 1, cancunTime: 2, pragueTime: 3 }, /it omits forks/],
+    [bedrock, /it is at merge in block 11, but that block has withdrawalsRoot/],
+    [JOVIAN, /CLZ/],
   ] as const)
     assert.match(await cluster(opNode(own), own)('m1', 1e9).next(T + 1), reason)
+})
+
+/** Returns the verdict on a node that reports `own` as its config, and has this latest header. */
+function verdictOn(own: JsonObject, header: JsonObject, genesis = CUSTOM) {
+  const results: JsonObject = { debug_chainConfig: own, eth_getBlockByNumber: header }
+  const request = async (method: string) => (results[method] ? { result: results[method] } : NO_METHOD)
+  return fetchRules({ request }, { chainId: BigInt(own['chainId'] as number), genesis, isDev: false })
+}
+
+const LONDON_HEADER = { number: 2e8, timestamp: T, gasUsed: '0x1', extraData: '0x', baseFeePerGas: '0x7' }
+const ECOTONE_HEADER = { ...LONDON_HEADER, withdrawalsRoot: '0x', excessBlobGas: '0x0' }
+const HOLOCENE_HEADER = { ...ECOTONE_HEADER, extraData: '0x00000000fa00000006' }
+const JOVIAN_HEADER = {
+  ...ECOTONE_HEADER,
+  requestsHash: '0x',
+  extraData: `0x01000000fa00000006${'00'.repeat(8)}`,
+}
+/** By the number of forks from Regolith on. Fjord and Granite leave the header as it is. */
+const OP_HEADERS = [
+  [1, LONDON_HEADER],
+  [2, { ...LONDON_HEADER, withdrawalsRoot: '0x' }],
+  [3, ECOTONE_HEADER],
+  [6, HOLOCENE_HEADER],
+  [7, { ...HOLOCENE_HEADER, requestsHash: '0x' }],
+  [8, JOVIAN_HEADER],
+] as const
+
+test('an OP Stack config is confirmed only by the header of its own fork', async () => {
+  for (const [named] of OP_HEADERS)
+    for (const [actual, header] of OP_HEADERS) {
+      const { confirmedBy } = await verdictOn(opConfig(10, Array(named).fill(0)), header)
+      assert.equal(confirmedBy, named === actual ? 'latest block' : 'nothing', `${named} forks of ${actual}`)
+    }
+})
+
+test('an unknown fork explains a new header, but not the field of a known fork that the config omits', async () => {
+  const moon = { moonTime: 1 }
+  const changed = { ...JOVIAN_HEADER, extraData: '0x02', blockAccessListHash: '0x' }
+  for (const [own, header, expected] of [
+    [{ ...JOVIAN, ...moon }, changed, 'latest block'],
+    [{ ...opConfig(10, [0, 0, 0]), ...moon }, JOVIAN_HEADER, 'nothing'],
+    [{ ...PRAGUE, ...moon }, JOVIAN_HEADER, 'latest block'],
+    [{ ...PRAGUE, ...moon }, changed, 'nothing'],
+    [borConfig(137), LONDON_HEADER, 'latest block'],
+    [borConfig(137), { ...LONDON_HEADER, baseFeePerGas: undefined }, 'nothing'],
+  ] as const)
+    assert.equal((await verdictOn(own, header)).confirmedBy, expected, configText(own))
+})
+
+test('Base and OP Mainnet get their presets, whichever forks their nodes name', async () => {
+  for (const [name, unknown] of [
+    ['base', ['base.azulTime', 'base.berylTime', 'base.cobaltTime', 'osakaTime']],
+    ['op-mainnet', ['lagoonTime']],
+  ] as const) {
+    const preset = presetConfig(name)
+    const without = (keys: RegExp) =>
+      Object.fromEntries(Object.entries(preset).filter(([key]) => !keys.test(key)))
+    const genesis = { hash: presetGenesisHash(name) as BlockHash, timestamp: 0 }
+    // As in debug_chainConfig and admin_nodeInfo on a built-in chain, and as a release before the last fork has it.
+    for (const own of [
+      without(/^(?!regolith).*Time$|^base$/),
+      without(/^(?!regolith|shanghai|cancun|prague).*Time$|^base$/),
+      without(/^(base|osakaTime|karstTime|lagoonTime)$/),
+    ]) {
+      const header = { ...JOVIAN_HEADER, timestamp: 1_799_000_000 }
+      const { source, confirmedBy, config } = await verdictOn(own, header, genesis)
+      assert.deepEqual([source, confirmedBy], ['preset', 'latest block'])
+      assert.deepEqual(config.unknownForks.map(({ key }) => key).sort(), unknown)
+      assert.equal(config.rulesAt(header.number, 1_764_691_201).fork, 'prague')
+    }
+  }
+})
+
+test('Base needs no remedy and announces no further fork, and an incomplete config needs a file', async () => {
+  const base = { ...JOVIAN, osakaTime: T, base: { azul: T, beryl: T + 9 } }
+  const incomplete = { ...opConfig(10, [0]), shanghaiTime: 1, cancunTime: 2, pragueTime: 3 }
+  for (const [own, reason, remedy] of [
+    [base, /runs without rules from its fork base.azulTime/, /^$/],
+    [incomplete, /it omits forks/, /^the node does not report all its forks.*--chain FILE\)$/],
+  ] as const) {
+    const node = opNode(own)
+    const feed = {
+      source: 'feed',
+      config: parseChainConfig(own),
+      base: { number: 10, timestamp: T },
+    } as const
+    const tracker = trackRules(
+      clientOf(node),
+      { chain: chainOf(node), feed, records: () => NO_RECORDS },
+      silent,
+    )
+    await tracker.refresh()
+    assert.match(String(tracker.untrusted()?.reason), reason)
+    assert.match(String(tracker.untrusted()?.remedy), remedy)
+    assert.deepEqual(tracker.ahead(), [])
+  }
 })
 
 test('reuseConfigResponses rarely repeats a refused config call until the node reconnects', async () => {

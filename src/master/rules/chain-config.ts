@@ -5,7 +5,7 @@
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
 import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
-import { lacksRules, nearestConfig, otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
+import { endsRules, lacksRules, nearestConfig, otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
 import { configText, isUnnamed, UNNAMED_FORK_KEYS } from '#ethereum/chain/fork/later-forks.ts'
 import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
 import {
@@ -34,6 +34,7 @@ import {
   type ClientChain,
   describeRejections,
   differenceAtHead,
+  differenceInHeader,
   isDecidedByReport,
   type RulesVerdict,
 } from './choose-rules.ts'
@@ -107,6 +108,9 @@ interface Check {
 /** The remedy for a fork that is known to change the rules. An incomplete config looks like such a fork. */
 export const LACKING_RULES_REMEDY =
   "upgrade drover once it has rules for this fork, which changes execution; if the node's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
+/** The remedy for a node that reports other forks than it runs. */
+export const COMPLETE_CONFIG_REMEDY =
+  "the node does not report all its forks, so pass the chain's complete config to the masters (--chain FILE)"
 const PASS_CONFIG =
   "pass the node's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
 
@@ -134,6 +138,21 @@ export function requireAgreement(verdict: RulesVerdict): void {
     'master/rules-mismatch',
     `the chain's rules disagree with the node's (${describeRejections(verdict)}): make the file's config equal to the node's, or pass only the chain ID`,
   )
+}
+
+/** Returns whether the node's own config disagrees with what the node does, and no other config has been tried. */
+export function isOwnConfigRejected({ rejected }: Pick<RulesVerdict, 'rejected'>): boolean {
+  const sources = rejected.map(({ source }) => source)
+  return sources.includes('node config') && !sources.includes('--chain') && !sources.includes('preset')
+}
+
+/** Describes a chain that runs without rules for good at this block, and returns undefined for any other. */
+export function describeEndOfRules(
+  { unknownForks, json }: ChainConfig,
+  block: ChainPoint,
+): string | undefined {
+  const end = unknownForks.find((fork) => hasReached(block, fork) && endsRules(fork, json))
+  return end && `this chain runs without rules from its fork ${describeFork(end)} on`
 }
 
 /** Creates the tracker for a feed. Until its first `refresh`, it has the feed's config. */
@@ -220,8 +239,12 @@ class Tracker implements RulesTracker {
         this.#rules.source === 'node config' || otherChain(this.#rules.config.json) !== undefined
       return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
     }
-    if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
+    if (this.#mismatchAt(head) !== undefined)
+      return { reason, remedy: isOwnConfigRejected(this.#rules) ? COMPLETE_CONFIG_REMEDY : PASS_CONFIG }
     const { config } = this.#rules
+    const end = describeEndOfRules(config, head)
+    if (end !== undefined) return { reason: end, remedy: '' }
+
     const { matched } = this.#trust.record(config)
     if (config.unknownForks.some((fork) => hasReached(head, fork) && lacksRules(fork, config.json)))
       return {
@@ -240,6 +263,7 @@ class Tracker implements RulesTracker {
 
   ahead(): readonly ScheduledFork[] {
     const head = this.#last?.head
+    if (head && describeEndOfRules(this.#rules.config, head) !== undefined) return []
     return this.#forks().filter((fork) => fork.isTrusted === false && !(head && hasReached(head, fork)))
   }
 
@@ -346,12 +370,13 @@ class Tracker implements RulesTracker {
 }
 
 async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: ClientChain): Promise<boolean> {
-  return (
-    rules.confirmedBy !== 'nothing' &&
-    evidence.head.timestamp < (rules.uncertainFrom ?? Number.POSITIVE_INFINITY) &&
-    (isDecidedByReport(rules.config, evidence, chain) ||
-      (await differenceAtHead(rules.config, evidence, chain)) === undefined)
-  )
+  const { config, confirmedBy, uncertainFrom = Number.POSITIVE_INFINITY } = rules
+  if (confirmedBy === 'nothing' || evidence.head.timestamp >= uncertainFrom) return false
+
+  const difference = isDecidedByReport(config, evidence, chain)
+    ? differenceInHeader(config, evidence.head)
+    : await differenceAtHead(config, evidence, chain)
+  return difference === undefined
 }
 
 function isNamed(fork: ScheduledFork): boolean {

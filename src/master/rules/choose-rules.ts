@@ -4,15 +4,19 @@
  * (`ethereum/chain/fork/agreement.ts`), if it also matches the node's latest header. Where `eth_config` cannot decide,
  * a candidate must match that header and the node's EVM. A chain without a file or a preset may also run on
  * `eth_config` alone. If there is no candidate at all, the chain is followed without rules.
+ *
+ * Invariant: no config is confirmed that the latest header contradicts, unless the node is a dev node.
  */
-import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import { jsonBytes, type JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { type Agreement, agreeWithReport, withUnnamedForks } from '#ethereum/chain/fork/agreement.ts'
 import { firstDifference } from '#ethereum/chain/fork/announced-forks.ts'
 import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
 import {
   configWithoutRules,
   isEthereumConfig,
+  isForkKey,
   knownForksIn,
+  nearestConfig,
   parseChainConfig,
 } from '#ethereum/chain/fork/fork-schedule.ts'
 import {
@@ -33,6 +37,7 @@ import {
 } from '#ethereum/chain/fork/rules.ts'
 import { ethereumFamily, normalizeConfig, separateEip170 } from '#ethereum/chain/ethereum/schedule.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { FORK_FIELDS } from '#ethereum/chain/header/header-rules.ts'
 import { type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
@@ -108,11 +113,13 @@ export async function chooseRules(
   const foreign = [preset ? undefined : parsed, chain.given].find((one) => one?.config.noRules !== undefined)
   if (foreign !== undefined) return unconfirmed(foreign)
 
+  const isOwnFirst =
+    parsed && !isEthereumConfig(parsed.config.json) && !preset && chain.given?.source !== '--chain'
   const candidates = [
     // What `eth_config` has confirmed still holds while the node cannot serve that method.
     evidence.report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined,
     // Other chains schedule more than forks, such as the contracts that bor replaces.
-    parsed && !isEthereumConfig(parsed.config.json) && chain.given?.source !== '--chain' ? parsed : undefined,
+    isOwnFirst ? parsed : undefined,
     chain.given,
     preset,
     parsed,
@@ -261,24 +268,50 @@ export async function differenceAtHead(
   { head, hasClz }: RulesEvidence,
   { isDev }: ClientChain,
 ): Promise<string | undefined> {
-  const rules = rulesOf(config, head)
-  if (rules === undefined) return undefined
   const difference = isDev ? undefined : differenceInHeader(config, head)
   if (difference !== undefined) return difference
+
+  const rules = rulesOf(config, head)
+  if (rules === undefined) return undefined
   const clz = await hasClz()
   if (clz === undefined || clz === isActive(rules, 'osaka')) return undefined
   return `it is at ${rules.fork} in block ${head.number}, but the node's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
 }
 
-function differenceInHeader(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
+/** Compares a config with the fields and the extra data of a header. Returns the difference, if there is one. */
+export function differenceInHeader(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
   const rules = rulesOf(config, head)
-  if (rules === undefined || !isEthereumConfig(config.json)) return undefined
+  if (rules === undefined) return omittedFork(config, head)
+
   for (const [field, fork] of HEADER_FIELDS) {
-    const isPresent = (head.json[field] ?? undefined) !== undefined
-    if (isPresent !== isActive(rules, fork))
+    const isPresent = hasField(head, field)
+    if (!rules.set.absentFields.includes(field) && isPresent !== isActive(rules, fork))
       return `it is at ${rules.fork} in block ${head.number}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`
   }
+
+  // The first block of a chain, or of Bedrock, uses no gas and has any extra data.
+  const extraData = unlessMalformed(() => jsonBytes(head.json['extraData'], 'extraData'))
+  if (extraData === undefined || Number(head.json['gasUsed']) === 0) return undefined
+  const difference = rules.set.extraDataDifference?.(extraData)
+  return difference && `its forks do not allow the extraData of block ${head.number}, ${toHex(extraData)}`
+}
+
+/**
+ * Checks a config that has reached an unknown fork. That fork may have changed the header in any way, but it does not
+ * explain the field of a known fork which the config omits.
+ */
+function omittedFork(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
+  const nearest = rulesOf(nearestConfig(config), head)
+  if (nearest === undefined) return undefined
+
+  for (const [field, fork] of HEADER_FIELDS)
+    if (hasField(head, field) && !isActive(nearest, fork) && isForkKey(`${fork}Time`, config.json))
+      return `it omits forks, because block ${head.number} has ${field}`
   return undefined
+}
+
+function hasField(head: RulesEvidence['head'], field: string): boolean {
+  return (head.json[field] ?? undefined) !== undefined
 }
 
 /** Returns the rules of a block, or undefined after an unknown fork, under which no call runs. */

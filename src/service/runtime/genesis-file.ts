@@ -7,7 +7,8 @@ import type { Genesis, GenesisBlock, GenesisSource } from '#ethereum/chain/fork/
 import { parseConfigText, parseGenesis, parseGenesisConfig } from '#ethereum/chain/fork/genesis-file.ts'
 import { genesisLimits } from '#ethereum/chain/fork/limits.ts'
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
-import { PRESET_NAMES } from '#ethereum/chain/fork/presets.ts'
+import { isEthereumConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import { PRESET_NAMES, presetConfig } from '#ethereum/chain/fork/presets.ts'
 import { collectGarbage } from '#base/io/node/memory/memory.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 
@@ -87,10 +88,15 @@ export function parseFile<T>(path: string, parse: (file: Buffer) => T): T {
 function readFile(path: string): Buffer {
   const refuse = (message: string, cause?: unknown) =>
     new Fault('options/genesis', message, { path }, { cause })
-  if (PRESET_NAMES.includes(path) && !existsSync(path))
+  if (PRESET_NAMES.includes(path) && !existsSync(path)) {
+    const fromGenesis = isEthereumConfig(presetConfig(path))
+      ? `. To execute from block 0, create the file with geth --${path} dumpgenesis > ${path}.json`
+      : ''
     throw refuse(
-      `${path} is a known chain, but this option needs a file with its genesis state. To start at a recent block, use --chain ${path} instead. To execute from block 0, create the file with geth --${path} dumpgenesis > ${path}.json`,
+      `${path} is a known chain, but this option needs a file with its genesis state. To start at a recent block, use --chain ${path} instead${fromGenesis}`,
     )
+  }
+
   const bytesMax = genesisLimits.genesisBytesMax.value
   let file: Buffer | undefined
   try {

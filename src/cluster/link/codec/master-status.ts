@@ -56,6 +56,7 @@ export interface UntrustedRules {
   readonly reason: string
   /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
   readonly matched?: number | undefined
+  /** Empty if the chain is meant to run without rules, which is then no problem. */
   readonly remedy: string
 }
 

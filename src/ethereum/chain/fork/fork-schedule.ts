@@ -111,6 +111,16 @@ function isKnown(fork: ScheduledFork, json: JsonObject): boolean {
   return familyOf(json).forkKeys.includes(fork.key) && !lacksRules(fork, json)
 }
 
+/** Returns whether this release knows a fork of that name on the config's chain, as in `cancunTime`. */
+export function isForkKey(key: string, json: JsonObject): boolean {
+  return familyOf(json).forkKeys.includes(key)
+}
+
+/** Returns whether a fork begins rules that no release of Drover is meant to have, so that an upgrade cannot help. */
+export function endsRules({ key }: ScheduledFork, json: JsonObject): boolean {
+  return familyOf(json).endsRules?.(key) === true
+}
+
 /** Returns whether a fork is known to bring rules that this release lacks. */
 export function lacksRules({ key }: ScheduledFork, json: JsonObject): boolean {
   return familyOf(json).lacksRules?.(key, json) === true

@@ -1,6 +1,8 @@
 /**
- * Built-in configs of the public Ethereum networks. A genesis file may give one of their names as its
- * `config` instead of listing the forks.
+ * Built-in configs of Ethereum's public networks, OP Mainnet and Base. A genesis file may give one of their names as
+ * its `config` instead of listing the forks.
+ *
+ * A preset also lists the forks for which Drover has no rules, because a node need not name them.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -13,6 +15,20 @@ const FROM_GENESIS_TO_LONDON = {
   homesteadBlock: 0, eip150Block: 0, eip155Block: 0, eip158Block: 0, byzantiumBlock: 0, constantinopleBlock: 0, petersburgBlock: 0,
   istanbulBlock: 0, berlinBlock: 0, londonBlock: 0,
 } // biome-ignore format: one table
+
+/** The forks that OP Mainnet and Base activated together, from the superchain registry. */
+const UP_TO_JOVIAN = {
+  terminalTotalDifficulty: 0, regolithTime: 0, canyonTime: 1_704_992_401, shanghaiTime: 1_704_992_401, deltaTime: 1_708_560_000,
+  ecotoneTime: 1_710_374_401, cancunTime: 1_710_374_401, fjordTime: 1_720_627_201, graniteTime: 1_726_070_401,
+  holoceneTime: 1_736_445_601, isthmusTime: 1_746_806_401, pragueTime: 1_746_806_401, jovianTime: 1_764_691_201,
+  optimism: { eip1559Elasticity: 6, eip1559Denominator: 50, eip1559DenominatorCanyon: 250 },
+} // biome-ignore format: one table
+
+/** Returns the forks that an OP stack chain activates with Bedrock. */
+function bedrockAt(block: number): JsonObject {
+  const forks = ['london', 'arrowGlacier', 'grayGlacier', 'mergeNetsplit', 'bedrock']
+  return Object.fromEntries(forks.map((fork) => [`${fork}Block`, block]))
+}
 
 const PRESETS: Readonly<Record<string, JsonObject>> = {
   mainnet: {
@@ -40,14 +56,24 @@ const PRESETS: Readonly<Record<string, JsonObject>> = {
     cancunTime: 0, pragueTime: 1_742_999_832, osakaTime: 1_761_677_592, bpo1Time: 1_762_365_720, bpo2Time: 1_762_955_544,
     amsterdamTime: 1_797_361_944, ethash: {}, blobSchedule: FUSAKA, depositContractAddress: '0x00000000219ab540356cbb839cbe05303d7705fa',
   },
+  'op-mainnet': {
+    chainId: 10, ...FROM_GENESIS_TO_LONDON, muirGlacierBlock: 0, berlinBlock: 3_950_000, ...bedrockAt(105_235_063), ...UP_TO_JOVIAN,
+    karstTime: 1_783_526_401, osakaTime: 1_783_526_401, lagoonTime: 1_799_683_201,
+  },
+  base: {
+    chainId: 8_453, ...FROM_GENESIS_TO_LONDON, muirGlacierBlock: 0, ...bedrockAt(0), ...UP_TO_JOVIAN,
+    base: { azul: 1_779_991_200, beryl: 1_782_410_400, cobalt: 1_790_791_200 }, osakaTime: 1_779_991_200,
+  },
 } // biome-ignore format: one table
 
-/** Preset names by genesis block hash. */
+/** Preset names by the hash of block 0. OP Mainnet's is that of its legacy chain, long before Bedrock. */
 const GENESIS_HASHES: Readonly<Record<string, string>> = {
   '0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3': 'mainnet',
   '0x25a5cc106eea7138acab33231d7160d69cb777ee0c2c553fcddf5138993e6dd9': 'sepolia',
   '0xb5f7f912443c940f21fd611f12828d75b534364ed9e95ca4e307729a4661bde4': 'holesky',
   '0xbbe312868b376a3001692a646dd2d7d1e4406380dfd86b98aa8a34d1557c971b': 'hoodi',
+  '0x7ca38a1916c42007829c55e69d3e9a73265554b586a499015373241b8a3fa48b': 'op-mainnet',
+  '0xf712aa9241cc24369b143cf6dce85f0902a9731e70d66818a3a5845b296c73dd': 'base',
 }
 
 export const PRESET_NAMES: readonly string[] = Object.keys(PRESETS)

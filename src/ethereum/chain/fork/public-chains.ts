@@ -1,5 +1,6 @@
 /** The block times of well-known public chains. On these, the clock shows whether a head is current. */
-import { presetNameOf } from './presets.ts'
+import { isEthereumConfig } from './fork-schedule.ts'
+import { presetOf } from './presets.ts'
 
 const SLOT_MS = 12_000
 
@@ -19,7 +20,8 @@ export function publicBlockTimeMs(chain: {
   readonly chainId: bigint | number | string
   readonly genesisHash: string
 }): number | undefined {
-  return presetNameOf(chain.genesisHash) === undefined ? BLOCK_TIMES_MS[String(chain.chainId)] : SLOT_MS
+  const preset = presetOf(chain.genesisHash)
+  return preset && isEthereumConfig(preset) ? SLOT_MS : BLOCK_TIMES_MS[String(chain.chainId)]
 }
 
 /** The chain IDs of geth, reth and Besu in dev mode, and of anvil and Hardhat, which may mine on demand. */

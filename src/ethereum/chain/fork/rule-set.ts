@@ -16,6 +16,8 @@ import type { EvmChainRules, Payment, SystemCall } from '#ethereum/revm/evm-valu
 export interface RuleSet {
   /** Header fields that Ethereum has at the same fork but this chain omits. */
   readonly absentFields: readonly (keyof Header)[]
+  /** Checks the extra data, on a chain where its layout shows the fork. */
+  extraDataDifference?(extraData: Uint8Array): Difference | undefined
   /** Checks extra data and gas limit. */
   headerDifference(header: Header, parent: Header): Difference | undefined
   /**

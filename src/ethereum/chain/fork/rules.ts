@@ -94,6 +94,8 @@ export interface ChainFamily {
    * if it is among `forkKeys`, and no evidence makes it harmless.
    */
   lacksRules?(key: string, config: JsonObject): boolean
+  /** Returns whether, from this fork on, no release is meant to have the chain's rules. */
+  endsRules?(key: string): boolean
   /** The keys of the family's own section that replicas need, other than forks. */
   readonly parameterKeys?: readonly string[]
   /** @throws Fault chain/malformed */

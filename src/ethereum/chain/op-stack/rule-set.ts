@@ -26,10 +26,11 @@ export interface OpParameters {
 export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
   return {
     ...ETHEREUM,
+    extraDataDifference: (extraData) => extraDifference(extraData, fork),
     // The gas limit is set on L1 and may change by any amount between blocks.
-    headerDifference: (header) => extraDifference(header, fork),
+    headerDifference: ({ extraData }) => extraDifference(extraData, fork),
     nextBaseFee: (parent) =>
-      baseFeeAfter(parent, (isAtLeast(fork, 'holocene') && marketOf(parent)) || parameters),
+      baseFeeAfter(parent, (isAtLeast(fork, 'holocene') && marketOf(parent.extraData)) || parameters),
     ...(isAtLeast(fork, 'isthmus') && { withdrawalsAccount: MESSAGE_PASSER }),
     evmRules: {
       ruleSet: RULE_SET.opStack,
@@ -86,7 +87,7 @@ interface FeeMarket {
  */
 const EXTRA_BYTES = [9, 17]
 
-function marketOf({ extraData }: Header): FeeMarket | undefined {
+function marketOf(extraData: Uint8Array): FeeMarket | undefined {
   if (extraData.length !== EXTRA_BYTES[extraData[0] ?? 0]) return undefined
   const [denominator, elasticity] = [
     bigintFrom(extraData.subarray(1, 5)),
@@ -96,11 +97,10 @@ function marketOf({ extraData }: Header): FeeMarket | undefined {
   return { denominator, elasticity, baseFeeMin: bigintFrom(extraData.subarray(9)) }
 }
 
-function extraDifference(header: Header, fork: OpFork): Difference | undefined {
-  const { extraData } = header
+function extraDifference(extraData: Uint8Array, fork: OpFork): Difference | undefined {
   if (!isAtLeast(fork, 'holocene')) return compareField('extraData', '0x', toHex(extraData))
   const version = isAtLeast(fork, 'jovian') ? 1 : 0
-  if (extraData[0] === version && marketOf(header) !== undefined) return undefined
+  if (extraData[0] === version && marketOf(extraData) !== undefined) return undefined
   return compareField('extraData', `EIP-1559 parameters in version ${version}`, toHex(extraData))
 }
 

@@ -39,6 +39,8 @@ export const opStackFamily: ChainFamily = {
       ? WITHOUT_RULE_SET.test(key)
       : activationOf(json, key) !== activationOf(json, own)
   },
+  // A rule set for Base would be a second implementation of its token standard.
+  endsRules: (key) => key.startsWith('base.'),
   read,
 }
 
