@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { blockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { type Dialect, GETH_DIALECT } from '#ethereum/chain/dialect.ts'
 import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
 import type { RlpItem } from '#ethereum/chain/codec/rlp.ts'
 import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
@@ -31,7 +32,7 @@ export interface ExecutedChain {
   /** Takes the newest blocks off the chain. */
   undo(blocks: number): void
   /** Creates an RPC handler at the current head. */
-  rpcHandler(clock?: Clock): RpcHandler
+  rpcHandler(clock?: Clock, dialect?: Dialect): RpcHandler
 }
 
 /** Creates a chain that has only its genesis block. @param genesisText a genesis file in geth's format */
@@ -88,8 +89,9 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         head = writer.head()
       })
     },
-    rpcHandler(clock = createClock()) {
+    rpcHandler(clock = createClock(), dialect = GETH_DIALECT) {
       const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+      sharedStatus.settings.setLearned({ dialect })
       sharedStatus.setReady()
       sharedStatus.announce(head.number)
       return createRpcHandler(

@@ -1,6 +1,6 @@
 /**
  * Known differences between an archive geth and a cluster whose node is reth 2.5.1 on default flags.
- * Each applies only to a response that reth produced. What a replica serves must still equal geth's.
+ * All but the first apply only to a response that reth produced. What a replica serves must otherwise equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -47,7 +47,19 @@ const fromReth =
   (responses) =>
     responses.isForwarded === true && methods.test(responses.request.method) && applies(responses)
 
+/** The requests whose results depend on a trait of reth's dialect (src/ethereum/chain/dialect.ts). */
+const IN_DIALECT = /"(prestateTracer|flatCallTracer)"/
+
 export const RETH_DEVIATIONS = {
+  /** Replicas follow reth's dialect, which test/conformance/dialect.test.ts compares with reth's own responses. */
+  'node-dialect': (responses) => {
+    const { request, geth, ours } = responses
+    if (request.method === 'eth_fillTransaction')
+      return areEqualWithout((name, parent) => parent[name] === null || name === 'chainId', responses)
+    if (!request.method.startsWith('debug_trace')) return false
+    if (IN_DIALECT.test(jsonText(request.params))) return !geth.error && !ours.error
+    return areEqualWithout((name, parent) => name === 'index' && 'topics' in parent, responses)
+  },
   /** reth proves only its head. A request for `latest` must not fail. */
   'proof-window': fromReth(
     /^eth_getProof$/,

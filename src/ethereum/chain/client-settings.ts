@@ -2,6 +2,7 @@
  * The settings of a node that its callers can observe. A master learns them, and announces them on the
  * feed so that replicas and gateways respond as that node does (docs/production/move-traffic.md).
  */
+import { commonDialect } from './dialect.ts'
 
 /**
  * - `gasCap`: the gas of a call (geth's `--rpc.gascap`).
@@ -9,6 +10,7 @@
  * - `logRangeLimit`: `toBlock - fromBlock` of a log query (`--rpc.rangelimit`).
  * - `batchRequestLimit`: the calls of a batch (`--rpc.batch-request-limit`).
  * - `minPriorityFee`: the lowest tip that the pool accepts, in wei per gas (`--txpool.pricelimit`).
+ * - `dialect`: how its responses differ from geth's (dialect.ts).
  */
 export const CLIENT_SETTINGS = [
   'gasCap',
@@ -16,6 +18,7 @@ export const CLIENT_SETTINGS = [
   'logRangeLimit',
   'batchRequestLimit',
   'minPriorityFee',
+  'dialect',
 ] as const
 
 /** Safe integers. As in geth's flags, 0 means no limit. A setting that could not be learned is absent. */
@@ -34,9 +37,10 @@ export function exceeds(count: number, limit: number): boolean {
 
 /** Combines the settings of several nodes into those that all of them accept. */
 export function strictestSettings(clients: readonly ClientSettings[]): ClientSettings {
-  const entries = CLIENT_SETTINGS.flatMap((name) => {
+  const entries = CLIENT_SETTINGS.flatMap((name): [string, number | undefined][] => {
     const known = clients.flatMap((client) => client[name] ?? [])
     if (known.length === 0) return []
+    if (name === 'dialect') return [[name, commonDialect(known)]]
     return [[name, name === 'minPriorityFee' ? Math.max(...known) : lowestLimit(known)]]
   })
   return Object.fromEntries(entries)

@@ -11,6 +11,8 @@ export interface FeeContext {
   readonly rules: Rules | undefined
   /** Returns the tip in wei per gas. Called only if the transaction does not specify one. */
   readonly suggestedTip: () => bigint
+  /** Set if the default fee cap covers only the current base fee. */
+  readonly hasNoHeadroom?: boolean
 }
 
 /**
@@ -47,9 +49,10 @@ function withBlobFee(call: CallInput, { header, rules }: FeeContext): CallInput 
   return { ...call, maxFeePerBlobGas: 2n * blobBaseFee(header.excessBlobGas ?? 0n, rules.blob) }
 }
 
-function withDynamicFees(call: CallInput, { header, suggestedTip }: FeeContext): CallInput {
+function withDynamicFees(call: CallInput, { header, suggestedTip, hasNoHeadroom }: FeeContext): CallInput {
   const { maxPriorityFeePerGas = suggestedTip() } = call
-  const { maxFeePerGas = maxPriorityFeePerGas + 2n * (header.baseFeePerGas ?? 0n) } = call
+  const baseFeeMax = (hasNoHeadroom ? 1n : 2n) * (header.baseFeePerGas ?? 0n)
+  const { maxFeePerGas = maxPriorityFeePerGas + baseFeeMax } = call
   return { ...call, maxFeePerGas, maxPriorityFeePerGas }
 }
 

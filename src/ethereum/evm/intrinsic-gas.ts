@@ -35,7 +35,11 @@ const KEY_TOKENS = 32n * TOKENS_PER_BYTE
 type Costs = Pick<Message, 'from' | 'data' | 'value'> &
   Partial<Pick<Message, 'to' | 'accessList' | 'authorizations'>>
 
-/** @param nonZeroBytes of the calldata */
+/**
+ * Returns the gas that a transaction costs before it runs.
+ *
+ * @param nonZeroBytes of the calldata
+ */
 export function intrinsicGas(message: Costs, spec: Spec, nonZeroBytes = countNonZero(message.data)): bigint {
   const { to, data, accessList = [], authorizations = [] } = message
   const creates = to === undefined

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { GETH_DIALECT, withTraits } from '#ethereum/chain/dialect.ts'
 import '#test/support/wasm.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { ETHEREUM } from '#ethereum/chain/ethereum/rule-set.ts'
@@ -106,15 +107,19 @@ function deposit(fields: object) {
   return decodeTransaction(raw)
 }
 
-test("from Karst on, a deposit's receipt has the L1 fields, with a fee of zero", () => {
+test("a deposit's receipt has the L1 fields, with a fee of zero, only in the node's dialect", () => {
   // The L1 base fee is 7 and its scalar is 2^24.
   const attributes = new Uint8Array(178).with(4, 1).with(67, 7)
   const transaction = deposit({ input: toHex(attributes) })
-  const [before, after] = [JOVIAN, KARST].map(({ rules }) =>
-    rules.set.receiptFields?.(transaction.raw)(transaction.raw),
-  )
-  assert.equal(before, undefined)
-  assert.partialDeepStrictEqual(after, { l1Fee: 0n, l1GasPrice: 7n, l1GasUsed: 1_600n })
+  for (const { rules } of [JOVIAN, KARST]) {
+    const fieldsIn = (ordinaryDeposits: boolean) =>
+      rules.set.receiptFields?.(
+        transaction.raw,
+        withTraits(GETH_DIALECT, { ordinaryDeposits }),
+      )(transaction.raw)
+    assert.equal(fieldsIn(false), undefined)
+    assert.partialDeepStrictEqual(fieldsIn(true), { l1Fee: 0n, l1GasPrice: 7n, l1GasUsed: 1_600n })
+  }
 })
 
 test('Karst adds CLZ', () => {

@@ -14,7 +14,7 @@ const COUNT_MAX = 20_000
 /** A proxy may send each call of a batch to the node, so no larger batch is tried. */
 const BATCH_MAX = 5_000
 /** An address to which no key is known. */
-const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
+export const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
 const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** Code that returns the result of GAS, and the gas that a call has spent by then. */
 const RETURN_GAS = { code: '0x5a60005260206000f3', spent: 21_002n }

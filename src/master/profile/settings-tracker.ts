@@ -1,13 +1,15 @@
 /**
  * Keeps what a master knows of its node's settings current, for its heartbeats. The node is probed
  * after each reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
- * priority fee is fetched once for each head, while the master executes that block.
+ * priority fee is fetched once for each head, while the master executes that block. The dialect of its transactions
+ * shows only in a block that has some, so new heads are sampled until one does.
  *
  * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
  * rejection that states it, and matters only for a node that suggests less than it accepts.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
+import { GETH_DIALECT, type ObservedTraits, withTraits } from '#ethereum/chain/dialect.ts'
 import { Backoff } from '#base/lib/backoff.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -16,12 +18,15 @@ import type { Logger } from '#base/io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import { createNotify } from '#base/lib/notify.ts'
+import { probeCalls, probeTransactions } from './probe-dialect.ts'
 import { fetchSuggestedTip, probeSettings } from './probe-settings.ts'
 
 const CHECK_INTERVAL_MS = 500
 const ROUTINE_MS = 600_000
 /** Delays after failed probes. A reconnect does not shorten them, because the probe may have caused it. */
 const RETRY = { minMs: 2_000, maxMs: ROUTINE_MS }
+/** Delays between the samples of a chain whose blocks have been empty. */
+const SAMPLING = { minMs: 2_000, maxMs: 60_000 }
 /** Suggestions that are kept for heads whose events may not have been published yet. */
 const TIPS_MAX = 16
 /** How geth and reth reject a transaction whose priority fee is below their minimum. */
@@ -43,6 +48,12 @@ export class SettingsTracker {
   #connection: number | undefined
   #hasFailed = false
   #dueMs = 0
+  readonly #sampling = new Backoff(SAMPLING)
+  /** The head of the last sample and the time of the next, until a block has had transactions. */
+  #sample: { readonly head: BlockRef | undefined; readonly dueMs: number } | undefined = {
+    head: undefined,
+    dueMs: 0,
+  }
 
   constructor(client: ExecutionClient, deps: { readonly clock: Clock; readonly log: Logger }) {
     this.#client = retryingClient(client, deps.clock)
@@ -80,6 +91,8 @@ export class SettingsTracker {
       if (connection !== this.#connection) this.#set('minPriorityFee', undefined)
       this.#keepTip(this.#head, await fetchSuggestedTip(this.#client))
       await probeSettings(this.#client, (name, value) => this.#set(name, value))
+      this.#observe(await probeCalls(this.#client))
+      await this.#probeTransactions()
       this.#connection = connection
       this.#hasFailed = false
       this.#retry.reset()
@@ -98,7 +111,14 @@ export class SettingsTracker {
     while (!signal.aborted) {
       await waitForTick(clock, CHECK_INTERVAL_MS, signal)
       const isReconnected = !this.#hasFailed && this.#client.connection?.().id !== this.#connection
-      if (this.#client.connected() && (isReconnected || clock.nowMs() >= this.#dueMs)) await this.probe()
+      if (!this.#client.connected()) continue
+
+      const sample = this.#sample
+      if (isReconnected || clock.nowMs() >= this.#dueMs) await this.probe()
+      else if (sample && sample.head !== this.#head && clock.nowMs() >= sample.dueMs)
+        await this.#probeTransactions().catch((error: unknown) => {
+          if (!(error instanceof Fault)) throw error // the next sample tries again
+        })
     }
   }
 
@@ -111,6 +131,19 @@ export class SettingsTracker {
         if (!(error instanceof Fault)) throw error
         this.#deps.log.debug('cannot fetch suggested fee', { reason: messageOf(error) })
       }
+  }
+
+  async #probeTransactions(): Promise<void> {
+    this.#sample &&= { head: this.#head, dueMs: this.#deps.clock.nowMs() + this.#sampling.nextMs() }
+    const observed = await probeTransactions(this.#client)
+    if (observed === undefined) return
+
+    this.#sample = undefined
+    this.#observe(observed)
+  }
+
+  #observe(observed: ObservedTraits): void {
+    this.#set('dialect', withTraits(this.#settings.dialect ?? GETH_DIALECT, observed))
   }
 
   #keepTip(head: BlockRef | undefined, tip: number | undefined): void {

@@ -295,7 +295,10 @@ const body = fc.oneof(
     ),
     healing: fc.constant(true as const),
     usesClaims: fc.constant(true as const),
-    settings: fc.record({ gasCap: fc.maxSafeNat(), logQueryLimit: fc.nat(1) }, { requiredKeys: ['gasCap'] }),
+    settings: fc.record(
+      { gasCap: fc.maxSafeNat(), logQueryLimit: fc.nat(1), dialect: fc.nat() },
+      { requiredKeys: ['gasCap'] },
+    ),
   }),
   fc.record({
     kind: fc.constant('maintenanceLease' as const),

@@ -8,6 +8,7 @@
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import type { Difference } from '#ethereum/chain/block/difference.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
+import type { Dialect } from '#ethereum/chain/dialect.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { RpcFields } from '#ethereum/chain/transaction/system-type.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
@@ -61,7 +62,7 @@ export interface RuleSet {
    * Returns the extra JSON-RPC fields of receipts. Both arguments are encoded transactions; `first` is the
    * block's first.
    */
-  receiptFields?(first: Uint8Array): (transaction: Uint8Array) => RpcFields | undefined
+  receiptFields?(first: Uint8Array, dialect: Dialect): (transaction: Uint8Array) => RpcFields | undefined
   /** How the chain's node suggests a tip, and its minimum in wei per gas. */
   readonly tips: { readonly by: 'percentile' | 'capacity'; readonly min: bigint }
   /**

@@ -15,6 +15,7 @@ const FIELDS = 8
 
 export const DEPOSIT: SystemType = {
   type: TYPE,
+  isDeposit: true,
   decode: (raw) => decodeDeposit(raw).message,
   fromJson(json) {
     const fields = [

@@ -1,6 +1,7 @@
 /** The OP stack's rule set for each fork from Bedrock to Karst, following op-geth 1.101702.3 and op-revm 20. */
 import { type Difference, compareField } from '#ethereum/chain/block/difference.ts'
 import { nextBaseFee } from '#ethereum/chain/block/fees.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { ETHEREUM } from '#ethereum/chain/ethereum/rule-set.ts'
 import type { BlockState, RuleSet, TransactionOptions } from '#ethereum/chain/fork/rule-set.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -41,12 +42,13 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
     transactionOptions: (_header, state) => transactionOptionsOf(fork, state),
     before: ({ timestamp }) => (timestamp === parameters.canyonTime ? [create2Deployer()] : []),
     requests: 'empty',
-    receiptFields(first) {
+    receiptFields(first, dialect) {
       const fieldsOf = first[0] === DEPOSIT.type ? feeFields(fork, DEPOSIT.decode(first).data) : undefined
       return (raw) => {
         if (raw[0] !== DEPOSIT.type) return fieldsOf?.(raw)
-        // op-reth, which alone has Karst, reports these fields for deposits too, with a fee of zero.
-        return isAtLeast(fork, 'karst') && fieldsOf ? { ...fieldsOf(raw), l1Fee: 0n } : undefined
+        return inDialect(dialect, 'ordinaryDeposits') && fieldsOf
+          ? { ...fieldsOf(raw), l1Fee: 0n }
+          : undefined
       }
     },
     tips: { by: 'capacity', min: 1_000_000n },

@@ -27,6 +27,8 @@ export interface SystemType {
   fromJson?(json: JsonObject): Uint8Array
   /** The JSON-RPC fields that Ethereum's transactions lack. */
   rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
+  /** Set for a type whose JSON and traces depend on a node's traits for deposits (dialect.ts). */
+  readonly isDeposit?: true
   /** The transaction cannot be traced, because it represents several calls. */
   readonly isUntraced?: true
   /** Lists the calls that an untraced transaction makes, as JSON. Tracing them hints at the keys that it writes. */

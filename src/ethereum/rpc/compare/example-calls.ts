@@ -72,7 +72,7 @@ const CONFIGS: Readonly<Record<string, object>> = {
   prestateTracer: { diffMode: true },
   erc7562Tracer: { withLog: true },
   parityTracer: { trace: true, stateDiff: true },
-  muxTracer: { callTracer: {}, '4byteTracer': {} },
+  muxTracer: { callTracer: {}, '4byteTracer': null },
 }
 const TRACERS = [
   ...REPLICA_TRACERS.map((tracer) => ({ tracer })),

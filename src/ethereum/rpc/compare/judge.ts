@@ -3,6 +3,7 @@ import { classifyError, toGethError } from '#ethereum/rpc/dialect/client-errors.
 import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
 import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
 import { KNOWN_DIFFERENCES } from '#ethereum/rpc/dialect/known-differences.ts'
+import { NODE_DETAILS } from './node-details.ts'
 import { CODE, NEEDS_CLIENT, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { boundOf } from '#ethereum/rpc/node-load/bounds.ts'
 import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
@@ -149,12 +150,25 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
     ? { error: toGethError(method, error, params) }
     : { result: toGethResult(method, result) }
   if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
-  // A translated message may lack the details that geth appends to it.
-  const isTranslated = asGeth.error !== undefined && asGeth.error.message !== error?.message
-  const hasDetails = isTranslated && gateway.error?.message.includes(asGeth.error.message) === true
+  if (error === undefined) return ownDetailsOf({ method, params }, asGeth.result, gateway.result)
+
+  // A translated message may lack the details that geth adds to it.
+  const isTranslated = asGeth.error !== undefined && firstDifference(asGeth.error, error) !== undefined
+  const message = gateway.error?.message.replace(/: address 0x\w{40} have /, ': have ')
+  const hasDetails = isTranslated && message?.includes(asGeth.error.message) === true
   return hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
     ? 'dialect'
     : undefined
+}
+
+/** Returns the names of the rows of `NODE_DETAILS` in whose parts alone two results differ. */
+function ownDetailsOf(call: Call, theirs: unknown, ours: unknown): string | undefined {
+  if (theirs == null || ours == null) return undefined
+
+  const rows = Object.entries(NODE_DETAILS).filter(([, { applies }]) => applies(call, theirs))
+  const rest = (result: unknown): unknown => rows.reduce((left, [, { without }]) => without(left), result)
+  if (rows.length === 0 || firstDifference(rest(theirs), rest(ours)) !== undefined) return undefined
+  return rows.map(([name]) => name).join(', ')
 }
 
 /** Finds the first place at which two JSON values differ. The order of an object's keys does not matter. */

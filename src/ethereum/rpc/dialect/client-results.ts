@@ -71,22 +71,37 @@ function feeHistory({ reward }: Fields): Fields {
   return Array.isArray(reward) && reward.flat().length === 0 ? { reward: undefined } : {}
 }
 
-/** geth omits the empty fields of a step. Its own traces, which may be large, are not copied. */
+/** geth omits the empty fields of a step, and writes words with `0x`. Its own traces, which may be large, are not copied. */
 function structLogs(trace: unknown): unknown {
   const steps = isPlainObject(trace) ? (trace as Fields)['structLogs'] : undefined
-  if (!Array.isArray(steps) || !steps.some((step) => isPlainObject(step) && hasEmptyField(step as Fields)))
+  if (!Array.isArray(steps) || !steps.some((step) => isPlainObject(step) && isOtherStep(step as Fields)))
     return trace
   return rewrite(trace, () => ({
-    structLogs: rewriteEach(steps, ({ refund, memory, returnData }) => ({
+    structLogs: rewriteEach(steps, ({ refund, memory, storage, returnData }) => ({
       refund: refund === 0 ? undefined : refund,
-      memory: isEmptyList(memory) ? undefined : memory,
+      memory: isEmptyList(memory) ? undefined : withPrefixes(memory),
+      storage: withPrefixes(storage),
       returnData: returnData === '0x' ? undefined : returnData,
     })),
   }))
 }
 
-function hasEmptyField({ refund, memory, returnData }: Fields): boolean {
-  return refund === 0 || isEmptyList(memory) || returnData === '0x'
+function isOtherStep({ refund, memory, storage, returnData }: Fields): boolean {
+  const hasBareWords = [memory, storage].some((words) => isBare(Object.values(words ?? {})[0]))
+  return refund === 0 || isEmptyList(memory) || returnData === '0x' || hasBareWords
+}
+
+function isBare(word: unknown): boolean {
+  return typeof word === 'string' && !word.startsWith('0x')
+}
+
+/** Adds `0x` to the words of a step's memory or storage. */
+function withPrefixes(words: unknown): unknown {
+  const prefixed = (word: unknown): unknown => (isBare(word) ? `0x${word}` : word)
+  if (Array.isArray(words)) return words.map(prefixed)
+  return isPlainObject(words)
+    ? Object.fromEntries(Object.entries(words).map((slot) => slot.map(prefixed)))
+    : words
 }
 
 function isEmptyList(value: unknown): boolean {

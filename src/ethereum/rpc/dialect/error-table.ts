@@ -74,6 +74,7 @@ const SERVER: readonly Row[] = [
   [/^initial sync is still in progress|^transaction pool not enabled/i, 'unavailable'], // Besu
   [/^(logs )?filter not found$/i, 'rejected', 'filter not found'],
   [/^transaction not found$/i, 'rejected'],
+  [/^bad block not found in cache$/, 'rejected', 'bad block not found'], // reth, as an internal error
   [/^requested range exceeds maximum/i, 'rejected'], // Besu, with -32005, although a retry cannot help
 ]
 

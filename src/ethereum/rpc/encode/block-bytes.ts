@@ -26,6 +26,7 @@ export interface RawBlockData extends BlockWithHashes {
   readonly transactions: readonly Uint8Array[]
   readonly senders: readonly Uint8Array[]
   readonly extraOf?: TransactionContext['extraOf']
+  readonly dialect?: TransactionContext['dialect']
 }
 
 /**
@@ -62,10 +63,10 @@ export function writeHashes(out: JsonBytes, hashes: readonly Uint8Array[]): void
 
 function writeTransactions(
   out: JsonBytes,
-  { header, hashes, transactions, senders, extraOf }: RawBlockData,
+  { header, hashes, transactions, senders, extraOf, dialect }: RawBlockData,
   pace: Pace,
 ): void {
-  const context = createTransactionContext(header, extraOf)
+  const context = createTransactionContext(header, extraOf, dialect)
   for (let index = 0; index < transactions.length; index++) {
     pace()
     if (index > 0) out.put(JSON_TEXT.comma)

@@ -1,4 +1,5 @@
 /** Encodes the result of `eth_fillTransaction`. */
+import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { type Json, quantityText, typedFields } from './encode.ts'
@@ -7,8 +8,9 @@ import { type Json, quantityText, typedFields } from './encode.ts'
  * Encodes an unsigned transaction as `{ raw, tx }`, where `tx` has the JSON form of geth's
  * `types.Transaction`.
  */
-export function filledTransactionJson(t: Transaction): Json {
-  const typed = t.type === 0 ? {} : typedFields(t)
+export function filledTransactionJson(t: Transaction, dialect: Dialect): Json {
+  const unset = inDialect(dialect, 'noNullFees') ? undefined : null
+  const typed = t.type === 0 && unset === null ? {} : typedFields(t)
   // Unlike in a mined transaction, this list may be empty, and Go then omits it.
   if (t.type === 4 && t.authorizationList.length === 0) delete typed['authorizationList']
   return {
@@ -18,9 +20,9 @@ export function filledTransactionJson(t: Transaction): Json {
       nonce: quantityText(t.nonce),
       to: t.to === undefined ? null : toHex(t.to),
       gas: quantityText(t.gasLimit),
-      gasPrice: t.type < 2 ? quantityText((t as { gasPrice: bigint }).gasPrice) : null,
-      maxPriorityFeePerGas: null,
-      maxFeePerGas: null,
+      gasPrice: t.type < 2 ? quantityText((t as { gasPrice: bigint }).gasPrice) : unset,
+      maxPriorityFeePerGas: unset,
+      maxFeePerGas: unset,
       value: quantityText(t.value),
       input: toHex(t.data),
       ...typed,

@@ -3,6 +3,7 @@
  * intermediate objects or strings. Tests check that it produces the same fields in the same order as the
  * reference encoder, `transactionJson` in encode.ts.
  */
+import { type Dialect, GETH_DIALECT, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { assert } from '#base/lib/assert.ts'
 import { bigintFrom } from '#base/lib/bytes.ts'
@@ -18,6 +19,7 @@ export interface TransactionContext {
   readonly start: Literal
   readonly baseFee: bigint
   readonly header: Header
+  readonly dialect: Dialect
   /** Reads the extra fields of a receipt. Only system transactions need them. */
   readonly extraOf: ((index: number) => Receipt['extra']) | undefined
 }
@@ -26,12 +28,15 @@ export interface TransactionContext {
 export function createTransactionContext(
   header: Header,
   extraOf?: TransactionContext['extraOf'],
+  dialect = GETH_DIALECT,
 ): TransactionContext {
   const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
+  const timestamp = inDialect(dialect, 'noTransactionTimestamp') ? '' : `,"blockTimestamp":${time}`
   return {
-    start: literal(`{"blockHash":"${header.hash}","blockNumber":${number},"blockTimestamp":${time},"from":`),
+    start: literal(`{"blockHash":"${header.hash}","blockNumber":${number}${timestamp},"from":`),
     baseFee: header.baseFeePerGas ?? 0n,
     header,
+    dialect,
     extraOf,
   }
 }
@@ -153,12 +158,19 @@ export function writeTransaction(
 /** Uses the reference encoder, because a block has few system transactions. */
 function writeSystemTransaction(
   out: JsonBytes,
-  { header, extraOf }: TransactionContext,
+  { header, dialect, extraOf }: TransactionContext,
   { raw, sender, index }: StoredTransaction,
 ): void {
   const transaction = decodeTransaction(raw)
   const own = systemFields(transaction, extraOf?.(index))
-  out.text(JSON.stringify({ ...transactionJson(transaction, sender, header, index), ...own }))
+  const json = { ...transactionJson(transaction, sender, header, index), ...own }
+
+  if (inDialect(dialect, 'noTransactionTimestamp')) delete json['blockTimestamp']
+  if (inDialect(dialect, 'depositParity') && systemTypeOf(transaction.type)?.isDeposit) {
+    json['yParity'] = '0x0'
+    if (transaction.to === undefined) delete json['to']
+  }
+  out.text(JSON.stringify(json))
 }
 
 function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layout } {

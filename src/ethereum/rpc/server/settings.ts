@@ -4,6 +4,7 @@
  * the same limits whoever serves it (docs/production/move-traffic.md).
  */
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
+import { type Dialect, GETH_DIALECT } from '#ethereum/chain/dialect.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format.ts'
 
@@ -116,6 +117,7 @@ export type SettingsOptions = {
 /** The settings in effect, named like their options. A limit of 0 means none. */
 export type RpcSettings = Readonly<Record<Exclude<keyof SettingsOptions, 'traceFormat'>, number>> & {
   readonly traceFormat: TraceFormat
+  readonly dialect: Dialect
   /** The lowest tip that the nodes' pools accept, in wei per gas. */
   readonly minPriorityFee: number
   /** The node's own limit on `toBlock - fromBlock`, unless the operator has set `filterBlocksMax`. */
@@ -149,6 +151,7 @@ export function resolveSettings(options: SettingsOptions, learned: LearnedSettin
     logRangeLimit: options.filterBlocksMax === undefined ? (learned.logRangeLimit ?? 0) : 0,
     logsMax: options.logsMax ?? Number(specs.logsMax.default),
     traceFormat: traceFormatField(options.traceFormat).traceFormat ?? learned.traceFormat ?? 'reth',
+    dialect: learned.dialect ?? GETH_DIALECT,
     traceFilterBlocksMax: options.traceFilterBlocksMax ?? 0,
     feeHistoryBlocksMax: options.feeHistoryBlocksMax ?? Number(specs.feeHistoryBlocksMax.default),
   }

@@ -113,8 +113,9 @@ interface BlockEncoding {
 
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.storeView.annex(header.number)
-  const transactionContext = createTransactionContext(header)
   if (annex !== undefined) {
+    // The annex has the node's own fields, as differences from geth's.
+    const transactionContext = createTransactionContext(header)
     const receiptContext = createReceiptContext(header, undefined, annex.changes)
     return { header, annex, transactionContext, receiptContext, blobGasPrice: undefined }
   }
@@ -125,10 +126,15 @@ function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   return {
     header,
     annex,
-    transactionContext,
+    transactionContext: createTransactionContext(header, undefined, context.settings.dialect),
     receiptContext: receiptContextOf(context, header, rules),
     blobGasPrice: blobPriceOf(header, rules),
   }
+}
+
+/** Returns the part of a cache key that identifies the JSON of a block, which changes with the node's dialect. */
+function blockKey({ storeView, settings }: RpcContext, number: number): string {
+  return `${storeView.hashAt(number)} ${settings.dialect}`
 }
 
 function writeStoredReceipt(
@@ -151,7 +157,7 @@ export function transactionAt(
 ): LoadedTransaction | undefined {
   const { cache, storeView } = context
   const group = Math.floor(index / GROUP_TRANSACTIONS)
-  const cached = cache.get(`group ${group} ${storeView.hashAt(number)}`, () => {
+  const cached = cache.get(`group ${group} ${blockKey(context, number)}`, () => {
     const { senders, transactions, annexes } = storeView.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
@@ -198,7 +204,7 @@ function receiptsOf(
   which: 'all' | 'committed',
 ): EncodedResult | undefined {
   const { cache, pace, storeView } = context
-  return cache.encoded(`${which} receipts ${storeView.hashAt(number)}`, () => {
+  return cache.encoded(`${which} receipts ${blockKey(context, number)}`, () => {
     if (which === 'all') requireCommitted(storeView.annex(number))
     offloadManyReceipts(context, number)
     const block = storeView.rawBlock(number)
@@ -230,10 +236,10 @@ export function offloadManyReceipts(context: RpcContext, number: number): void {
   if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
-function receiptContextOf({ storeView }: RpcContext, header: Header, rules: Rules): ReceiptContext {
+function receiptContextOf({ storeView, settings }: RpcContext, header: Header, rules: Rules): ReceiptContext {
   const { receiptFields } = rules.set
   const first = receiptFields && storeView.transactionGroup(header.number, 0)?.transactions[0]
-  return createReceiptContext(header, first && receiptFields?.(first))
+  return createReceiptContext(header, first && receiptFields?.(first, settings.dialect))
 }
 
 /** Returns a lazy reader for the `extra` fields of a block's receipts, by transaction index. */
@@ -249,13 +255,13 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
   const number = findNumber(context, selector)
   if (number === undefined) return null
   const transactions = full ? 'full' : 'hashes'
-  const encoded = context.cache.encoded(`${transactions} ${context.storeView.hashAt(number)}`, () => {
+  const encoded = context.cache.encoded(`${transactions} ${blockKey(context, number)}`, () => {
     if (full) offloadLargeBlock(context, number)
     const block = full ? context.storeView.rawBlock(number) : blockWithHashes(context, number)
     if (block === undefined) return undefined
     const [annex, extraOf] = [context.storeView.annex(number), extraReader(context, number)]
     return annex === undefined
-      ? encodedBlock({ ...block, extraOf }, context.pace)
+      ? encodedBlock({ ...block, extraOf, dialect: context.settings.dialect }, context.pace)
       : encodedOpaqueBlock({ ...block, annex }, { extraOf, pace: context.pace })
   })
   return encoded ?? null

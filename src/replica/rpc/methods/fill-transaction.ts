@@ -3,6 +3,7 @@
  * forwarded if it has no nonce or carries blobs, because only a transaction pool knows the sender's next
  * nonce, and only a node computes blob commitments.
  */
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import type { CallRunner } from '#ethereum/evm/call/call.ts'
 import { fillFees } from '#ethereum/evm/fill-fees.ts'
 import { unsignedTransaction } from '#ethereum/evm/unsigned-transaction.ts'
@@ -43,7 +44,9 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
       return yield* fillWithoutRules({ json, call, nonce }, { view, header }, context)
     }
 
-    const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
+    const { dialect } = context.settings
+    const hasNoHeadroom = inDialect(dialect, 'noFeeHeadroom')
+    const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context), hasNoHeadroom })
     if ('kind' in priced) throw failed('server', priced.reason)
     const message = validationError(call)
     if (message !== undefined) throw failed('server', message)
@@ -53,7 +56,7 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
     const gas = wanted ?? (yield* estimatedGas(runner, { call: estimated, at }, context))
     if (chainId !== rules.chainId)
       throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
-    return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }))
+    return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }), dialect)
   }
 }
 
@@ -75,7 +78,9 @@ function* fillWithoutRules(
     if (tip === undefined) throw forwarded()
     return tip
   }
-  const priced = fillFees(call, { header, rules: undefined, suggestedTip })
+  const { dialect } = context.settings
+  const hasNoHeadroom = inDialect(dialect, 'noFeeHeadroom')
+  const priced = fillFees(call, { header, rules: undefined, suggestedTip, hasNoHeadroom })
   if ('kind' in priced || validationError(call) !== undefined) throw forwarded()
 
   // Name the fees in the JSON too, because the guard takes the list of fields from there.
@@ -88,7 +93,7 @@ function* fillWithoutRules(
   const { chainId, gas } = yield* portableFill(request, at, context)
   if (typeof gas !== 'bigint') return new PortableResult({ error: gas })
   return new PortableResult({
-    result: filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId })),
+    result: filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }), dialect),
   })
 }
 

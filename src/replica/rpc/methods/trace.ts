@@ -118,7 +118,9 @@ export function traceMethods() {
       return writeTrace(
         context,
         (output) => {
-          const tracer = createTracer(config, { traced: { gas, spec, chain, logsBefore }, ...output })
+          const { dialect } = context.settings
+          const traced = { gas, spec, chain, logsBefore, dialect, callHeader: at.header }
+          const tracer = createTracer(config, { traced, ...output })
           const { pace, start } = createDeadline(context)
           start(config.timeout)
           tracer.write(

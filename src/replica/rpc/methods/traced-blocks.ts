@@ -88,7 +88,13 @@ export function tracedBlocksOf(call: Call, context: RpcContext, revision: string
     const isInRange = first > 0 && count <= FILTER_BLOCKS_MAX && first + count - 1 <= head.head.number
     if (isOld || !isInRange || tracing === undefined || tracing.tracer.length > KEY_LENGTH_MAX)
       return undefined
-    const prefix = [revision, storeView.identity()?.feed, settings.traceFormat, tracing.tracer].join()
+    const prefix = [
+      revision,
+      storeView.identity()?.feed,
+      settings.traceFormat,
+      settings.dialect,
+      tracing.tracer,
+    ].join()
     const blocks = Array.from({ length: count }, (_, i) => {
       const number = first + i
       // A cached trace is served only while a replay could be.

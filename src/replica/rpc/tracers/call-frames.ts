@@ -1,6 +1,7 @@
 /**
  * Builds the tree of a transaction's call frames, with geth's error messages (eth/tracers/native/call.go).
  */
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import type { EvmLog } from '#ethereum/revm/evm-values.ts'
 import {
   type EnteredFrame,
@@ -15,8 +16,8 @@ import type { TracedTransaction } from './tracer.ts'
 export const REVERTED = 'execution reverted'
 
 export interface FrameLog extends EvmLog {
-  /** The log's index within the block. */
-  readonly index: number
+  /** The log's index within the block, unless the node's dialect has another or none. */
+  readonly index: number | undefined
   /** The number of subcalls that the frame made before this log. */
   readonly position: number
 }
@@ -62,7 +63,9 @@ export function watchFrames(
 ): FrameTree {
   let root: Frame | undefined
   const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
-  let logs = traced.logsBefore ?? 0
+  const hasIndex = !inDialect(traced.dialect, 'noLogIndex')
+  const countsInTransaction = inDialect(traced.dialect, 'logIndexInTransaction')
+  let logs = countsInTransaction ? 0 : (traced.logsBefore ?? 0)
   let exited: Frame | undefined
   const isKept = (depth = open.length): boolean => options.hasCalls || depth === 1
   const isHeld = (frame: Frame): boolean =>
@@ -71,7 +74,7 @@ export function watchFrames(
     const index = logs++
     if (frame === undefined || frame.error !== undefined || !options.hasLogs || !isKept(depth)) return
     budget.reserve(LOG_BYTES + 2 * log.data.length)
-    frame.logs.push({ ...log, index, position: frame.calls.length })
+    frame.logs.push({ ...log, index: hasIndex ? index : undefined, position: frame.calls.length })
   }
   return {
     root: () => root,
@@ -114,7 +117,7 @@ export function watchFrames(
         open.pop()
         exited = frame
         if (frame.error !== undefined) {
-          logs = logsBefore
+          if (!countsInTransaction) logs = logsBefore
           clearLogs(frame)
         }
         if (parent === undefined) root = frame

@@ -81,7 +81,9 @@ export function writeCall(
 export function writeLog(out: JsonBytes, { address, topics, data, index, position }: FrameLog): void {
   out.put(JSON_TEXT.address).hex(address)
   writeList(out.put(N.topics), topics, (_, topic) => out.hex(topic))
-  out.put(N.data).hex(data).put(N.index).integer(index).put(N.position).integer(position).put(JSON_TEXT.close)
+  out.put(N.data).hex(data)
+  if (index !== undefined) out.put(N.index).integer(index)
+  out.put(N.position).integer(position).put(JSON_TEXT.close)
 }
 
 export function writeList<T>(

@@ -2,6 +2,7 @@
  * Creates the tracer that a request selects. Its configuration is parsed as Go would parse it, with geth's
  * errors.
  */
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { CODE, failed, type RpcError, type RpcFailure, NEEDS_CLIENT } from '#ethereum/rpc/server/errors.ts'
 import { CLIENT_TRACERS, REPLICA_TRACERS } from '#ethereum/rpc/pass-through/table.ts'
 import { unknownTracerError } from '#ethereum/rpc/pass-through/tracers.ts'
@@ -20,7 +21,7 @@ import {
 } from './small-tracers.ts'
 import { createStructLogger } from './struct-logger.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
-import { createReplayTracer } from './parity-tracer.ts'
+import { createParityFlatTracer, createReplayTracer } from './parity-tracer.ts'
 import { TRACE_TYPES } from '#ethereum/rpc/decode/trace-filter.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer
@@ -36,7 +37,12 @@ const FLAGS = {
 
 const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
   callTracer: (config, deps) => createCallTracer(FLAGS.callTracer(config), deps),
-  flatCallTracer: (config, deps) => createFlatCallTracer(FLAGS.flatCallTracer(config), deps),
+  flatCallTracer: (config, deps) => {
+    const create = inDialect(deps.traced.dialect, 'parityFlatCalls')
+      ? createParityFlatTracer
+      : createFlatCallTracer
+    return create(FLAGS.flatCallTracer(config), deps)
+  },
   prestateTracer: (config, deps) => {
     const read = FLAGS.prestateTracer(config)
     if (read.diffMode === true && read.includeEmpty === true)

@@ -25,16 +25,16 @@ import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
 /** Receives traces one at a time, because those of a transaction may not fit in memory together. */
-export interface TraceSink {
-  readonly format: TraceFormat
+export interface TraceSink extends FrameOptions {
   take(trace: FlatTrace): void
   /** Returns false for a frame whose trace will be discarded, and so needs no input or output. */
   readonly wants?: (frame: EnteredFrame) => boolean
 }
 
 /** Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a sink. */
-export function createLocatedTracer(deps: TracerDeps, { format, take, wants }: TraceSink): Tracer {
-  const { frames, traces } = watchCalls({ format }, deps, wants)
+export function createLocatedTracer(deps: TracerDeps, { take, wants, ...options }: TraceSink): Tracer {
+  const { format } = options
+  const { frames, traces } = watchCalls(options, deps, wants)
   const { location } = deps.traced
   const block = location && { blockHash: location.header.hash, blockNumber: location.header.number }
   const transaction = location && {
@@ -50,12 +50,37 @@ export function createLocatedTracer(deps: TracerDeps, { format, take, wants }: T
   }
 }
 
+/** Creates reth's flatCallTracer. It lists the traces of `trace_transaction`, but with the gas limit in the first. */
+export function createParityFlatTracer(
+  { includePrecompiles = false }: { readonly includePrecompiles?: boolean },
+  deps: TracerDeps,
+): Tracer {
+  const { traced, out } = deps
+  const block = traced.callHeader && { blockNumber: traced.callHeader.number }
+  let count = 0
+  const take = (trace: FlatTrace): void => {
+    const first = count === 0 && { action: { ...(trace['action'] as object), gas: quantityText(traced.gas) } }
+    out.text(count++ === 0 ? '' : ',').text(JSON.stringify({ ...trace, ...block, ...first }))
+  }
+
+  const { watcher, write } = createLocatedTracer(deps, { format: 'reth', includePrecompiles, take })
+  return {
+    watcher,
+    write(result) {
+      out.text('[')
+      write(result)
+      out.text(']')
+    },
+  }
+}
+
 /** Memory held per touched account and per slot until the result is written. */
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
 
 interface FrameOptions {
   readonly format: TraceFormat
+  readonly includePrecompiles?: boolean
   /** The precompiles that state overrides have moved or replaced. */
   readonly moved?: readonly PrecompileChange[] | undefined
 }
@@ -146,14 +171,14 @@ const NO_ADDRESS = new Uint8Array(20)
 
 /** Collects a transaction's frames in order of entry. Inner calls to precompiles count only if they carry ether. */
 function watchCalls(
-  { format, moved = [] }: FrameOptions,
+  { format, includePrecompiles, moved = [] }: FrameOptions,
   { traced, budget }: TracerDeps,
   wants?: TraceSink['wants'],
 ): {
   readonly frames: NonNullable<RunWatcher['frames']>
   traces(): Iterable<FlatTrace>
 } {
-  const precompiles = new Set(precompilesOf(traced))
+  const precompiles = new Set(includePrecompiles ? [] : precompilesOf(traced))
   if (format === 'geth') for (const { at, runs } of moved) precompiles[runs ? 'add' : 'delete'](toHex(at))
   const calls: Call[] = []
   /** The frames from the outermost to the running one. A hidden frame is undefined. */

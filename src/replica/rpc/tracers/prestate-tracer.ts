@@ -3,11 +3,12 @@
  * that a transaction touched. In diff mode it outputs only those that changed, along with their new values.
  */
 import type { AccountValues, TouchedAccount, TouchedSlot } from '#ethereum/revm/run-watcher.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { SPEC } from '#ethereum/revm/evm-values.ts'
 import { equalBytes, fromHex } from '#base/lib/bytes.ts'
 import { JSON_TEXT, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
-import type { Tracer, TracerDeps } from './tracer.ts'
+import type { TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
 
 export interface PrestateTracerConfig {
   readonly diffMode?: boolean
@@ -26,6 +27,11 @@ interface ShownAccount {
   readonly slots: readonly TouchedSlot[]
 }
 
+interface ShownFields {
+  readonly hasCode: boolean
+  readonly hasCodeHash: boolean
+}
+
 /** JSON sizes of an account and a slot. */
 const ACCOUNT_BYTES = 300
 const SLOT_BYTES = 140
@@ -40,24 +46,37 @@ export function createPrestateTracer(
   const post: ShownAccount[] = []
   const isPruned = ({ isDestructed, isCreated }: TouchedAccount): boolean =>
     isDestructed && (isCreated || traced.spec < SPEC.cancun)
+  const fields = {
+    hasCode: config.disableCode !== true,
+    hasCodeHash: !inDialect(traced.dialect, 'noCodeHash'),
+  }
+  const listsLoaded = inDialect(traced.dialect, 'loadedPrestate')
+  // The EVM loads some accounts that nothing names, such as those that receive L1 fees.
+  const isListed = ({ isReached, isNamed }: TouchedAccount | TouchedSlot): boolean =>
+    isReached || (listsLoaded && !isNamed)
+  const isShown = ({ before, isDeployed }: TouchedAccount): boolean => {
+    if (!isEmpty(before)) return true
+    return listsLoaded ? !(config.diffMode === true && isDeployed) : config.includeEmpty === true
+  }
+
   return {
     watcher: {
       touched: {
-        hasCodes: config.disableCode !== true,
+        hasCodes: fields.hasCode,
         account(account) {
-          if (!account.isReached) return
-          const slots = config.disableStorage === true ? [] : account.slots.filter((slot) => slot.isReached)
+          if (!isListed(account) || isUnusedFeeRecipient(account, traced)) return
+          const slots = config.disableStorage === true ? [] : account.slots.filter(isListed)
           budget.reserve(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
-          const isShown = config.includeEmpty === true || !isEmpty(account.before)
           if (config.diffMode !== true || isPruned(account)) {
-            if (isShown) pre.push(priorValuesOf(account, slots, config))
+            if (isShown(account)) pre.push(priorValuesOf(account, slots, fields))
             return
           }
-          const changed = changeOf(account, slots, config)
+
+          const changed = changeOf(account, slots, fields)
           if (changed === undefined) return
-          post.push(changed)
+          post.push(listsLoaded && changed.code?.length === 0 ? { ...changed, code: undefined } : changed)
           const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
-          if (isShown) pre.push(priorValuesOf(account, kept, config))
+          if (isShown(account)) pre.push(priorValuesOf(account, kept, fields))
         },
       },
     },
@@ -70,18 +89,29 @@ export function createPrestateTracer(
   }
 }
 
+/** Returns whether the account is only a fee recipient of a call, and the node's dialect omits that. */
+function isUnusedFeeRecipient(
+  { address, isNamed, before, after }: TouchedAccount,
+  { dialect, callHeader, chain }: TracedTransaction,
+): boolean {
+  if (callHeader === undefined || !inDialect(dialect, 'noCallFeeRecipient')) return false
+  const isUsed = isNamed || before.nonce !== after.nonce || before.balance !== after.balance
+  const recipients = [callHeader.beneficiary, chain?.baseFeeRecipient]
+  return !isUsed && recipients.some((one) => one !== undefined && equalBytes(one, address))
+}
+
 function priorValuesOf(
   { address, before }: TouchedAccount,
   slots: readonly TouchedSlot[],
-  { disableCode }: PrestateTracerConfig,
+  { hasCode, hasCodeHash }: ShownFields,
 ): ShownAccount {
   const { balance, nonce, code, codeHash } = before
   return {
     address,
     balance,
     // Another tracer of a muxTracer may have asked for the code.
-    code: disableCode !== true && code.length > 0 ? code : undefined,
-    codeHash: equalBytes(codeHash, NO_CODE_HASH) ? undefined : codeHash,
+    code: hasCode && code.length > 0 ? code : undefined,
+    codeHash: !hasCodeHash || equalBytes(codeHash, NO_CODE_HASH) ? undefined : codeHash,
     nonce: nonce > 0n ? nonce : undefined,
     slots,
   }
@@ -91,14 +121,14 @@ function priorValuesOf(
 function changeOf(
   { address, before, after, isAbsentAfter }: TouchedAccount,
   slots: readonly TouchedSlot[],
-  { disableCode }: PrestateTracerConfig,
+  { hasCode, hasCodeHash }: ShownFields,
 ): ShownAccount | undefined {
   // As in geth, an account that does not exist has no code hash.
   const hash = isAbsentAfter === true ? NO_HASH : after.codeHash
   const changedSlots = slots.filter((slot) => !equalBytes(slot.before, slot.after))
   const balance = after.balance === before.balance ? undefined : after.balance
-  const code = disableCode === true || equalBytes(after.code, before.code) ? undefined : after.code
-  const codeHash = equalBytes(hash, before.codeHash) ? undefined : hash
+  const code = !hasCode || equalBytes(after.code, before.code) ? undefined : after.code
+  const codeHash = !hasCodeHash || equalBytes(hash, before.codeHash) ? undefined : hash
   const hasNewNonce = after.nonce !== before.nonce
   if ((balance ?? code ?? codeHash) === undefined && !hasNewNonce && changedSlots.length === 0)
     return undefined

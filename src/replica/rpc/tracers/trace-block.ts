@@ -1,4 +1,5 @@
 /** Replays a block's transactions under a tracer, each on its original state. */
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import type { EvmOutcome } from '#ethereum/revm/evm-values.ts'
 import type { RunWatcher } from '#ethereum/revm/run-watcher.ts'
@@ -7,6 +8,7 @@ import { type Replay, replayBlock } from '#ethereum/evm/trace/block-session.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type RpcContext, missingState, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 import { createDeadline } from './deadline.ts'
+import { watchOrdinaryDeposit } from './ordinary-deposit.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 import type { TracedResult, Tracer, TracerDeps } from './tracer.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
@@ -26,6 +28,7 @@ export interface TracedRange {
 /** The subset of `RpcContext` that a trace needs. */
 export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace' | 'fill'> & {
   readonly storeView: Pick<RpcContext['storeView'], 'hasPartialState'>
+  readonly settings?: Pick<RpcContext['settings'], 'dialect'>
 }
 
 /**
@@ -46,6 +49,17 @@ export function traceTransactions(
     throw needsExecutionClient('the trace of this transaction')
   const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
+  const dialect = context.settings?.dialect
+  const feeRecipients = [header.beneficiary, rules.set.evmRules?.baseFeeRecipient].filter(
+    (one) => one !== undefined,
+  )
+  const watcherFor = ({ watcher }: Tracer, index: number): RunWatcher => {
+    const transaction = transactions[index] as Transaction
+    if (!inDialect(dialect, 'ordinaryDeposits') || !systemTypeOf(transaction.type)?.isDeposit) return watcher
+    const message = { ...transaction, from: block.senders[index] as Uint8Array }
+    return watchOrdinaryDeposit(watcher, { message, spec, feeRecipients })
+  }
+
   const failure = replayBlock({ ...replay, pace }, (next) => {
     let logsBefore = replay.logsBefore ?? 0
     const run = (watcher?: RunWatcher): TracedResult => {
@@ -59,11 +73,11 @@ export function traceTransactions(
       else
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
-          const traced = { gas, spec, chain, logsBefore, location: { header, hash, index: i } }
+          const traced = { gas, spec, chain, logsBefore, dialect, location: { header, hash, index: i } }
           context.fill?.spans.push(out.length)
           const tracer = create({ traced, budget, out })
           start(timeout)
-          tracer.write(run(tracer.watcher))
+          tracer.write(run(watcherFor(tracer, i)))
           context.fill?.spans.push(out.length)
           budget.endTransaction()
         })

@@ -3,6 +3,7 @@
  * tracers do (eth/tracers/native). The memory that it holds counts against a budget, so an oversized trace
  * fails instead of being truncated.
  */
+import type { Dialect } from '#ethereum/chain/dialect.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { EvmVersion } from '#ethereum/evm/precompiles.ts'
 import type { GasSettlement } from '#ethereum/revm/evm-values.ts'
@@ -19,6 +20,10 @@ export interface TracedTransaction extends EvmVersion {
   }
   /** The number of logs that the block's earlier transactions emitted. Default: 0. */
   readonly logsBefore?: number
+  /** The block on which a call runs. */
+  readonly callHeader?: Header
+  /** The node's dialect. Default: geth's. */
+  readonly dialect?: Dialect | undefined
 }
 
 /** The result of executing the transaction. */

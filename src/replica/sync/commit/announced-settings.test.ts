@@ -40,6 +40,15 @@ test('the strictest settings of all nodes apply, until the master of the stricte
   assert.deepEqual(shown({ callGasMax: 9, logQueryLimit: 0 }), [9, true, 0, 7])
 })
 
+test('a trait of a dialect applies only if every node that has announced a dialect has it', () => {
+  const { heartbeat, settings } = replica()
+  heartbeat('m1', 1, { settings: { dialect: 0b011 } })
+  heartbeat('of an older release', 1, { settings: { gasCap: 1 } })
+  assert.equal(settings().dialect, 0b011)
+  heartbeat('m2', 1, { settings: { dialect: 0b110 } })
+  assert.equal(settings().dialect, 0b010)
+})
+
 test("each head keeps the highest fee that was suggested for it, and another block gets its neighbour's", () => {
   const { shared, heartbeat } = replica()
   heartbeat('m1', 100, { suggestedTip: 5 })

@@ -631,6 +631,13 @@ export declare type ClientSettings = Message<"drover.feed.v1.ClientSettings"> & 
    * @generated from field: optional uint64 min_priority_fee = 5;
    */
   minPriorityFee?: bigint | undefined;
+
+  /**
+   * How the node's responses differ from geth's, as one bit for each trait. Readers ignore the bits that they do not know.
+   *
+   * @generated from field: optional uint64 dialect = 6;
+   */
+  dialect?: bigint | undefined;
 };
 
 /**

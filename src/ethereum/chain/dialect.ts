@@ -1,0 +1,58 @@
+/**
+ * A node's dialect: the ways in which its successful responses differ from geth's. A master observes them
+ * (master/profile/probe-dialect.ts) and announces them with the node's settings, and replicas then respond alike.
+ */
+
+/** The bit of each trait. Bits are part of the feed's format, so a new trait takes a new one. */
+const BITS = {
+  /** Transactions lack `blockTimestamp`. */
+  noTransactionTimestamp: 1 << 0,
+  /** Deposits have `yParity`, and lack `to` if they create a contract. */
+  depositParity: 1 << 1,
+  /** A deposit counts as an ordinary transaction: its receipt has the L1 fee fields, and its trace is op-revm's. */
+  ordinaryDeposits: 1 << 2,
+  /** prestateTracer omits `codeHash`. */
+  noCodeHash: 1 << 3,
+  /** prestateTracer lists every account and slot that the EVM has loaded, even an empty account. */
+  loadedPrestate: 1 << 4,
+  /** The prestate of a call lacks the fee recipients. */
+  noCallFeeRecipient: 1 << 5,
+  /** Traced logs lack `index`. */
+  noLogIndex: 1 << 6,
+  /** The `index` of a traced log counts the logs of its transaction, including the reverted ones. */
+  logIndexInTransaction: 1 << 7,
+  /** flatCallTracer returns the traces of `trace_transaction`. */
+  parityFlatCalls: 1 << 8,
+  /** `eth_fillTransaction` omits the fees that geth sets to null, and names a legacy transaction's chain. */
+  noNullFees: 1 << 9,
+  /** `eth_fillTransaction` leaves no room for the base fee to rise. */
+  noFeeHeadroom: 1 << 10,
+} as const
+
+export type DialectTrait = keyof typeof BITS
+export const DIALECT_TRAITS = Object.keys(BITS) as readonly DialectTrait[]
+
+/** A set of traits, as the sum of their bits. */
+export type Dialect = number
+export const GETH_DIALECT: Dialect = 0
+
+/** What some responses have shown. A trait is absent if they show nothing about it. */
+export type ObservedTraits = Readonly<Partial<Record<DialectTrait, boolean>>>
+
+/** Returns whether a dialect has a trait. */
+export function inDialect(dialect: Dialect | undefined, trait: DialectTrait): boolean {
+  return ((dialect ?? GETH_DIALECT) & BITS[trait]) !== 0
+}
+
+/** Returns the dialect with the observed traits added or removed. */
+export function withTraits(dialect: Dialect, observed: ObservedTraits): Dialect {
+  return DIALECT_TRAITS.reduce((sum, trait) => {
+    if (observed[trait] === undefined) return sum
+    return observed[trait] ? sum | BITS[trait] : sum & ~BITS[trait]
+  }, dialect)
+}
+
+/** Returns the traits that all dialects have. Where nodes differ, geth's form thus applies. */
+export function commonDialect(dialects: readonly Dialect[]): Dialect {
+  return dialects.reduce((common, dialect) => common & dialect, dialects[0] ?? GETH_DIALECT)
+}

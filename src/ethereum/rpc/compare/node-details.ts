@@ -1,0 +1,150 @@
+/**
+ * The parts of a result that replicas do not reproduce, by their names in docs/reference/differences-from-geth.md: an
+ * order that is random at the node, a value that it gets wrong, or a rare detail of a tracer. Everything else in such a result must be equal.
+ */
+import { createdAddress } from '#ethereum/chain/transaction/sender.ts'
+import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { type Call, nameOf } from './calls.ts'
+
+type Fields = Readonly<Record<string, unknown>>
+
+interface Detail {
+  /** Returns whether the node's result for a call has such parts. */
+  applies(call: Call, theirs: unknown): boolean
+  /** Returns a result without them. */
+  without(result: unknown): unknown
+}
+
+/** DUP1 and the like, which geth's erc7562Tracer does not count by default. */
+const STACK_OPCODE = /"0x(5f|[6-9][\da-f])":\d/
+const ERC7562_USAGE = ['accessedSlots', 'extCodeAccessInfo', 'usedOpcodes', 'contractSize', 'keccak']
+const REVM_HALT =
+  /"error":"([A-Z][a-z]+[A-Z]\w+|invalid opcode|precompiled failed|out of gas: (out of|reach|invalid) [a-z ]+)"/
+const SURCHARGE_VAULTS = [
+  '0x420000000000000000000000000000000000001a',
+  '0x420000000000000000000000000000000000001b',
+]
+const ADDRESS = /^0x[\da-f]{40}$/
+
+export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
+  /** reth lists the entries of a hash map, in another order each time. */
+  'list-order': {
+    applies: ({ method }) => /^(eth_createAccessList|trace_(block|transaction)OpcodeGas)$/.test(method),
+    without: (result) =>
+      mapObjects(result, (fields) => ({
+        ...fields,
+        ...Object.fromEntries(
+          ['accessList', 'storageKeys', 'opcodeGas'].map((name) => [name, sorted(fields[name])]),
+        ),
+      })),
+  },
+  /** reth derives the address of a deposit's contract from nonce 0, where no contract is. */
+  'deposit-address': {
+    applies: ({ method }) => /^eth_get(TransactionReceipt|BlockReceipts)$/.test(method),
+    without: (result) => mapObjects(result, withDepositAddress),
+  },
+  /** reth's erc7562Tracer has other rules for what a frame has used, and omits self-destructs. */
+  'erc7562-usage': {
+    applies: (call, theirs) =>
+      nameOf(call).endsWith(':erc7562Tracer') && STACK_OPCODE.test(JSON.stringify(theirs)),
+    without: (result) => mapObjects(result, withoutUsage),
+  },
+  /** Inside a muxTracer, reth's callTracer omits the intrinsic gas from the gas of the outermost frame. */
+  'mux-gas': {
+    applies: (call) => nameOf(call).endsWith(':muxTracer'),
+    without: (result) =>
+      mapObjects(result, ({ callTracer, ...rest }) => ({
+        ...rest,
+        callTracer: isPlainObject(callTracer) ? { ...callTracer, gas: undefined } : callTracer,
+      })),
+  },
+  /** reth has its own words for some halts in a trace, such as `CreateCollision`. */
+  'halt-wording': {
+    applies: ({ method }, theirs) =>
+      method.startsWith('debug_trace') && REVM_HALT.test(JSON.stringify(theirs)),
+    without: (result) =>
+      mapObjects(result, (frame) => (isHalt(frame['error']) ? { ...frame, error: 'a halt' } : frame)),
+  },
+  /** geth repeats itself if an instruction lacks the dynamic part of its gas. */
+  'gas-wording': {
+    applies: ({ method }, theirs) =>
+      method.startsWith('debug_trace') && JSON.stringify(theirs).includes('"error":"out of gas"'),
+    without: (result) =>
+      mapObjects(result, (frame) =>
+        frame['error'] === 'out of gas: out of gas' ? { ...frame, error: 'out of gas' } : frame,
+      ),
+  },
+  /** On the OP Stack, reth lists the vaults of the L1 fee and the operator fee in the prestate of a call, which pays neither. */
+  'fee-vaults': {
+    applies: (call, theirs) =>
+      nameOf(call) === 'debug_traceCall:prestateTracer' &&
+      isPlainObject(theirs) &&
+      SURCHARGE_VAULTS.every((vault) => vault in theirs),
+    without: (result) => ({ ...(result as Fields), ...absent(SURCHARGE_VAULTS) }),
+  },
+  /** In reth's struct logs, the cost of a creation includes the gas that it passes on. */
+  'creation-cost': {
+    applies: (call, theirs) => nameOf(call).endsWith(':structLogs') && includesPassedGas(theirs),
+    without: (result) =>
+      mapObjects(result, (step) => (isCreation(step) ? { ...step, gasCost: undefined } : step)),
+  },
+}
+
+/** Returns whether a creation in the struct logs seems to cost nearly all the gas that is left (EIP-150). */
+function includesPassedGas(result: unknown): boolean {
+  let isFound = false
+  mapObjects(result, (step) => {
+    isFound ||= isCreation(step) && Number(step['gasCost']) >= (Number(step['gas']) * 63) / 64
+    return step
+  })
+  return isFound
+}
+
+function isCreation({ op }: Fields): boolean {
+  return op === 'CREATE' || op === 'CREATE2'
+}
+
+/** Replaces the address that nonce 0 gives with the one of the deposit's real nonce. */
+function withDepositAddress(receipt: Fields): Fields {
+  const { from, depositNonce, contractAddress } = receipt
+  if (!ADDRESS.test(String(from)) || !/^0x[\da-f]{1,16}$/.test(String(depositNonce))) return receipt
+
+  const addressAt = (nonce: bigint): Hex => toHex(createdAddress(fromHex(from as Hex), nonce))
+  if (contractAddress !== addressAt(0n)) return receipt
+  return { ...receipt, contractAddress: addressAt(BigInt(depositNonce as Hex)) }
+}
+
+function withoutUsage(frame: Fields): Fields {
+  const calls = Array.isArray(frame['calls'])
+    ? frame['calls'].filter((call) => call?.type !== 'SELFDESTRUCT')
+    : []
+  return { ...frame, ...absent(ERC7562_USAGE), calls }
+}
+
+function isHalt(error: unknown): boolean {
+  return typeof error === 'string' && !/revert/i.test(error)
+}
+
+function absent(names: readonly string[]): Fields {
+  return Object.fromEntries(names.map((name) => [name, undefined]))
+}
+
+function sorted(list: unknown): unknown {
+  return Array.isArray(list) ? list.map((item) => JSON.stringify(item, sortedKeys)).sort() : list
+}
+
+function sortedKeys(_key: string, value: unknown): unknown {
+  return isPlainObject(value)
+    ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+    : value
+}
+
+/** Rewrites each object of a JSON value, the innermost first. A trace nests at most 1,024 calls. */
+function mapObjects(value: unknown, rewrite: (fields: Fields) => Fields): unknown {
+  if (Array.isArray(value)) return value.map((item) => mapObjects(item, rewrite))
+  if (!isPlainObject(value)) return value
+  return rewrite(
+    Object.fromEntries(Object.entries(value).map(([name, field]) => [name, mapObjects(field, rewrite)])),
+  )
+}

@@ -1,0 +1,115 @@
+/**
+ * Observes a node's dialect (ethereum/chain/dialect.ts) in its latest block, and in the traces of a call of a few
+ * instructions. A refusal or a response of an unexpected form shows nothing.
+ */
+import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
+import type { ObservedTraits } from '#ethereum/chain/dialect.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { NOBODY } from './probe-settings.ts'
+
+type Client = Pick<ExecutionClient, 'request'>
+
+const EMPTY_ACCOUNT = `0x${'d2'.repeat(20)}`
+const CODE = [
+  `0x73${EMPTY_ACCOUNT.slice(2)}31`, // reads the balance of an empty account
+  '6960006000a060006000fd600052600a60166000f0', // creates a contract that emits a log and reverts
+  '60006000a0', // emits a log
+].join('')
+const CALL = { from: NOBODY, to: NOBODY, gas: '0x7a120' }
+
+/**
+ * Observes the form of transactions and receipts.
+ *
+ * @returns undefined if the latest block has no transactions
+ * @throws the errors of ExecutionClient.request
+ */
+export async function probeTransactions(client: Client): Promise<ObservedTraits | undefined> {
+  const { hash, transactions } = await fetchLatest(client)
+  if (firstOf(transactions) === undefined) return undefined
+
+  const block = objectOf(await resultOf(client, 'eth_getBlockByHash', hash, true))
+  const first = objectOf(firstOf(block?.['transactions']))
+  if (first === undefined) return undefined
+
+  const traits = { noTransactionTimestamp: !('blockTimestamp' in first) }
+  if (!systemTypeOf(Number(first['type']))?.isDeposit) return traits
+
+  const receipt = objectOf(firstOf(await resultOf(client, 'eth_getBlockReceipts', hash)))
+  return receipt && { ...traits, depositParity: 'yParity' in first, ordinaryDeposits: 'l1Fee' in receipt }
+}
+
+/**
+ * Observes the output of the tracers and of `eth_fillTransaction`.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function probeCalls(client: Client): Promise<ObservedTraits> {
+  const latest = await fetchLatest(client)
+  const stateOverrides = { [NOBODY]: { code: CODE } }
+  const trace = (tracer: string, tracerConfig: object) =>
+    resultOf(client, 'debug_traceCall', CALL, 'latest', { tracer, tracerConfig, stateOverrides })
+  const unfilled = { ...CALL, nonce: '0x0', maxPriorityFeePerGas: '0x1' }
+  const frame = objectOf(await trace('callTracer', { withLog: true }))
+
+  return {
+    ...prestateTraits(await trace('prestateTracer', {})),
+    ...logTraits(frame),
+    ...flatCallTraits(await trace('flatCallTracer', {}), frame),
+    ...fillTraits(await resultOf(client, 'eth_fillTransaction', unfilled), latest),
+  }
+}
+
+function prestateTraits(result: unknown): ObservedTraits {
+  const prestate = objectOf(result)
+  const own = objectOf(prestate?.[NOBODY])
+  if (prestate === undefined || own?.['code'] !== CODE) return {}
+
+  // Such a tracer lists these two accounts and the reverted contract, so any further one receives fees.
+  const loadedPrestate = EMPTY_ACCOUNT in prestate
+  const noCallFeeRecipient = loadedPrestate && Object.keys(prestate).length === 3
+  return { noCodeHash: !('codeHash' in own), loadedPrestate, noCallFeeRecipient }
+}
+
+function logTraits(frame: JsonObject | undefined): ObservedTraits {
+  const log = objectOf(firstOf(frame?.['logs']))
+  if (log === undefined) return {}
+  return { noLogIndex: !('index' in log), logIndexInTransaction: Number(log['index']) === 1 }
+}
+
+/** In Parity's format, the outermost frame excludes the intrinsic gas. */
+function flatCallTraits(result: unknown, frame: JsonObject | undefined): ObservedTraits {
+  const gasUsed = objectOf(objectOf(firstOf(result))?.['result'])?.['gasUsed']
+  if (gasUsed === undefined || frame === undefined) return {}
+  return { parityFlatCalls: Number(gasUsed) < Number(frame['gasUsed']) }
+}
+
+function fillTraits(result: unknown, { baseFeePerGas }: JsonObject): ObservedTraits {
+  const filled = objectOf(objectOf(result)?.['tx'])
+  if (filled === undefined) return {}
+
+  // geth doubles the base fee, which may have changed a little since it was read.
+  const headroom = (Number(filled['maxFeePerGas']) - 1) / Number(baseFeePerGas)
+  return {
+    noNullFees: !('gasPrice' in filled),
+    ...(Number.isFinite(headroom) && { noFeeHeadroom: headroom < 1.5 }),
+  }
+}
+
+async function fetchLatest(client: Client): Promise<JsonObject> {
+  return objectOf(await resultOf(client, 'eth_getBlockByNumber', 'latest', false)) ?? {}
+}
+
+async function resultOf(client: Client, method: string, ...params: unknown[]): Promise<unknown> {
+  const outcome = await client.request(method, params)
+  return 'result' in outcome ? outcome.result : undefined
+}
+
+function objectOf(value: unknown): JsonObject | undefined {
+  return isPlainObject(value) ? (value as JsonObject) : undefined
+}
+
+function firstOf(list: unknown): unknown {
+  return Array.isArray(list) ? list[0] : undefined
+}
