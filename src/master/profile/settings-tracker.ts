@@ -91,8 +91,8 @@ export class SettingsTracker {
       if (connection !== this.#connection) this.#set('minPriorityFee', undefined)
       this.#keepTip(this.#head, await fetchSuggestedTip(this.#client))
       await probeSettings(this.#client, (name, value) => this.#set(name, value))
-      this.#observe(await probeCalls(this.#client))
       await this.#probeTransactions()
+      this.#observe(await probeCalls(this.#client))
       this.#connection = connection
       this.#hasFailed = false
       this.#retry.reset()

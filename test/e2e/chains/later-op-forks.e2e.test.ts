@@ -119,6 +119,6 @@ test("Lagoon's and Denim's blocks are served as the node has them", {
   assert.equal(Number(await result(url, 'eth_call', [readNumber, 'latest'])), BLOCKS)
   assert.match(
     (await DroverProcess.run('status', '--gateway', url)).output,
-    /does not know the fork lagoonTime/,
+    /^Healthy.*runs without rules from its fork base\.denimTime/s,
   )
 })

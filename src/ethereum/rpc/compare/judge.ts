@@ -152,10 +152,13 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
   if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
   if (error === undefined) return ownDetailsOf({ method, params }, asGeth.result, gateway.result)
 
-  // A translated message may lack the details that geth adds to it.
+  // A translated or bare message may lack the details that geth adds to it.
+  const isBare =
+    kindOf(error) === 'rejected' && !error.message.includes(':') && error.code === gateway.error?.code
   const isTranslated = asGeth.error !== undefined && firstDifference(asGeth.error, error) !== undefined
   const message = gateway.error?.message.replace(/: address 0x\w{40} have /, ': have ')
-  const hasDetails = isTranslated && message?.includes(asGeth.error.message) === true
+  const hasDetails =
+    (isTranslated || isBare) && message?.includes(asGeth.error?.message ?? error.message) === true
   return hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
     ? 'dialect'
     : undefined

@@ -72,6 +72,24 @@ test('judge accepts each detail of a node by its name, and no other difference b
   }
 })
 
+test("judge accepts a node's error that lacks geth's details, but not one with other details", () => {
+  const funds = 'insufficient funds for gas * price + value'
+  const ofGeth = `err: ${funds}: address 0x${'11'.repeat(20)} have 0 want 5 (supplied gas 9)`
+  for (const [code, theirs, ours, kind] of [
+    [-32000, 'intrinsic gas too low', 'err: intrinsic gas too low: have 1, want 2', 'known'],
+    [-32000, 'intrinsic gas too low: have 1', 'err: intrinsic gas too low: have 1, want 2', 'different'],
+    [-32003, `${funds}: have 0 want 5`, ofGeth, 'known'],
+    [-32003, `${funds}: have 1 want 5`, ofGeth, 'different'],
+  ] as const) {
+    const verdict = judge(
+      { method: 'eth_call', params: [{}, 'latest'] },
+      { error: { code, message: theirs } },
+      { error: { code: -32000, message: ours } },
+    )
+    assert.equal(verdict.kind, kind, theirs)
+  }
+})
+
 test("judge accepts no such difference from a result in geth's form", () => {
   for (const [call, theirs, ours] of [
     [traced('erc7562Tracer'), { usedOpcodes: { '0x54': 2 } }, { usedOpcodes: { '0x54': 1 } }],

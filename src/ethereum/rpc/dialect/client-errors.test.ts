@@ -117,6 +117,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ['hash is not currently canonical'],
     ['filter not found', '-32602 filter not found', 'Logs filter not found'],
     ['transaction not found', '-32001 transaction not found'],
+    ['bad block not found', '-32603 bad block not found in cache'],
     [
       'requested range exceeds maximum RPC range limit',
       '-32005 Requested range exceeds maximum RPC range limit',
