@@ -5,7 +5,6 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { json } from 'node:stream/consumers'
 import test from 'node:test'
 import { presetGenesisHash } from '#ethereum/chain/fork/presets.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -24,10 +23,11 @@ test('init writes nothing until the file of --chain exists', async () => {
 
 test("init names a public chain only if the node has that chain's genesis block too", async (t) => {
   let hash: string | undefined
-  const node = createServer(async (request, response) => {
-    const { method } = (await json(request)) as { method: string }
-    const result = method === 'eth_chainId' ? '0x2105' : { hash }
-    response.end(JSON.stringify({ jsonrpc: '2.0', id: 1, result }))
+  const node = createServer((request, response) => {
+    request.once('data', (body) => {
+      const result = String(body).includes('eth_chainId') ? '0x2105' : { hash }
+      response.end(JSON.stringify({ jsonrpc: '2.0', id: 1, result }))
+    })
   })
   await once(node.listen(0, '127.0.0.1'), 'listening')
   t.after(() => node.close())
