@@ -13,9 +13,12 @@ export const RETH_OR_STAND_IN = RETH === undefined ? 'geth behind the reth profi
 /** A DROVER_RETH that names no file must not fall back to the stand-in. */
 export const RETH_NEEDS: readonly Need[] = RETH === undefined ? ['geth'] : ['geth', 'reth-binary']
 
-/** Starts the rig. Its `socket` is that of reth on default flags, or of the proxy. */
+/** Starts the rig. Its `socket` is that of reth on default flags but for its gas cap, or of the proxy. */
 export async function startRethRig(options: Omit<AttachedRigOptions, 'client'>): Promise<AttachedRig> {
-  if (RETH !== undefined) return startAttachedRig({ ...options, client: { kind: 'reth', args: [] } })
+  // Replicas adopt the node's gas cap, so it must be that of the geth with which they are compared.
+  const args = ['--rpc.gascap', '200000000']
+  if (RETH !== undefined) return startAttachedRig({ ...options, client: { kind: 'reth', args } })
+
   const rig = await startProxyRig(options)
   const proxy = await startProfileProxy(rig.client.node, PROFILES.reth, rig.enodeWithoutSnap)
   return {
