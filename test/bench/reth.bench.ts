@@ -11,6 +11,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 import { measureBlocks } from './reth/blocks.ts'
+import { measureCopy } from './reth/copy.ts'
 
 export const bench: Bench = {
   name: 'reth',
@@ -26,11 +27,16 @@ export const bench: Bench = {
     // Turn the self-check off, because its calls would count as the node's CPU time.
     process.env['DROVER_SKIP_SELF_CHECK'] = '*'
     const blocks = await measureBlocks({ rounds: integerFlag(flags, 'rounds', quick ? 5 : 15), log })
+    const copy = await measureCopy({ quick, log })
 
     const rounded = (figure: number): number => Number(figure.toFixed(3))
     return {
-      rows: [...blocks.rows],
-      headline: { block_cost: rounded(blocks.ratio), proofs: rounded(blocks.proofs) },
+      rows: [...blocks.rows, ...copy.rows],
+      headline: {
+        block_cost: rounded(blocks.ratio),
+        proofs: rounded(blocks.proofs),
+        copy: rounded(copy.ratio),
+      },
     }
   },
 }
