@@ -25,7 +25,7 @@ import { openScope, type Scope } from '#base/lib/scope.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { lockHolderPid } from '#base/io/node/disk/directory-lock.ts'
 import { openReadable } from '#base/io/node/disk/readable-file.ts'
-import { findDumpBlock, requireDumpBlock } from '#replica/state-sync/import/dump-block.ts'
+import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import type { DumpFile } from '#replica/state-sync/import/dump-file.ts'
 import { type Dump, DUMP_TABLES, type DumpTable } from '#replica/state-sync/import/dump-tables.ts'
 import { markVerified } from '#replica/state-sync/import/import-source.ts'
@@ -50,13 +50,6 @@ const ORIGIN_FILE = 'origin.json'
 
 export const stateImportOptions = {
   dataPath: datadirOption('Data directory of the replica, which may be running'),
-  block: {
-    flag: 'block',
-    type: 'integer',
-    min: 0,
-    value: 'number',
-    help: "The dump's block, to check before reading that the replica can use it (default: found by its state root)",
-  },
   waitMs: {
     flag: 'wait',
     type: 'duration',
@@ -75,7 +68,6 @@ export async function importState(directory: string, values: Values): Promise<vo
   await using scope = openScope('state import')
   const store = openReplicaStore(values, scope)
   if (loadedShare(store) === 1) return printLine('nothing to import: this replica already has the full state')
-  if (values.block !== undefined) requireDumpBlock(store, values.block)
   const { dump, origin } = await openDump(directory, scope)
   if (originOf(importPaths(values).verified) !== origin) await verify(dump, { values, store, origin })
   await waitUntilLoaded(store, values)
@@ -197,13 +189,13 @@ async function verify(
 
 async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {
   const untilMs = performance.now() + values.waitMs
-  let header = findDumpBlock(store, state, values.block)
+  let header = findDumpBlock(store, state)
   for (let isFirst = true; ; isFirst = false) {
     const { hash, settled } = withView(store, (storeView) => ({
       hash: storeView.hashAt(header.number),
       settled: settledNumber(storeView),
     }))
-    if (hash !== header.hash) header = findDumpBlock(store, state, values.block)
+    if (hash !== header.hash) header = findDumpBlock(store, state)
     else if (header.number <= settled) return header
     const status = `the dump is the state of block ${header.number}, but the chain is finalized only up to block ${settled}`
     const isRunning = hasWriter(join(values.dataPath, 'store'))

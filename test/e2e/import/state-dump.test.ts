@@ -53,7 +53,7 @@ const table = fc.constantFrom(...DUMP_TABLES)
 
 async function blockOf(dump: Dump, deps: Partial<Parameters<typeof stageDump>[1]> = {}): Promise<number> {
   const state = await stageDump(dump, { staging: memoryKeyValue(), onProgress() {}, ...deps })
-  return findDumpBlock(store, state, undefined).number
+  return findDumpBlock(store, state).number
 }
 
 function entriesIn(staging: KeyValue) {
@@ -163,21 +163,15 @@ test('a dump of a block that the replica cannot use is refused with a remedy', a
       staging: memoryKeyValue(),
       onProgress() {},
     })
-  const cases: [dumped: number, named: number | undefined, RegExp][] = [
-    [0, undefined, /matches none of this replica's blocks, 2 to 6.*take a new one/],
-    [7, undefined, /newer than block 6, let the replica catch up/],
-    [0, 0, /block 0 is too old.*Take a new dump/],
-    [7, 7, /block 7 is not on the feed yet/],
-    [6, 3, /state of block 6, not of block 3.*without --block/],
-    [0, 3, /not the state of block 3.*incomplete or damaged/],
+  const cases: [dumped: number, RegExp][] = [
+    [0, /matches none of this replica's blocks, 2 to 6.*take a new one/],
+    [7, /newer than block 6, let the replica catch up/],
   ]
-  for (const [dumped, named, message] of cases) {
+  for (const [dumped, message] of cases) {
     const state = await stateAt(dumped)
-    assert.throws(() => findDumpBlock(store, state, named), { message })
+    assert.throws(() => findDumpBlock(store, state), { message })
   }
-  const intact = await stateAt(6)
-  assert.throws(() => findDumpBlock(store, intact, 3), { code: 'state-import/unknown-block' })
-  assert.equal(findDumpBlock(store, await stateAt(2), undefined).number, 2)
+  assert.equal(findDumpBlock(store, await stateAt(2)).number, 2)
 })
 
 test('a dump may hold the largest nonce, plain code and a delegation', async () => {

@@ -16,7 +16,7 @@ import { createRevisionReader } from '#replica/rpc/view/revision.ts'
 import { openRenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import { requireDumpBlock } from '#replica/state-sync/import/dump-block.ts'
+import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import { blockWindowOf, wantsBackfill } from '#replica/backfill/options.ts'
 import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 import { Compactor } from '#replica/sync/follow/compaction.ts'
@@ -160,7 +160,8 @@ test('a gap is backfilled although the blocks below it take up the size of the w
 test('a dump of a pruned block is rejected as too old', () => {
   const one = replica({ start: 20 })
   one.follow(200, '128')
-  assert.throws(() => requireDumpBlock(one.store, 50), /too old.* from block 72 on/)
+  const state = { kind: 'root', root: new Uint8Array(32).fill(1), accounts: 0, slots: 0 } as const
+  assert.throws(() => findDumpBlock(one.store, state), /older than block 72, take a new one/)
 })
 
 test('no table grows with the chain, even after a gap, and the hashes that are still needed remain', () => {

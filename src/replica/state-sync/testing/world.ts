@@ -262,7 +262,7 @@ export class Replica {
   async import(block: TestBlock): Promise<void> {
     const staging = memoryKeyValue()
     const state = await stageDump(dumpOf(textsOf(rowsOf(block))), { staging, onProgress() {} })
-    markVerified(staging, refOf(findDumpBlock(this.store, state, undefined)))
+    markVerified(staging, refOf(findDumpBlock(this.store, state)))
     const dump = { exists: () => true, open: () => staging, remove: () => (this.preferred = []) }
     this.preferred = [importSource(dump, { store: this.store, clock: this.#world.clock })]
   }
