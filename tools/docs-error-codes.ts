@@ -716,10 +716,6 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
           "for three minutes, reth's database has not been at a block that the replica has from the feed",
         remedy: 'wait until reth has synced and has imported a few more blocks',
       },
-      'reth-db/short-history': {
-        cause: 'the replica pruned the block with whose state root it was about to compare the copy',
-        remedy: 'raise `--state-history` if it recurs',
-      },
       'reth-db/mismatch': {
         cause: "two copies of reth's database have had the wrong state root",
         remedy: "check the node's database and restart the replica, or use another source",
@@ -738,9 +734,8 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
         remedy: 'take a complete dump while the cluster is running',
       },
       'state-import/unknown-block': {
-        cause:
-          "the dump's block is older than the replica's start block, above its head, was reorged out, or is not the one in `--block`",
-        remedy: 'take a new dump, let the replica catch up, or omit `--block`',
+        cause: "the dump's block is older than the replica's start block, or was reorged out",
+        remedy: 'take a new dump',
       },
       'state-import/not-finalized': {
         cause: "the dump's block was not finalized within `--wait`, or the replica is stopped",

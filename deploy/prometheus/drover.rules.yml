@@ -471,7 +471,7 @@ groups:
             {{- if eq $labels.code "fork/schedules-differ" }}Upgrade all nodes before the fork.{{ end }}
           runbook: docs/reference/runbooks.md#droverupgradeneeded
       - alert: DroverFollowingWithoutRules
-        expr: drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1
+        expr: (drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1) unless on (cluster) drover_master_rules_ended == 1
         for: 60s
         labels:
           severity: warning

@@ -69,6 +69,10 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_untrusted_rules_matched_blocks',
       'Blocks matched by untrusted rules, since the last unknown fork or failed execution. It is 0 while the rules are trusted.',
     ),
+    rulesEnded: meter.gauge(
+      'drover_master_rules_ended',
+      'It is 1 if the chain runs without rules for good, as Base does, so that an operator has nothing to do about it.',
+    ),
     blocksExecuted: meter.counter('drover_master_blocks_executed_total', 'Blocks executed and proven.'),
     blocksProven: meter.counter(
       'drover_master_blocks_proven_total',

@@ -247,7 +247,10 @@ export const CONDITION_ALERTS = {
     details:
       "Usually it helps to connect over IPC, and to open the node's P2P port to the master. If only a master with a local store fails, [rebuild that](../operations/recovery.md#rebuild-a-store).",
   },
-  'fork/no-rules': { alert: 'DroverFollowingWithoutRules' },
+  'fork/no-rules': {
+    alert: 'DroverFollowingWithoutRules',
+    expression: `(${active('fork/no-rules')}) unless on (cluster) drover_master_rules_ended == 1`,
+  },
   'fork/passed': { alert: 'DroverUpgradeOverdue' },
   'fork/client-outdated': { alert: 'DroverUpgradeNeeded' },
   'fork/schedules-differ': {

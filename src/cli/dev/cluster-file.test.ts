@@ -66,8 +66,8 @@ for (const spec of Object.values<OptionSpec>(roleOptions))
 
     assert.notDeepEqual(roles, [])
     assert.equal(spec.secret, undefined, 'a secret needs a variable in the file')
-    if (spec === roleOptions.stateSyncEnodes) {
-      // A master would reject it, because it copies the state from a replica.
+    if (namesSource) {
+      // A master needs none, because it copies the state from a replica.
       assert.equal(roles.shift(), 'master')
       assert.equal(optionsFor('master', { file, machine: file.machines[0] })[spec.flag], undefined)
     }

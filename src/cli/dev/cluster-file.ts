@@ -190,6 +190,7 @@ function sectionsOf(
       genesis: genesisPath,
       ...given('master'),
       stateSyncEnode: undefined, // it copies the state from a replica
+      rethDatadir: undefined,
       ...(isOnDemand && { localProving: 'off' }),
     },
     replica: {

@@ -11,6 +11,7 @@ import { commonDialect } from './dialect.ts'
  * - `batchRequestLimit`: the calls of a batch (`--rpc.batch-request-limit`).
  * - `minPriorityFee`: the lowest tip that the pool accepts, in wei per gas (`--txpool.pricelimit`).
  * - `dialect`: how its responses differ from geth's (dialect.ts).
+ * - `absentTraits`: the traits of a dialect that it was seen to lack.
  */
 export const CLIENT_SETTINGS = [
   'gasCap',
@@ -19,6 +20,7 @@ export const CLIENT_SETTINGS = [
   'batchRequestLimit',
   'minPriorityFee',
   'dialect',
+  'absentTraits',
 ] as const
 
 /** Safe integers. As in geth's flags, 0 means no limit. A setting that could not be learned is absent. */
@@ -39,8 +41,8 @@ export function exceeds(count: number, limit: number): boolean {
 export function strictestSettings(clients: readonly ClientSettings[]): ClientSettings {
   const entries = CLIENT_SETTINGS.flatMap((name): [string, number | undefined][] => {
     const known = clients.flatMap((client) => client[name] ?? [])
-    if (known.length === 0) return []
-    if (name === 'dialect') return [[name, commonDialect(known)]]
+    if (known.length === 0 || name === 'absentTraits') return []
+    if (name === 'dialect') return [[name, commonDialect(clients)]]
     return [[name, name === 'minPriorityFee' ? Math.max(...known) : lowestLimit(known)]]
   })
   return Object.fromEntries(entries)

@@ -52,7 +52,19 @@ export function withTraits(dialect: Dialect, observed: ObservedTraits): Dialect 
   }, dialect)
 }
 
-/** Returns the traits that all dialects have. Where nodes differ, geth's form thus applies. */
-export function commonDialect(dialects: readonly Dialect[]): Dialect {
-  return dialects.reduce((common, dialect) => common & dialect, dialects[0] ?? GETH_DIALECT)
+/** Returns the set of traits that a node lacks, updated with what has been observed. */
+export function withAbsentTraits(absent: Dialect, observed: ObservedTraits): Dialect {
+  const opposite = Object.entries(observed).map(([trait, isPresent]) => [trait, !isPresent])
+  return withTraits(absent, Object.fromEntries(opposite))
+}
+
+/**
+ * Returns the traits that some node has shown and no node was seen to lack. Where nodes differ, geth's form thus
+ * applies, whereas a node that has shown nothing about a trait has no say.
+ */
+export function commonDialect(
+  nodes: readonly { readonly dialect?: Dialect; readonly absentTraits?: Dialect }[],
+): Dialect {
+  const shown = nodes.reduce((bits, { dialect = 0 }) => bits | dialect, 0)
+  return nodes.reduce((bits, { absentTraits = 0 }) => bits & ~absentTraits, shown)
 }

@@ -53,6 +53,7 @@ export function atServedHead(
  */
 export function pendingObject(transaction: Record<string, unknown>): Record<string, unknown> {
   const gasPrice = transaction['maxFeePerGas'] ?? transaction['gasPrice']
-  const noBlock = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }
-  return { ...transaction, ...noBlock, gasPrice }
+  const noBlock = { blockHash: null, blockNumber: null, transactionIndex: null }
+  const noTimestamp = 'blockTimestamp' in transaction && { blockTimestamp: null }
+  return { ...transaction, ...noBlock, ...noTimestamp, gasPrice }
 }

@@ -6,7 +6,7 @@
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { concatBytes, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Generation } from '#cluster/feed/records/records.ts'
@@ -113,8 +113,8 @@ export async function newAttachedFeed(
 }
 
 /**
- * Picks a start block whose child has been proven on trial, unless it is the head. No node reports how far back each
- * source reaches, so every failure halves the depth.
+ * Picks a start block whose next state change has been proven on trial, unless it is the head. No node reports how far
+ * back each source reaches, so every failure halves the depth.
  *
  * @throws Fault master/client-error if not even the head can be proven, and the errors of ExecutionClient.request
  */
@@ -127,18 +127,33 @@ export async function chooseProvenStart(
     const chosen = chooseStartBlock({ head, finalized, oldest })
     if (chosen.number === head || deps.tryBlock === undefined) return chosen
 
-    const child = await fetchRef(client, chosen.number + 1)
-    if (child === undefined) throw changed(`it has no block ${chosen.number + 1}`)
-
-    const trial = await deps.tryBlock(child)
+    const trial = await deps.tryBlock(await firstStateChange(client, { above: chosen.number, head }))
     if (trial.kind === 'proven') return chosen
-    if (child.number === head)
+    if (chosen.number + 1 === head)
       throw new Fault('master/client-error', `no source proves block ${head}. ${trial.reason}`, {
         trial: trial.kind,
       })
 
     oldest = Math.ceil((chosen.number + head) / 2)
   }
+}
+
+/** Returns the first block that changes the state, or else the head. Any source proves a block that changes nothing. */
+async function firstStateChange(
+  client: ExecutionClient,
+  { above, head }: { readonly above: number; readonly head: number },
+): Promise<BlockRef> {
+  const { stateRoot } = await requireHeader(client, above)
+  for (let number = above + 1; ; number++) {
+    const header = await requireHeader(client, number)
+    if (number === head || !equalBytes(header.stateRoot, stateRoot)) return refOf(header)
+  }
+}
+
+async function requireHeader(client: ExecutionClient, number: number): Promise<Header> {
+  const header = await fetchHeaderAt(client, number)
+  if (header === undefined) throw changed(`it has no block ${number}`)
+  return header
 }
 
 /** Returns the oldest block after which the node's profile allows a block to be proven. */
@@ -159,16 +174,11 @@ async function firstHeaderSince(
   since: number,
   { from, to }: { readonly from: number; readonly to: number },
 ): Promise<Header> {
-  const headerAt = async (number: number): Promise<Header> => {
-    const header = await fetchHeaderAt(client, number)
-    if (header === undefined) throw changed(`it has no block ${number}`)
-    return header
-  }
-  const first = await headerAt(from)
+  const first = await requireHeader(client, from)
   if (first.timestamp >= since) return first
-  let [before, found] = [from, await headerAt(to)]
+  let [before, found] = [from, await requireHeader(client, to)]
   while (found.number - before > 1) {
-    const middle = await headerAt(Math.floor((before + found.number) / 2))
+    const middle = await requireHeader(client, Math.floor((before + found.number) / 2))
     if (middle.timestamp >= since) found = middle
     else before = middle.number
   }

@@ -9,7 +9,7 @@
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
-import { GETH_DIALECT, type ObservedTraits, withTraits } from '#ethereum/chain/dialect.ts'
+import { GETH_DIALECT, type ObservedTraits, withAbsentTraits, withTraits } from '#ethereum/chain/dialect.ts'
 import { Backoff } from '#base/lib/backoff.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -144,6 +144,7 @@ export class SettingsTracker {
 
   #observe(observed: ObservedTraits): void {
     this.#set('dialect', withTraits(this.#settings.dialect ?? GETH_DIALECT, observed))
+    this.#set('absentTraits', withAbsentTraits(this.#settings.absentTraits ?? 0, observed))
   }
 
   #keepTip(head: BlockRef | undefined, tip: number | undefined): void {

@@ -33,6 +33,7 @@ export function reportForks(session: Session): void {
   conditions.set('fork/client-outdated', missing !== undefined, missing && { fork: describeFork(missing) })
   conditions.set('fork/ahead', next !== undefined, next && { fork: describeFork(next) })
   deps.metrics.rulesMatched.set(matched)
+  deps.metrics.rulesEnded.set(untrusted?.remedy === '' ? 1 : 0)
   deps.metrics.unknownForkSeconds.set(ahead.find(isTimeFork)?.at ?? 0)
   deps.metrics.unknownForkBlock.set(ahead.find((fork) => !isTimeFork(fork))?.at ?? 0)
 }

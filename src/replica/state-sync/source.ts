@@ -14,6 +14,8 @@ import { notReady } from './store-reads.ts'
 export interface Source {
   /** Identifies the source in log lines. */
   readonly name: string
+  /** True if its ranges come from the staged state (store/base-state/staged-state.ts). */
+  readonly isStaged?: true
   /**
    * Yields consecutive ranges starting at the key `from`, or none if the source has nothing new yet. The iterator
    * may be abandoned while a request is in flight, so whatever needs closing belongs to the signal of `open`.

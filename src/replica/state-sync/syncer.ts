@@ -197,6 +197,8 @@ async function syncFrom(
     const ranges = source.ranges(from, preparing)[Symbol.asyncIterator]()
     for (let step = await ranges.next(); !step.done; ) {
       const { readAt, ...range } = step.value
+      // Another source has taken over, and needs the pages of the staged state.
+      if (!source.isStaged) discardStagedState(copy)
       // Not before the first range: a replica that waits for another on the same volume must leave it the space.
       deps.space.hold(bytesFrom(range.to, progress, deps))
       await source.pause?.()

@@ -55,6 +55,7 @@ const FIELDS = {
   awaitsState: 34,
   rethPermille: 35,
   rethSeconds: 36,
+  stagedFrom: 37,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -138,9 +139,10 @@ export interface SharedStatus {
   /** The estimated time until the state trie is built. 0 if unknown. */
   trieSecondsLeft(): number
   setTrieSecondsLeft(seconds: number): void
-  /** The block whose state must stay readable while a snapshot is being created. Otherwise Infinity. */
+  /** The oldest block whose state must stay readable, for a snapshot or for the staged state. Otherwise Infinity. */
   pinnedFrom(): number
   setPinnedFrom(number: number | undefined): void
+  setStagedFrom(number: number | undefined): void
   /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
   setIndexUs(us: number): void
@@ -231,6 +233,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
         load('backfillConditions') |
         load('repairConditions'),
     )
+  const pinned = (field: keyof typeof FIELDS): number => (get(field) || Number.POSITIVE_INFINITY) - 1
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     settings: new SharedSettings(buffer, FIELDS_BYTES),
@@ -313,8 +316,9 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setHasStatePeer: (has) => set('hasStatePeer', Number(has)),
     trieSecondsLeft: () => get('trieSeconds'),
     setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), 0xffff_ffff)),
-    pinnedFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,
+    pinnedFrom: () => Math.min(pinned('heldFrom'), pinned('stagedFrom')),
     setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
+    setStagedFrom: (number = -1) => set('stagedFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
     hasIdleComputeThread: () => get('idleComputeThreads') > 0,

@@ -150,7 +150,8 @@ export class BaseReplay {
   /** Adds the head's state. Each recorded notification has one block. */
   #applyOutcome(notification: Line['notification']): void {
     type Chain = { new: { execution_outcome: { bundle: { state: Record<string, Written> } } } }
-    const { new: chain } = (notification?.['Commit'] ?? notification?.['Reorg']) as Chain
+    assert.ok(notification !== undefined)
+    const { new: chain } = (notification['Commit'] ?? notification['Reorg']) as Chain
 
     const state = new Map(this.#states.get(this.head.parentHash))
     for (const [address, { info, storage }] of Object.entries(chain.execution_outcome.bundle.state)) {

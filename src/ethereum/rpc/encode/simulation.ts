@@ -1,4 +1,5 @@
 /** Encodes the blocks that `eth_simulateV1` returns, in the format of geth 1.17. */
+import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { blockSize } from '#ethereum/chain/block/block-rlp.ts'
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
@@ -27,21 +28,21 @@ export interface SimulatedBlockData {
 export function simulatedBlockJson(
   { block, calls }: SimulatedBlockData,
   transactions: 'full' | 'hashes',
+  dialect: Dialect | undefined,
 ): Json {
+  const json = blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json }
+  if (transactions === 'full' && inDialect(dialect, 'noTransactionTimestamp'))
+    for (const transaction of json['transactions'] as { [key: string]: Json }[])
+      delete transaction['blockTimestamp']
+
   const blockInfo = blockInfoOf(block.header)
   let logIndex = 0
-  return Object.assign(
-    blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json },
-    {
-      calls: calls.map((call, i) => {
-        const hash = toHex(block.transactions[i]?.hash as Uint8Array)
-        return callJson(
-          call,
-          call.logs.map((log) => logJson(log, blockInfo, hash, i, logIndex++)),
-        )
-      }),
-    },
-  )
+  json['calls'] = calls.map((call, i) => {
+    const hash = toHex(block.transactions[i]?.hash as Uint8Array)
+    const logs = call.logs.map((log) => logJson(log, blockInfo, hash, i, logIndex++))
+    return callJson(call, logs)
+  })
+  return json
 }
 
 function callJson({ outcome, isGasCapped }: SimulatedCallData, logs: readonly Json[]): Json {

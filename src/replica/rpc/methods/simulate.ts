@@ -102,6 +102,6 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   }
   return simulated.map((block, i): Json => {
     if (i > 0) pace()
-    return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes')
+    return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes', context.settings.dialect)
   })
 }

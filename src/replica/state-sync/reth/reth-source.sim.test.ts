@@ -181,17 +181,34 @@ test('a copy with a wrong root is never served, and is tried only twice', async 
   assert.deepEqual([stagedBytes(replica.copy), rig.status.rethProgress()], [0, undefined])
 })
 
-test('a syncer that knows nothing of the staged state completes beside it', async () => {
+test('another source frees the staged state before it stores its first range', async () => {
   const rig = new Rig(1)
   const { world, replica } = rig
   rig.persist({ state: world.builder.next(world.chain[0] as TestBlock) })
   await rig.initialise()
   while (rig.staged().check?.phase !== 'hashing') stageState(rig.file, rig.deps)
+
   world.node.capabilities = ['eth/69', 'snap/1']
   world.node.stateOf = () => world.chain[0]?.served
   replica.start()
-  await world.clock.advance(600_000)
+  while (!replica.share()) await world.clock.advance(10)
+  assert.deepEqual([replica.isWhole(), stagedBytes(replica.copy)], [false, 0])
   await world.untilSynced()
+})
+
+test('the block of the check stays in the state history while its rows are copied, and no longer', async () => {
+  const rig = new Rig(1)
+  const { world, replica, status } = rig
+  rig.start()
+
+  const pinnedIn = new Set<string | undefined>()
+  while (!replica.isWhole()) {
+    await world.clock.advance(100)
+    const { check } = rig.staged()
+    if (check?.phase === 'overlay') assert.equal(status.pinnedFrom(), check.block.number)
+    if (Number.isFinite(status.pinnedFrom())) pinnedIn.add(check?.phase)
+  }
+  assert.deepEqual([...pinnedIn], ['overlay'])
 })
 
 test('releaseStagedBelow frees packs, and keeps every entry from its key on', async () => {

@@ -43,7 +43,7 @@ const WEIGHTS = { copying: 0.3, hashing: 0.5, loading: 0.2 }
 
 export interface RethSourceDeps extends StagingDeps {
   readonly files: RethFiles
-  readonly sharedStatus: Pick<SharedStatus, 'setRethProgress'>
+  readonly sharedStatus: Pick<SharedStatus, 'setRethProgress' | 'setStagedFrom'>
   /** Called with the reason when a copy has had the wrong root. */
   readonly onMismatch: (reason: string) => void
   readonly clock: Clock
@@ -100,18 +100,21 @@ export class RethSource {
   }
 
   #open(path: string, isWanted: () => boolean, signal: AbortSignal): Source {
-    const { copy, clock } = this.#deps
+    const { copy, clock, sharedStatus } = this.#deps
     const throttle = createThrottle(this.#dutyCyclePercent, clock, signal)
     // Even without a duty cycle, this thread must serve other members between two steps.
     const pause = (): Promise<void> => (this.#dutyCyclePercent < 100 ? throttle() : clock.sleep(0, signal))
     const stage = (preparing: () => void) =>
-      this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal }))
+      this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal })).finally(() =>
+        sharedStatus.setStagedFrom(undefined),
+      )
     const report = () => this.#report()
     let readAt: BlockRef | undefined
     let loaded = 0
     this.#start = undefined
     return {
       name: NAME,
+      isStaged: true,
       async *ranges(from, preparing) {
         readAt ??= await stage(preparing)
         if (readAt === undefined) return
@@ -137,6 +140,7 @@ export class RethSource {
       using file = files.open(path)
       const step = stageState(file, this.#deps)
       if (step.kind === 'mismatch') throw this.#discard(step.block)
+      this.#pinHistory()
 
       if (step.kind === 'waiting') {
         this.#waitingSinceMs ??= clock.nowMs()
@@ -155,6 +159,13 @@ export class RethSource {
         this.#logRarely("copying state from reth's database", { path, ...this.#report() })
     }
     return undefined
+  }
+
+  /** Keeps the check's block in the state history while its rows are copied, which may outlast any window. */
+  #pinHistory(): void {
+    const { copy, sharedStatus } = this.#deps
+    const { check } = reading(copy, readStagedMarker)
+    sharedStatus.setStagedFrom(check?.phase === 'overlay' ? check.block.number : undefined)
   }
 
   async #codes(path: string, hashes: readonly Uint8Array[], signal: AbortSignal): Promise<Uint8Array[]> {

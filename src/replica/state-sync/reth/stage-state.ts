@@ -5,7 +5,6 @@
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { fromHex } from '#base/lib/bytes.ts'
-import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { isEnd } from '#store/base-state/entries.ts'
@@ -76,22 +75,16 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
   if (check.phase === 'hashing') return hashStagedRange(copy, check) ? MOVED : { kind: 'mismatch', block }
 
   // The rows undo the changes of the blocks above the check's, so the blocks of the ranges must still be canonical.
+  // The source pins the check's block, but a restart can release it for long enough that it is pruned.
   const rows = withSyncedState(store, (storeView) => {
     const isCanonical = [block, readAt ?? block].every((one) => hasApplied(storeView, one))
-    if (!isCanonical) return 'dropped'
-    if (block.number < storeView.historyFrom) return 'pruned'
+    if (!isCanonical || block.number < storeView.historyFrom) return undefined
     return storeView.localRows(block.number, { from: fromHex(check.next), rowsMax: ROWS_MAX })
   })
-  if (typeof rows === 'object') {
-    stageRows(copy, check, rows)
-    return MOVED
-  }
-  cancelCheck(copy)
-  if (rows === 'dropped') return MOVED
-  throw new Fault(
-    'reth-db/short-history',
-    `block ${block.number} has left the state history before the copy could be compared with it: raise --state-history if this recurs`,
-  )
+
+  if (rows === undefined) cancelCheck(copy)
+  else stageRows(copy, check, rows)
+  return MOVED
 }
 
 /**

@@ -40,12 +40,13 @@ test('the strictest settings of all nodes apply, until the master of the stricte
   assert.deepEqual(shown({ callGasMax: 9, logQueryLimit: 0 }), [9, true, 0, 7])
 })
 
-test('a trait of a dialect applies only if every node that has announced a dialect has it', () => {
+test('a trait of a dialect applies if some node has shown it, and none was seen to lack it', () => {
   const { heartbeat, settings } = replica()
   heartbeat('m1', 1, { settings: { dialect: 0b011 } })
   heartbeat('of an older release', 1, { settings: { gasCap: 1 } })
+  heartbeat('beside an empty block', 1, { settings: { dialect: 0, absentTraits: 0 } })
   assert.equal(settings().dialect, 0b011)
-  heartbeat('m2', 1, { settings: { dialect: 0b110 } })
+  heartbeat('m2', 1, { settings: { dialect: 0b010, absentTraits: 0b001 } })
   assert.equal(settings().dialect, 0b010)
 })
 

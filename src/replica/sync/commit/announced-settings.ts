@@ -88,8 +88,9 @@ export class AnnouncedSettings {
     const caps = all.flatMap(({ gasCap }) => gasCap ?? [])
     const highest = caps.length > 0 && { highestGasCap: caps.includes(0) ? 0 : Math.max(...caps) }
     this.#shared.setLearned({ ...strictest, ...highest })
-    const differs = (one: ClientSettings): boolean =>
-      Object.entries(one).some(([name, value]) => value !== strictest[name as keyof ClientSettings])
+    const differs = ({ dialect = 0, absentTraits: _, ...limits }: ClientSettings): boolean =>
+      (dialect & ~(strictest.dialect ?? 0)) !== 0 ||
+      Object.entries(limits).some(([name, value]) => value !== strictest[name as keyof ClientSettings])
     if (all.some(differs))
       this.#log.warn('nodes have different RPC settings; using the strictest', { ...strictest })
   }

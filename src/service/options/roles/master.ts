@@ -22,12 +22,13 @@ export const localStoreOptions = {
   },
   stateMode: {
     ...stateSyncOptions.stateMode,
-    help: 'How to fill the local store: from-replicas copies the state from replicas found by gossip, from-node downloads it from the P2P port of a node, sync tries a node and then those replicas, and on-demand uses neither',
+    help: "How to fill the local store: from-replicas copies the state from replicas found by gossip, from-node takes it from the P2P port of a node or from reth's database, sync tries a node and then those replicas, and on-demand uses neither",
   },
   stateSyncEnodes: {
     ...stateSyncOptions.stateSyncEnodes,
     help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the one in --client)',
   },
+  rethDataPath: stateSyncOptions.rethDataPath,
   syncDutyCyclePercent: {
     ...stateSyncOptions.syncDutyCyclePercent,
     help: 'Duty cycle at which the local store is filled, in percent',

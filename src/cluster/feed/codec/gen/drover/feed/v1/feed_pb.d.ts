@@ -638,6 +638,13 @@ export declare type ClientSettings = Message<"drover.feed.v1.ClientSettings"> & 
    * @generated from field: optional uint64 dialect = 6;
    */
   dialect?: bigint | undefined;
+
+  /**
+   * The traits that the node was seen to lack, with the same bits. A trait in neither field has not been observed.
+   *
+   * @generated from field: optional uint64 absent_traits = 7;
+   */
+  absentTraits?: bigint | undefined;
 };
 
 /**
