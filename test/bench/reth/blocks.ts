@@ -62,6 +62,7 @@ export async function measureBlocks({
       nodeMs: Math.round(median(figures)),
       ...ratioOf(figures, cpuMs[0] as number[]),
       proofsPerBlock: perBlock('eth_getProof'),
+      callsPerBlock: perBlock('eth_call'),
       witnessesPerBlock: perBlock('debug_executionWitness') + perBlock('debug_executionWitnessByBlockHash'),
     })
   }

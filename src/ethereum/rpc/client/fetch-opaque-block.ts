@@ -1,7 +1,7 @@
 /**
  * Fetches a block with its receipts from a node, and proves them without any rule of the chain.
  *
- * The body and the receipts are taken as bytes from `debug_getRaw…`, or else rebuilt from JSON, and must hash to
+ * The body and the receipts are rebuilt from JSON or taken as bytes from `debug_getRaw…`, and must hash to
  * the header's roots. Senders are recovered where a transaction has a known signature. The rest of the node's JSON
  * becomes the frame's `clientJson`, except for fields that contradict proven ones.
  */
@@ -87,14 +87,15 @@ export async function fetchOpaqueBlock(
   hash: BlockHash,
   deps: OpaqueBlockDeps,
 ): Promise<OpaqueBlock | undefined> {
-  const [blockResult, receiptsResult, headerResult, rawBlock, rawReceipts] = await Promise.all([
+  const results = await Promise.all([
     deps.call('eth_getBlockByHash', [hash, true]),
-    ...['eth_getBlockReceipts', 'eth_getHeaderByHash', 'debug_getRawBlock', 'debug_getRawReceipts'].map(
-      (method) => deps.call(method, [hash]),
+    ...['eth_getBlockReceipts', 'eth_getHeaderByHash', 'debug_getRawBlock'].map((method) =>
+      deps.call(method, [hash]),
     ),
   ])
+  const [blockResult, receiptsResult, headerResult, rawBlock] = results
   if (isAbsent(blockResult)) return undefined
-  if (isDeeperThan([blockResult, receiptsResult, headerResult, rawBlock, rawReceipts], DEPTH_MAX))
+  if (isDeeperThan(results, DEPTH_MAX))
     throw new Fault('chain/malformed', `JSON has more than ${DEPTH_MAX} levels of nesting`)
   const json = jsonObject(blockResult, 'a block')
   const { body, lacksWithdrawals } = await provenBody(hash, { json, raw: rawBlock }, deps)
@@ -105,7 +106,12 @@ export async function fetchOpaqueBlock(
   }
   const client = { transactions: listed.transactions.own, receipts: listed.receipts.own }
   const uncommitted = [...new Set([...listed.transactions.others, ...listed.receipts.others])]
-  const receipts = provenReceipts(body, { json: client.receipts, raw: rawReceipts })
+
+  // Request the raw receipts only if the JSON does not prove, because reth computes every bloom again for them.
+  const receipts =
+    unlessFault(() => provenReceipts(body, { json: client.receipts, raw: undefined })) ??
+    provenReceipts(body, { json: client.receipts, raw: await deps.call('debug_getRawReceipts', [hash]) })
+
   const pause = createPause(deps.clock)
   const { block, senders } = await withSenders(body, client.transactions, pause)
   const ignored = new Set<string>()
