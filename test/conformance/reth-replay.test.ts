@@ -89,8 +89,8 @@ test(
     }
     // The recording lacks what the probe of the change sources asks. None of them works without the parent's proofs.
     const ofHead = /^eth_get(HeaderByHash|BlockAccessList|Proof) /
-    // It also lacks the doctor's probes for portable calls.
-    const isProbe = (call: string) => /^eth_(call|estimateGas) /.test(call)
+    // It also lacks the doctor's probes for portable calls and for flashblocks.
+    const isProbe = (call: string) => /^eth_(call |estimateGas |getBlockByNumber \["pending")/.test(call)
     const head = replay.steps[12]?.head.hash ?? assert.fail('step 12 is not recorded')
     assert.deepEqual(
       gapsOf(replay).filter((call) => !(ofHead.test(call) && call.includes(head)) && !isProbe(call)),
