@@ -18,6 +18,9 @@ const MISSED_BLOCKS = 4
 const OPTIONAL_CALLS =
   /^(eth_(call|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_replayTransaction|web3_sha3|debug_executionWitnessByBlockHash)$/
 
+/** The recording is older than the probes of the node's dialect and of its kind of chain. */
+const LATER_PROBES = /^(debug_traceCall|eth_fillTransaction|eth_getFinalizedHeader|eth_getHeaderByNumber)$/
+
 const SOURCES: Record<Via, string> = { ipc: 'notification', ws: 'keys' }
 
 for (const [via, source] of Object.entries(SOURCES) as [Via, string][])
@@ -70,7 +73,7 @@ for (const [via, source] of Object.entries(SOURCES) as [Via, string][])
       assert.deepEqual(blockProofs, [])
       assert.equal((await statusOf(cluster.url)).masters[0]?.profile?.source, source)
       assert.deepEqual(
-        [...replay.gaps].filter((method) => !OPTIONAL_CALLS.test(method)),
+        [...replay.gaps].filter((method) => !OPTIONAL_CALLS.test(method) && !LATER_PROBES.test(method)),
         [],
       )
     },

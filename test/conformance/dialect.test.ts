@@ -7,6 +7,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { gunzipSync } from 'node:zlib'
+import { getContractAddress } from 'viem'
+import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { type Dialect, DIALECT_TRAITS, GETH_DIALECT, inDialect, withTraits } from '#ethereum/chain/dialect.ts'
 import { presetConfig } from '#ethereum/chain/fork/presets.ts'
@@ -36,7 +38,14 @@ const PROBES: Readonly<Record<Node, readonly Exchange[]>> = JSON.parse(
   readFileSync(join(import.meta.dirname, 'testdata', 'dialect-probes.json'), 'utf8'),
 )
 
-const OF_RETH = ['noCodeHash', 'loadedPrestate', 'logIndexInTransaction', 'parityFlatCalls', 'noNullFees']
+const OF_RETH = [
+  'noCodeHash',
+  'loadedPrestate',
+  'logIndexInTransaction',
+  'parityFlatCalls',
+  'noNullFees',
+  'headerSize',
+]
 const EXPECTED = {
   'base-reth': {
     via: 'stock',
@@ -89,6 +98,37 @@ for (const node of ['base-reth', 'reth'] as const) {
     assert.deepEqual(verdicts, EXPECTED[node].verdicts)
   })
 }
+
+test("reth's prestate diff goes by whether an account is really deleted", needs('reth'), async () => {
+  const [factory, reverter] = [`0x${'f1'.repeat(20)}`, `0x${'f2'.repeat(20)}`] as const
+  const child = getContractAddress({ from: factory, nonce: 1n }).toLowerCase()
+  const callTo = (address: string) => `0 0 0 0 0 ${address} GAS CALL`
+  const chain = createExecutedChain(genesisOf('reth'))
+
+  const diffOf = async (dialect: Dialect, code: string) => {
+    const stateOverrides = {
+      [factory]: { nonce: '0x1', code: assemble(code) },
+      [reverter]: { code: assemble(`${callTo(child)} 0 0 REVERT`) },
+      [child]: { balance: '0x1' },
+    }
+    const config = { tracer: 'prestateTracer', tracerConfig: { diffMode: true }, stateOverrides }
+    const send = senderTo(chain.rpcHandler(undefined, dialect))
+    const { result } = await send('debug_traceCall', [{ to: factory }, 'latest', config])
+    const { pre, post } = result as Record<'pre' | 'post', Record<string, { readonly storage?: object }>>
+    return { isInPost: child in post, hasStorage: pre[child]?.storage !== undefined }
+  }
+  const reth = withTraits(GETH_DIALECT, { loadedPrestate: true })
+
+  // The child's code is CALLER SELFDESTRUCT, and runs in a frame that reverts.
+  const survives = `0x6133ff5f526002601ef3 0 MSTORE 10 22 0 CREATE ${callTo(reverter)}`
+  assert.equal((await diffOf(GETH_DIALECT, survives)).isInPost, false)
+  assert.equal((await diffOf(reth, survives)).isInPost, true)
+
+  // The child's constructor reads a slot, and self-destructs.
+  const isDeleted = '0x5f5433ff 0 MSTORE 4 28 0 CREATE'
+  assert.deepEqual(await diffOf(GETH_DIALECT, isDeleted), { isInPost: false, hasStorage: true })
+  assert.deepEqual(await diffOf(reth, isDeleted), { isInPost: false, hasStorage: false })
+})
 
 test('the probes observe each trait in a replica that has it, and no other', needs('base-reth'), async () => {
   const chain = createExecutedChain(genesisOf('base-reth'))

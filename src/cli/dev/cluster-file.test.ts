@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
@@ -26,7 +26,10 @@ import { completeOptions, devOptions, roleOptions } from './options.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-dev-file-'))
 const path = join(dir, 'drover.yaml')
-after(() => rmSync(dir, { recursive: true }))
+const rethDir = mkdtempSync(join(tmpdir(), 'drover-dev-reth-'))
+mkdirSync(join(rethDir, 'db'))
+writeFileSync(join(rethDir, 'db', 'mdbx.dat'), '')
+after(() => [dir, rethDir].forEach((one) => rmSync(one, { recursive: true })))
 
 async function write(args: readonly string[], changes: Partial<DevNode> = {}): Promise<ClusterFile> {
   await using scope = openScope('ports')
@@ -43,7 +46,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   'forward-methods': 'custom_one,custom_two',
   'state-sync-enode':
     'enode://79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8@127.0.0.1:30303',
-  'reth-datadir': '/var/lib/reth',
+  'reth-datadir': rethDir,
   'min-free-disk': '1000000001',
   'max-response-size': '2GiB',
   integer: '77',

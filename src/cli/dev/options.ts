@@ -1,4 +1,6 @@
 /** The options of `drover dev`. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { tmpdir } from 'node:os'
 import { localStoreOptions } from '#service/options/roles/master.ts'
 import { logOptions } from '#service/runtime/logging.ts'
@@ -168,6 +170,11 @@ export function completeOptions({ values, origins }: ParsedOptions<typeof devOpt
     throw new Fault(
       'options/invalid',
       `${sourceFlag} applies only to state sync: add --client, and omit --genesis and --state on-demand`,
+    )
+  if (values.rethDataPath !== undefined && !existsSync(join(values.rethDataPath, 'db', 'mdbx.dat')))
+    throw new Fault(
+      'options/invalid',
+      `cannot find db/mdbx.dat in ${values.rethDataPath}: set --reth-datadir to reth's --datadir, which this user must be able to read`,
     )
   // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
   const redundancy = values.clientUrl === undefined ? 2 : 1

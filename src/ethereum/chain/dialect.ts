@@ -27,6 +27,8 @@ const BITS = {
   noNullFees: 1 << 9,
   /** `eth_fillTransaction` leaves no room for the base fee to rise. */
   noFeeHeadroom: 1 << 10,
+  /** A header has the `size` of its block. */
+  headerSize: 1 << 11,
 } as const
 
 export type DialectTrait = keyof typeof BITS

@@ -124,7 +124,8 @@ export function notificationFindings(
   if (remedy === undefined || cost === undefined) return []
 
   const text = `the node sends no chain notifications (${refusal}), so ${when} each block costs it ${cost}`
-  return [{ topic, status: hasRules ? 'ok' : 'limited', text, ...(!hasRules && { remedy }) }]
+  if (hasRules) return [{ topic, status: 'ok', text: `${text}. To avoid that, ${remedy}` }]
+  return [{ topic, status: 'limited', text, remedy }]
 }
 
 /** Describes the settings that replicas and gateways adopt from the node, if it has revealed any. */

@@ -41,7 +41,7 @@ export async function probeTransactions(client: Client): Promise<ObservedTraits 
 }
 
 /**
- * Observes the output of the tracers and of `eth_fillTransaction`.
+ * Observes headers, and the output of the tracers and of `eth_fillTransaction`.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -52,8 +52,10 @@ export async function probeCalls(client: Client): Promise<ObservedTraits> {
     resultOf(client, 'debug_traceCall', CALL, 'latest', { tracer, tracerConfig, stateOverrides })
   const unfilled = { ...CALL, nonce: '0x0', maxPriorityFeePerGas: '0x1' }
   const frame = objectOf(await trace('callTracer', { withLog: true }))
+  const header = objectOf(await resultOf(client, 'eth_getHeaderByNumber', 'latest'))
 
   return {
+    ...(header && { headerSize: 'size' in header }),
     ...prestateTraits(await trace('prestateTracer', {})),
     ...logTraits(frame),
     ...flatCallTraits(await trace('flatCallTracer', {}), frame),

@@ -23,6 +23,12 @@ const CASES: Readonly<Record<string, readonly [Call, object, object, object]>> =
     { accessList: [entry('0xa'), entry('0xb', '0x1', '0x2')] },
     { accessList: [entry('0xa', '0x1'), entry('0xb', '0x2')] },
   ],
+  'header-size': [
+    { method: 'eth_getHeaderByNumber', params: ['0x1'] },
+    { number: '0x1', size: '0x200' },
+    { number: '0x1' },
+    { number: '0x2' },
+  ],
   'deposit-address': [
     RECEIPT,
     deposit('0xa6659fd7d7883e1391d40763f77d84632e010776'),

@@ -39,6 +39,11 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
         ),
       })),
   },
+  /** A replica that stores only state does not know the size of a block. */
+  'header-size': {
+    applies: ({ method }) => /^eth_getHeaderBy(Hash|Number)$/.test(method),
+    without: (result) => mapObjects(result, (fields) => ({ ...fields, size: undefined })),
+  },
   /** reth derives the address of a deposit's contract from nonce 0, where no contract is. */
   'deposit-address': {
     applies: ({ method }) => /^eth_get(TransactionReceipt|BlockReceipts)$/.test(method),

@@ -32,9 +32,6 @@ export function toGethResult(method: string, result: unknown): unknown {
       return rewriteEach(result, (traced) => ({ result: structLogs(traced['result']) }))
     case 'eth_feeHistory':
       return rewrite(result, feeHistory)
-    case 'eth_getHeaderByHash':
-    case 'eth_getHeaderByNumber':
-      return rewrite(result, () => ({ size: undefined }))
     case 'eth_getRawTransactionByHash':
     case 'eth_getRawTransactionByBlockHashAndIndex':
     case 'eth_getRawTransactionByBlockNumberAndIndex':

@@ -1,6 +1,7 @@
 /** JSON-RPC methods that return blocks, headers, uncles and block receipts. */
 import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import { type BlockWithHashes, encodedBlock } from '#ethereum/rpc/encode/block-bytes.ts'
@@ -285,8 +286,15 @@ export function offloadLargeBlock(context: RpcContext, number: number): void {
 function headerOf(context: RpcContext, selector: BlockSelector): Json {
   const number = findNumber(context, selector)
   if (number === undefined) return null
-  const [header, annex] = [headerAt(context, number), context.storeView.annex(number)]
-  return annex === undefined ? headerJson(header) : opaqueHeaderJson({ header, annex })
+
+  const { storeView, settings } = context
+  const header = headerAt(context, number)
+  const annex = storeView.annex(number)
+  if (annex !== undefined) return opaqueHeaderJson({ header, annex })
+
+  const hasSize = inDialect(settings.dialect, 'headerSize') && storeView.holds !== 'state'
+  const summary = hasSize ? storeView.blockSummary(number) : undefined
+  return Object.assign(headerJson(header), summary && { size: quantityText(summary.size) })
 }
 
 function ommerAt(context: RpcContext, selector: BlockSelector, index: number): Json {

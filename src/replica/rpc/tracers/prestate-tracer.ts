@@ -44,13 +44,14 @@ export function createPrestateTracer(
 ): Tracer {
   const pre: ShownAccount[] = []
   const post: ShownAccount[] = []
-  const isPruned = ({ isDestructed, isCreated }: TouchedAccount): boolean =>
-    isDestructed && (isCreated || traced.spec < SPEC.cancun)
   const fields = {
     hasCode: config.disableCode !== true,
     hasCodeHash: !inDialect(traced.dialect, 'noCodeHash'),
   }
   const listsLoaded = inDialect(traced.dialect, 'loadedPrestate')
+  // geth takes an account for deleted once its code has run SELFDESTRUCT, even in a frame that reverts.
+  const isPruned = ({ isDestructed, isCreated, atDeletion }: TouchedAccount): boolean =>
+    listsLoaded ? atDeletion !== undefined : isDestructed && (isCreated || traced.spec < SPEC.cancun)
   // The EVM loads some accounts that nothing names, such as those that receive L1 fees.
   const isListed = ({ isReached, isNamed }: TouchedAccount | TouchedSlot): boolean =>
     isReached || (listsLoaded && !isNamed)
@@ -67,15 +68,20 @@ export function createPrestateTracer(
           if (!isListed(account) || isUnusedFeeRecipient(account, traced)) return
           const slots = config.disableStorage === true ? [] : account.slots.filter(isListed)
           budget.reserve(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
-          if (config.diffMode !== true || isPruned(account)) {
+          if (config.diffMode !== true) {
             if (isShown(account)) pre.push(priorValuesOf(account, slots, fields))
+            return
+          }
+
+          const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
+          if (isPruned(account)) {
+            if (isShown(account)) pre.push(priorValuesOf(account, listsLoaded ? kept : slots, fields))
             return
           }
 
           const changed = changeOf(account, slots, fields)
           if (changed === undefined) return
           post.push(listsLoaded && changed.code?.length === 0 ? { ...changed, code: undefined } : changed)
-          const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
           if (isShown(account)) pre.push(priorValuesOf(account, kept, fields))
         },
       },
