@@ -10,7 +10,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
-import { post, result } from '#test/support/json-rpc.ts'
+import { post, result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#test/consistency/clients.ts'
@@ -62,7 +62,10 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
-  const finalized = (await result(first, 'eth_getBlockByNumber', ['finalized', false])) as { number: string }
+  const finalized = await waitFor('a finalized block', 60_000, async () => {
+    const { result: block } = await rpcCall(first, 'eth_getBlockByNumber', ['finalized', false])
+    return block as { number: string } | undefined
+  })
   const switchTo = (...words: string[]) => DroverProcess.run('switch', ...words, ...group.control)
 
   await t.test('keeps serving while its coordinator is paused', async () => {
