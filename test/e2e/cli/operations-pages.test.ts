@@ -13,7 +13,11 @@ import { parseOptions } from '#service/options/parse.ts'
 
 type Tree = Record<string, unknown>
 
-const PATHS = globSync(['docs/operations/*.md', 'docs/production/{move-traffic,requirements}.md'])
+const PATHS = globSync([
+  'docs/operations/*.md',
+  'docs/production/{move-traffic,requirements}.md',
+  'docs/reference/state-dump.md',
+])
 const PAGES = PATHS.map((path) => ({ path, text: readFileSync(path, 'utf8') }))
 const NODE_KEY = createECDH('secp256k1').generateKeys('hex').slice(2)
 const BASE: Tree = {
