@@ -2,16 +2,17 @@
  * What it costs to add capacity: how soon an on-demand replica serves, what its calls leave to a complete replica and
  * to the node, and the CPU time of a snapshot. docs/reference/benchmarks.md describes the method.
  *
- *   --only NAME,…  `first_call`, `left` (with `node_calls`) or `snapshot`
+ *   --only NAME,…  `first_call`, `left` (with `node_calls`), `cold` (`cold_peer`, `mixed_peer` and `cold_node`) or `snapshot`
  */
 import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
+import { measureColdCalls } from './elastic/cold-calls.ts'
 import { measureFirstCall } from './elastic/first-call.ts'
 import { measurePeerCost } from './elastic/peer-cost.ts'
 import { measureSnapshotCost } from './elastic-snapshot.ts'
 
-const PARTS = ['first_call', 'left', 'snapshot']
+const PARTS = ['first_call', 'left', 'cold', 'snapshot']
 
 export const bench: Bench = {
   name: 'elastic',
@@ -30,13 +31,23 @@ export const bench: Bench = {
     process.env['DROVER_SKIP_SELF_CHECK'] = '*' // its calls would count as requests to the node
     const start = parts.includes('first_call') ? await measureFirstCall(plan) : undefined
     const calls = parts.includes('left') ? await measurePeerCost(plan) : undefined
+    const cold = parts.includes('cold') ? await measureColdCalls(plan) : undefined
     if (parts.includes('snapshot')) log('taking snapshots')
     const snapshot = parts.includes('snapshot') ? await measureSnapshotCost({ isQuick }) : undefined
-    const figures = { first_call: start?.ratio, left: calls?.left, node_calls: calls?.nodeCalls, snapshot }
+    const figures = {
+      first_call: start?.ratio,
+      left: calls?.left,
+      node_calls: calls?.nodeCalls,
+      snapshot,
+      cold_peer: cold?.coldPeer,
+      mixed_peer: cold?.mixedPeer,
+      cold_node: cold?.coldNode,
+    }
     return {
       rows: [
         ...(start?.rows ?? []),
         ...(calls?.rows ?? []),
+        ...(cold?.rows ?? []),
         ...(snapshot === undefined
           ? []
           : [{ what: 'snapshot', server: 'without the check', ratio: snapshot }]),

@@ -69,19 +69,49 @@ test('on-demand replicas share calls and blocks, and get the other reads once th
   const shared = [QUOTE, [QUOTE, rpc('net_version', [], 2)], rpc('eth_getBlockByNumber', ['latest', false])]
   const others = [
     BALANCE,
-    callOf(`0x70a08231${'0'.repeat(64)}`),
     [QUOTE, { ...BALANCE, id: 2 }],
     rpc('eth_getLogs', [{}]),
     rpc('eth_getTransactionReceipt', [headAt(1).head.hash]),
     rpc('debug_traceBlockByNumber', ['latest']),
   ]
-  // The search for `balanceOf` ends within a character.
+  // The search for the kind of call ends within a character.
   shared.push({ ...QUOTE, id: 'é'.repeat(300) }, { ...QUOTE, id: `x${'é'.repeat(300)}` })
   for (const body of shared) assert.deepEqual(await stage.servers(body), ['complete', 'on-demand'])
   for (const body of others) assert.deepEqual(await stage.servers(body), ['complete'], JSON.stringify(body))
   await stage.complete.port.close()
   await stage.clock.advance(50)
   for (const body of others) assert.deepEqual(await stage.servers(body), ['on-demand'])
+})
+
+test('a function that on-demand replicas keep handing over goes to them only as a probe, until they serve it', async () => {
+  await using stage = await open()
+  const cold = callOf('0xdd62ed3e')
+  let isCold = true
+  let offered = 0
+  for (const replica of stage.others) {
+    const serve = replica.respond
+    passOn(replica, 'missing_state')
+    const handOver = replica.respond
+    replica.respond = (body, ...rest) => {
+      const isOfCold = fromUtf8(body).includes('0xdd62ed3e')
+      if (isOfCold) offered++
+      return (isOfCold && isCold ? handOver : serve)(body, ...rest)
+    }
+  }
+  const offeredOf = async (count: number): Promise<number> => {
+    offered = 0
+    for (let i = 0; i < count; i++)
+      assert.match((await stage.post(cold)).json.result, /^(complete|on-demand)$/)
+    return offered
+  }
+
+  await offeredOf(30)
+  assert.ok((await offeredOf(100)) <= 4)
+  assert.deepEqual(await stage.servers(QUOTE), ['complete', 'on-demand'])
+
+  isCold = false
+  await offeredOf(200)
+  assert.ok((await offeredOf(100)) >= 70)
 })
 
 test('a replica gets its share of all reads as soon as it has copied the state', async () => {

@@ -26,7 +26,6 @@ const TRACES_MINED = /^(debug_trace(Transaction|BlockBy)|trace_(?!call))/
 
 /** How far into a body the gateway looks for a hint about its first call. */
 const HINT_BYTES_MAX = 512
-const BALANCE_OF = '"0x70a08231'
 const BLOCK_NUMBER = /(?:"params": ?\[|"fromBlock": ?)"(0x[\da-f]{1,13})"/i
 
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
@@ -42,18 +41,13 @@ export function requirementsOf(method: string): Requirements {
 }
 
 /**
- * EVM calls read mostly the same keys, and most reads of a block are of a recent one. But a read of one account would
+ * Many EVM calls read the same keys (cold-call-table.ts finds the others), and most reads of a block are of a recent one. But a read of one account would
  * cost a complete replica almost as much as a fetch, and logs, fees and lookups by hash need older blocks.
  */
 function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean {
   if (calls !== undefined) return !traits.includes('needsTrie')
   const readsOneBlock = costClass === 'light' && data !== 'state' && data !== 'all'
   return readsOneBlock && !traits.includes('lookup') && !traits.includes('readsHead')
-}
-
-/** Returns true if a body starts with a call of `balanceOf`, which reads a different key for each holder. */
-export function readsTokenBalance(body: Uint8Array): boolean {
-  return startOf(body).includes(BALANCE_OF)
 }
 
 /** Returns true if a body starts with a call for a block whose trace no replica caches, as a backfill sends. */

@@ -16,11 +16,12 @@ import { readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { type Attempt, type AttemptDeps, Attempts } from './attempts.ts'
 import { Balancer } from './balancer.ts'
+import { ColdCallTable, kindOf } from './cold-call-table.ts'
 import { feedOf } from './links.ts'
-import { highestKnown, isWithin } from './members.ts'
+import { fetchesState, highestKnown, isWithin } from './members.ts'
 import { isPoison, type Source, type View } from './plan.ts'
 import { type ReplicaDeps, type ReplicaResponse, ReplicaSources, type Silence } from './replica-sources.ts'
-import { BLOCK_READS, readsTokenBalance, type Requirements, tracesOldBlock } from './requirements.ts'
+import { BLOCK_READS, type Requirements, tracesOldBlock } from './requirements.ts'
 import {
   answerOf,
   type CallLimits,
@@ -74,6 +75,7 @@ export class Router {
   readonly #deps: Deps
   readonly #replicas: ReplicaDeps
   readonly #startedMs: number
+  readonly #coldCalls = new ColdCallTable()
   /** When a request for this position was first about to go to a far replica. */
   #sentFar = { position: -1, sinceMs: 0 }
 
@@ -98,18 +100,21 @@ export class Router {
     const { balancer, attempts, clock } = this.#replicas
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, given.minBlock, given.caller.burst)
-    const options = spreadIfBackfill(given, body, head)
+    const mayBeCold = balancer.hasOnDemand && given.needs?.suitsOnDemand && covers(given.needs.part, 'state')
+    const kind = mayBeCold ? kindOf(body) : undefined
+    const options = this.#avoidOnDemandIfCold(spreadIfBackfill(given, body, head), kind)
+
     const { needs = BLOCK_READS, caller, untilMs } = options
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
-    const isBalance = balancer.hasOnDemand && needs.suitsOnDemand && readsTokenBalance(body)
-    const holder = isDirect
-      ? balancer.pick(isBalance ? { ...needs, suitsOnDemand: false } : needs)
-      : undefined
+    const holder = isDirect ? balancer.pick(needs) : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
     const outcome = await attempt.outcome
     attempts.end(attempt, outcome)
+    if (kind !== undefined && outcome.kind === 'response' && fetchesState(attempt.holder.link))
+      this.#coldCalls.record(kind, outcome.response.items)
+
     return outcome.kind === 'response' && !outcome.response.items.some(isRetry)
       ? {
           kind: 'response',
@@ -161,6 +166,12 @@ export class Router {
   /** Opens the replicas as sources of one request. */
   replicasFor(needs: Requirements, silences: readonly Silence[] = []): ReplicaSources {
     return new ReplicaSources(needs, silences, this.#replicas)
+  }
+
+  #avoidOnDemandIfCold(options: RouteOptions, kind: string | undefined): RouteOptions {
+    const { needs } = options
+    if (needs === undefined || kind === undefined || this.#coldCalls.suitsOnDemand(kind)) return options
+    return { ...options, needs: { ...needs, suitsOnDemand: false } }
   }
 
   async #plan(

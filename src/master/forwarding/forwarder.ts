@@ -11,6 +11,7 @@
  * asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
  * blocks needs neither, and may be served from the cache (history-cache.ts).
  */
+import { LRUCache } from 'lru-cache'
 import { orAborted } from '#base/lib/abort.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
@@ -46,6 +47,7 @@ import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { createCallAdapter } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
+import { ExtraRequests } from './extra-requests.ts'
 import { diagnoseError } from './diagnose-error.ts'
 import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
@@ -83,6 +85,7 @@ const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1
 
 /** The pause between two reads for `CLIENT_HEAD`, which bounds what polls for the next block cost the node. */
 const HEAD_CHECK_PAUSE_MS = 20
+const CHECKED_HEIGHTS_MAX = 256
 
 interface Body {
   readonly method?: unknown
@@ -96,6 +99,8 @@ interface Body {
   readonly blockNumber?: unknown
   /** True for a call of backfill, which yields to all others. */
   readonly bulk?: unknown
+  /** Set if a replica asks for state: `prefetch` or `fetch` (extra-requests.ts). */
+  readonly extra?: unknown
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted?: unknown
   /** True if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
@@ -120,7 +125,7 @@ export function createForwarder(
     readonly callsMax: number
     readonly permits?: ForwardPermits
     readonly portable?: PortableCalls
-    /** Paces the reads for `CLIENT_HEAD`. */
+    /** Paces the reads for `CLIENT_HEAD`, and the extra requests. */
     readonly clock?: Clock
     /** Without it, calls use `client`. So do light ones while the node accepts no further connection. */
     readonly pool?: Pick<ConnectionPool, 'request'> | undefined
@@ -143,7 +148,15 @@ export function createForwarder(
         return deps.client.request(method, params)
       }) ?? deps.client.request(method, params),
   }
-  const gate = new NodeGate({ ...deps, client, responseBytesMax: deps.spools?.responseBytesMax })
+  const extras = deps.clock && new ExtraRequests(deps.clock)
+  const checker: typeof client = {
+    async request(...call) {
+      await extras?.admit('check')
+      return client.request(...call)
+    },
+  }
+  const isOnChain = createChainCheck(checker)
+  const gate = new NodeGate({ ...deps, client: checker, responseBytesMax: deps.spools?.responseBytesMax })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const { permits = new ForwardPermits(deps.callsMax) } = deps
   /** The proofs requested since the node last refused one, while its profile has none. */
@@ -151,7 +164,7 @@ export function createForwarder(
   /** The proof that is in flight while the profile has none. */
   let proofProbe: Promise<Outcome> | undefined
   const requestAdapted = createCallAdapter()
-  const readHead = shareFreshRead(() => requestHead(client.request))
+  const readHead = shareFreshRead(() => requestHead(checker.request))
   const checkHead = shareFreshRead(
     () =>
       readHead().then(
@@ -188,14 +201,17 @@ export function createForwarder(
       drained: spool?.drained,
       cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
     }
-    const request: ExecutionClient['request'] = (name, values) => client.request(name, values, options)
+    // A method that the node lacks may be derived from several others.
+    let requests = 0
+    const request: ExecutionClient['request'] = (name, values) =>
+      (requests++ === 0 ? client : checker).request(name, values, options)
     const hasProofs = !isDoubtedProof(method)
     const own = await gate.pass(call, (limited) => {
       call.isSent = true
       return requestAdapted(request, deps.profile?.(), [method, limited])
     })
     const outcome =
-      call.traceFormat === 'geth' ? own : await diagnoseError(client, own, { method, params, hasProofs })
+      call.traceFormat === 'geth' ? own : await diagnoseError(checker, own, { method, params, hasProofs })
     // The diagnosis shows only that the block is missing too, and not that the node has the method.
     if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
     if ('result' in outcome && outcome.result instanceof ResponseSpool) {
@@ -223,13 +239,13 @@ export function createForwarder(
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
     const before = typeof from === 'number' ? (call.repeatedAt ?? deps.polledHead?.()) : undefined
     const wasLocated = read?.location !== undefined
-    if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('left')
+    if (!isUnchecked && !(await isOnChain(at))) return retryLater('left')
     const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
       return retryLater('refused', error.message)
     if (error === undefined || classifyError(error) === 'alreadyKnown') call.delivery?.onAccepted()
-    const request = onceEach(client)
+    const request = onceEach(checker)
     // The lookup would otherwise follow in `mayRevealBlock`.
     const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
     if (read !== undefined) await history?.locate(read, outcome, find)
@@ -246,7 +262,7 @@ export function createForwarder(
     if (settled?.isFinal) return response()
     // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
     if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
-    if (!(await isOnChain(client, at))) return retryLater('left')
+    if (!(await isOnChain(at))) return retryLater('left')
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
       return response()
     return withHead(call, { response, result: outcome.result, before }, signal)
@@ -273,7 +289,7 @@ export function createForwarder(
     if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
     if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
     const isKept = async ({ number, hash }: BlockRef) =>
-      hash === block.hash || isOnChain(client, { number: quantityText(number), hash })
+      hash === block.hash || isOnChain({ number: quantityText(number), hash })
     // The node may also have added a block and replaced it, in which case the feed need never carry that one.
     const named = blockNamedBy(call.method, result, block.number) ?? block
     if (block.number > before.number && (await isKept(before)) && (await isKept(named)))
@@ -284,6 +300,10 @@ export function createForwarder(
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
     const { callerKey: key, signal } = caller
+    if (call.extra !== 'prefetch' && call.extra !== 'fetch') extras?.countOwnCall()
+    else if (extras !== undefined && !(await extras.admit(call.extra)))
+      return retryLater('refused', 'the budget for fetching state is used up')
+
     const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
     if (release === undefined)
       return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
@@ -431,10 +451,20 @@ function tooLarge(reason: string): RpcError {
   return withKind({ code: CODE.tooLarge, message }, 'tooLarge')
 }
 
-async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at']): Promise<boolean> {
-  if (at === undefined) return true
-  const outcome = await client.request('eth_getBlockByNumber', [at.number, false])
-  return 'result' in outcome && (outcome.result as { readonly hash?: unknown } | null)?.hash === at.hash
+/** Returns a function that checks whether a block is canonical at the node. Concurrent checks of one height share a read. */
+function createChainCheck(client: Pick<ExecutionClient, 'request'>): (at: Call['at']) => Promise<boolean> {
+  const reads = new LRUCache<string, () => Promise<RpcOutcome>>({ max: CHECKED_HEIGHTS_MAX })
+  return async (at) => {
+    if (at === undefined) return true
+
+    const height = String(at.number)
+    const read =
+      reads.get(height) ?? shareFreshRead(() => client.request('eth_getBlockByNumber', [at.number, false]))
+    reads.set(height, read)
+
+    const outcome = await read()
+    return 'result' in outcome && (outcome.result as { readonly hash?: unknown } | null)?.hash === at.hash
+  }
 }
 
 function parse(body: Uint8Array): Body | undefined {

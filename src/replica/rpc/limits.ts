@@ -104,6 +104,12 @@ export const replicaRpcLimits = {
     what: 'calls to the node that fetch state for one call, where 16 slots count as one more; in trace_filter, for each block, and 16 times as many in all',
     over: 'the call is forwarded once instead',
   },
+  requestFetchTimeMaxMs: {
+    value: 400,
+    unit: 'ms',
+    what: "time that an on-demand replica spends on the missing keys of a gateway's request, for all calls of a batch together",
+    over: 'the gateway sends the calls that still miss keys to a complete replica, or else to a node',
+  },
   peerFetchRoundsMax: {
     value: 64,
     unit: 'requests',

@@ -15,7 +15,7 @@ import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher, type ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
 import type { FetchAccount, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
-import { createPeerSupplier } from '#replica/rpc/state-fetch/peer-supplier.ts'
+import { createPeerSupplierFactory } from '#replica/rpc/state-fetch/peer-supplier.ts'
 import { StatePeers } from '#replica/rpc/state-fetch/state-peers.ts'
 import { callMember } from '#replica/state-sync/sources.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
@@ -68,6 +68,10 @@ export function startMissingStateFetcher(
     'State keys fetched on demand: accounts and storage slots that predate the feed, by source.',
     { source: ['replica', 'node'] },
   )
+  const peerRequests = meter.counter(
+    'drover_replica_state_peer_requests_total',
+    'Requests for state keys that this replica has sent to complete replicas.',
+  )
   const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
   const fetcher = createStateFetcher({
     base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
@@ -82,10 +86,11 @@ export function startMissingStateFetcher(
     connect: (address, signal) =>
       callMember({ id: replica.id, secret: runtime.secret, address }, runtime, signal),
     onChange: status.setHasStatePeer,
+    onRequest: () => peerRequests.add(1),
     signal: scope.signal,
   })
   return {
-    supply: (account) => createPeerSupplier(account, { peers, fetcher, fromNode, isDiskLow, clock }),
+    supply: createPeerSupplierFactory({ peers, fetcher, fromNode, isDiskLow, clock }),
     setPeers: (addresses) => peers.update(addresses),
     connect() {
       const { port1, port2 } = new MessageChannel()

@@ -9,12 +9,12 @@ import { median } from '#test/bench/load.ts'
 import { openBed } from '#test/bench/workload/bed.ts'
 import { compareResponses, type ServerResponse } from '#test/bench/workload/compare.ts'
 import { runTurn, sendAll } from '#test/bench/workload/cpu.ts'
-import { Deployment, type Member, metricOf, pidOf, until } from '#test/bench/workload/deployment.ts'
-import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
+import { Deployment, metricOf, pidOf } from '#test/bench/workload/deployment.ts'
+import { startCpuMeter } from '#test/bench/workload/meter.ts'
 import { drawRequests } from '#test/bench/workload/requests.ts'
 import { ratioOf, takeTurns } from '#test/bench/workload/rounds.ts'
 import { createRunDir } from '#test/bench/workload/run-dir.ts'
-import { result } from '#test/support/json-rpc.ts'
+import { nextBlock } from './cold-calls.ts'
 import type { Plan } from './first-call.ts'
 
 const LOADS = ['quoteSmall', 'quoteLarge', 'estimateSwap'] as const
@@ -35,19 +35,8 @@ export async function measurePeerCost({ isQuick, rounds, log }: Plan): Promise<P
   await using stack = new AsyncDisposableStack()
   const deployment = await Deployment.start('witness', { bed, runDir: createRunDir(undefined) }, stack)
   const master = await deployment.addMaster()
-  const nextBlock = async (replicas: readonly Member[]): Promise<void> => {
-    const { number } = await deployment.importNext()
-    await deployment.announce()
-    for (const one of replicas)
-      await until(
-        one,
-        'serve the head',
-        async () => Number(await result(one.url, 'eth_blockNumber')) === number,
-      )
-    await untilIdle(deployment.pids)
-  }
   log('filling a complete replica with the workload')
-  await nextBlock([])
+  await nextBlock(deployment, [])
   const { replica: complete } = await deployment.addServers('complete')
   const onDemand = await deployment.addOnDemandReplica('on-demand', complete)
 
@@ -59,7 +48,7 @@ export async function measurePeerCost({ isQuick, rounds, log }: Plan): Promise<P
   ]
   let calls = 0
   for (let round = 0; round < WARM_UP_ROUNDS + rounds; round++) {
-    await nextBlock([complete, onDemand])
+    await nextBlock(deployment, [complete, onDemand])
     const bodies = LOADS.flatMap((load) => drawRequests(load, isQuick ? 1 : 4, from))
     const expected = await sendAll({ server: 'geth', url: deployment.node.http }, bodies, CONNECTIONS)
     const [itself, through] = await takeTurns(round, [complete, onDemand], async (member) => {

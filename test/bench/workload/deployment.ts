@@ -165,6 +165,13 @@ export class Deployment {
     return this.#start(id, ['replica', ...this.#memberFlags(id), ...flags, '--port'])
   }
 
+  /** Adds a gateway without a cache, in front of replicas that are already running. */
+  async addGateway(id: string, replicas: readonly Member[]): Promise<Member> {
+    const links = replicas.map((replica) => this.#link(replica.id)).join()
+    const flags = ['--replicas', links, '--masters', this.#link('m1'), ...NO_CACHE]
+    return this.#start(id, ['gateway', ...flags, '--port'])
+  }
+
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
     if (this.path === 'local')

@@ -66,6 +66,7 @@ import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import { mayUseTraceCache, tracedBlocksOf } from '#replica/rpc/methods/traced-blocks.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
 
 /** A batch yields to the event loop after this time slice. */
@@ -76,6 +77,10 @@ const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
+
+const FETCHING_MS_MAX = replicaRpcLimits.requestFetchTimeMaxMs.value
+/** After so many, the other calls of a batch that miss state are handed over without a search for their keys. */
+const HANDED_OVER_MAX = 64
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 /** The methods that refuse chain data in a batch which they would stream alone. */
@@ -169,6 +174,13 @@ export interface ExecutionDeps extends BatchDeps {
   readonly long: { count: number; waitingLength: number }
 }
 
+interface Offloaded {
+  readonly at: number
+  readonly call: HeavyCall
+  /** Present if the call has missed state, and this item would hand it over to the gateway. */
+  readonly handOver?: ForwardItem | undefined
+}
+
 /** The execution state of one batch. It is also the context that its method handlers receive. */
 export class BatchExecution implements RpcContext {
   storeView: StoreView
@@ -189,7 +201,10 @@ export class BatchExecution implements RpcContext {
   /** Functions that release the bytes borrowed for the items. */
   #releasers: (() => void)[] = []
   /** Calls to offload, each with the index of its response. */
-  readonly #heavy: { readonly at: number; readonly call: HeavyCall }[] = []
+  readonly #heavy: Offloaded[] = []
+  /** The calls that have missed state and were handed over, and the time of the first miss. */
+  #handedOver = 0
+  #firstMissMs: number | undefined
   #suspended: { readonly at: number; readonly sliced: SlicedCall; readonly startMs: number } | undefined
   /** The next call, if it has already waited for the disk. */
   #repeated: { readonly trials: Trials; readonly startMs: number } | undefined
@@ -473,7 +488,9 @@ export class BatchExecution implements RpcContext {
       return this.#markForOffload(at, { ...call, resumed: outcome.progress })
     }
     if (outcome.item.kind === 'forward' && this.#waitsForState(call, outcome.item))
-      return this.#markForOffload(at, call)
+      return this.#markForOffload(at, call, this.#mayHandOver(call) ? outcome.item : undefined)
+    if (outcome.item.kind === 'forward' && this.#maySearchKeys(call, outcome.item))
+      return this.#markForOffload(at, { ...call, hasMissed: true }, outcome.item)
     metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
     if (outcome.free !== undefined) this.#releasers.push(outcome.free)
     return this.#setResponse(at, call, outcome.item)
@@ -488,10 +505,30 @@ export class BatchExecution implements RpcContext {
     return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
 
+  /** Returns whether a gateway has sent the call, and would find a complete replica to serve it instead. */
+  #mayHandOver({ method, waitsForState }: Call): boolean {
+    const readsOneState = methodOf(method)?.calls !== undefined || methodOf(method)?.costClass === 'light'
+    return this.#request.head !== undefined && !waitsForState && readsOneState && !method.startsWith('trace_')
+  }
+
+  /** Returns whether a compute thread can find the other keys of a call that goes to a node, without delaying it much. */
+  #maySearchKeys({ method }: Call, { reason }: ForwardItem): boolean {
+    const { offload, sharedStatus } = this.#deps
+    const isFetchable = reason === 'missing_state' && this.missed !== undefined && !this.storeView.isSideChain
+    const readsManyKeys = methodOf(method)?.calls !== undefined
+    return isFetchable && readsManyKeys && offload !== undefined && sharedStatus.hasIdleComputeThread()
+  }
+
+  /** Returns the time for which the batch may still work on its missing state, instead of handing those calls over. */
+  #fetchingMsLeft(nowMs: number): number {
+    if (this.#handedOver >= HANDED_OVER_MAX) return 0
+    return Math.max(0, (this.#firstMissMs ?? nowMs) + FETCHING_MS_MAX - nowMs)
+  }
+
   /** Leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it. */
   #setResponse(at: number, call: Call, item: ResponseItem, refusal?: string): undefined {
     const before = this.#length
-    // Without a complete replica to ask, the keys that the call has missed are on their way from a node.
+    // Without a complete replica to ask, the keys that the call has missed may be on their way from a node.
     const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && this.missed !== undefined
     this.#set(at, isMissing && !this.#deps.sharedStatus.hasStatePeer() ? { ...item, usedClient: true } : item)
     if (!this.#isBatch || before > BUFFERED_BYTES_MAX || (this.#length <= BUFFERED_BYTES_MAX && !refusal))
@@ -501,8 +538,8 @@ export class BatchExecution implements RpcContext {
     this.#length = Math.max(this.#length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
   }
 
-  #markForOffload(at: number, call: HeavyCall): undefined {
-    this.#heavy.push({ at, call })
+  #markForOffload(at: number, call: HeavyCall, handOver?: ForwardItem): undefined {
+    this.#heavy.push({ at, call, handOver })
     this.#items[at] = failure(call, TIMED_OUT).item
   }
 
@@ -550,13 +587,7 @@ export class BatchExecution implements RpcContext {
   }
 
   /** Runs one call on a compute thread. Returns the batch's outcome if the batch ends here. */
-  async #offload({
-    at,
-    call,
-  }: {
-    readonly at: number
-    readonly call: HeavyCall
-  }): Promise<BatchOutcome | undefined> {
+  async #offload({ at, call, handOver }: Offloaded): Promise<BatchOutcome | undefined> {
     const { offload, clock, metrics, sliced, sharedStatus, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
@@ -567,9 +598,18 @@ export class BatchExecution implements RpcContext {
     // Batches are interleaved on the compute workers, so their results accumulate concurrently.
     if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
     signal.throwIfAborted()
+
+    const fetchingMs = this.#fetchingMsLeft(startMs)
+    if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, call, handOver)
+    const sent: HeavyCall = {
+      ...call,
+      // A batch response is sent in one piece, so its large results are not paged.
+      ...(!this.#isBatch && { paging: {} }),
+      ...(this.#mayHandOver(call) && { handOverAfterMs: fetchingMs }),
+    }
+
     sharedStatus.takeIdleComputeThread() // only a call that reaches the queue makes it count again
-    // A batch response is sent in one piece, so its large results are not paged.
-    const outcome = await offload(this.#isBatch ? call : { ...call, paging: {} }, this.head, {
+    const outcome = await offload(sent, this.head, {
       signal,
       callerKey,
       onFetch: (units) => this.#request.onFetch?.(units),
@@ -577,6 +617,8 @@ export class BatchExecution implements RpcContext {
       isAdmitted: this.#hasHeavyPermit || call.resumed !== undefined,
     })
     signal.throwIfAborted()
+    // A call that could be handed over needs no compute thread.
+    if (outcome.kind === 'full' && handOver !== undefined) return this.#setResponse(at, call, handOver)
     if (outcome.kind === 'notHeld') return NOT_HELD
     if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
     if (outcome.kind === 'full') return BUSY
@@ -588,6 +630,10 @@ export class BatchExecution implements RpcContext {
     if (outcome.isCached) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, undefined)
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, callerKey), outcome.slices)
     const { item } = outcome
+    const isHandedOver = item.kind === 'forward' && item.reason === 'missing_state'
+    if (isHandedOver) this.#handedOver++
+    if (isHandedOver || outcome.fetches !== undefined) this.#firstMissMs ??= startMs
+
     const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
     this.#setResponse(at, call, item, isRefused && STREAMED.test(call.method) ? item.json : undefined)
     if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)

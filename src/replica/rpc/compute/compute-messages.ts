@@ -18,6 +18,10 @@ export type HeavyCall = Call & {
   readonly resumed?: object
   /** The state fetches of its earlier turns. */
   readonly fetches?: number | undefined
+  /** Set if a gateway can send it to a complete replica instead: the time that is left for fetching its keys. */
+  readonly handOverAfterMs?: number | undefined
+  /** Set if it has run before, and has reported the first key that it misses. */
+  readonly hasMissed?: true
   /** The cached traces that may serve it. */
   readonly traces?: TracedBlocks | undefined
 }

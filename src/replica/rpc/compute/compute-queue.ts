@@ -519,7 +519,8 @@ class Scheduler implements ComputeQueue {
         lost.set(callerKey, Math.max(untilMs + SAME_REQUEST_MS, lost.get(callerKey) ?? 0))
     }
     const hasLostNode = (): boolean => isLost || untilMs <= (lost.get(callerKey) ?? -Infinity)
-    return { callerKey, untilMs, fetches: call.fetches ?? 0, onFetch, onLost, hasLostNode }
+    const { fetches = 0, handOverAfterMs } = call
+    return { callerKey, untilMs, fetches, handOverAfterMs, onFetch, onLost, hasLostNode }
   }
 
   #closeSupply(job: Job): void {

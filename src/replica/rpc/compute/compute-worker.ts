@@ -47,6 +47,8 @@ import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 const RESULT_CACHE_BYTES = 16_000_000
 /** A scan over many blocks lets the next call in the queue run after this time. */
 const SCAN_TURN_MS = 250
+/** The longest that the search for a call's missing keys delays its forwarding. */
+const SEARCH_MS_MAX = 20
 /** The methods that run as trials here. The others read too much to start over, so they prefetch instead. */
 const TRIED =
   /^(eth_(call|estimateGas|createAccessList|simulate|getStorageValues)|debug_traceCall|trace_call)/
@@ -115,11 +117,16 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const awaited: MissingKeys[] = []
     const from = call.paging?.from
     const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
-    const hasPeer = supplied !== undefined && sharedStatus.hasStatePeer() && store.hasPartialState()
-    const guesses = hasPeer ? new GuessedKeys(head, runningMs) : undefined
+    const lacksState = supplied !== undefined && store.hasPartialState()
+    const hasPeer = lacksState && sharedStatus.hasStatePeer()
+    // Without a peer, a call that has missed a key is forwarded. This run only finds its other keys.
+    const isSearch = lacksState && !hasPeer && call.hasMissed === true
+    const guesses = hasPeer || isSearch ? new GuessedKeys(head, runningMs) : undefined
     const view = openRenewingView(head.head, { store: guesses?.over(source) ?? source, clock, revisionOf })
     const { pageCache } = view.storeView
-    const isAborted = (pageCache.isAborted = () => runningMs() > untilMs || cancelled.is(job))
+    const isSearchOver = () => isSearch && pageCache.hasGuessedKeys && runningMs() > startMs + SEARCH_MS_MAX
+    const isAborted = (pageCache.isAborted = () =>
+      runningMs() > untilMs || cancelled.is(job) || isSearchOver())
     try {
       const context: RpcContext = {
         storeView: view.storeView,
@@ -164,6 +171,13 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       const attempt = runGuessing(call, context, () => runInTrials(call, context))
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
+
+      const found = isSearch ? guesses?.taken : undefined
+      if (found !== undefined) {
+        deps.missed?.({ ...found, callerKey, keys: found.keys.slice(1) })
+        return post({ kind: 'responded', item: attempt.item })
+      }
+
       const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)
       const unfinishedSpool = need?.progress?.found?.spool
       if (need !== undefined)

@@ -1,5 +1,5 @@
 /**
- * Discovers the keys that a call lacks, so that one request to a complete replica fetches them all. As with cold pages
+ * Discovers the keys that a call lacks, so that one round of requests fetches them all. As with cold pages
  * (base/io/storage/page-cache.ts), the call goes on with a guess: a missing account or slot holds a balance, and a contract
  * whose code is missing has none. It runs again once the keys are stored, until it has guessed nothing.
  *
@@ -13,7 +13,7 @@ import { GUESSED_ACCOUNT, GUESSED_SLOT } from '#store/state-cache.ts'
 import type { Store } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { baseBlockOf, blockToFetch, fetchTarget } from './fetch-target.ts'
-import { type MissingKey, PEER_KEYS_MAX, type PeerKeys } from './missing-keys.ts'
+import { type MissingKey, type MissingKeys, PEER_KEYS_MAX, type PeerKeys } from './missing-keys.ts'
 import type { StateNeed, Subject } from './state-need.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
@@ -30,9 +30,12 @@ export class GuessedKeys {
   readonly #head: HeadContext
   readonly #nowMs: () => number
   readonly #startMs: number
-  readonly #keys = new Set<Hex>()
+  /** By the names that a complete replica takes. Code has no address if its account was not read. */
+  readonly #keys = new Map<Hex, MissingKey | undefined>()
   #target: (Omit<PeerKeys, 'keys'> & { readonly number: number }) | undefined
+  #atNode: Omit<MissingKeys, 'keys'> | undefined
   #pageCache: PageCache | undefined
+  #taken: MissingKeys | undefined
 
   constructor(head: HeadContext, nowMs: () => number) {
     this.#head = head
@@ -52,19 +55,35 @@ export class GuessedKeys {
 
   /** Returns what has been guessed, if anything, and forgets it. The caller must discard whatever rests on it. */
   take(of: Subject = 'request'): StateNeed | undefined {
-    const [target, keys] = [this.#target, [...this.#keys]]
+    const target = this.#target
+    const keys = [...this.#keys.keys()]
+    this.#taken = this.#atNode && {
+      ...this.#atNode,
+      keys: [...this.#keys.values()].flatMap((key) => key ?? []),
+    }
+
     this.#keys.clear()
-    this.#target = undefined
+    this.#target = this.#atNode = undefined
     if (this.#pageCache !== undefined) this.#pageCache.hasGuessedKeys = false
     return target && { of, kind: 'peer', wanted: { ...target, keys }, ranMs: this.#nowMs() - this.#startMs }
+  }
+
+  /** Returns the keys of the last `take`, in the order of their reads, as a node would be asked for them. */
+  get taken(): MissingKeys | undefined {
+    return this.#taken
   }
 
   #stateAt(storeView: StoreView, number: number): StateView {
     const state = storeView.stateAt(number)
     const guess = (key: MissingKey, name: Hex): boolean =>
-      this.#add(storeView, name, blockToFetch({ storeView, head: this.#head }, number, key))
+      this.#add(storeView, { name, key }, blockToFetch({ storeView, head: this.#head }, number, key))
     // Code is requested by its hash, so any block will do.
-    const guessCode = (hash: Uint8Array): boolean => this.#add(storeView, toHex(hash), this.#head.head.number)
+    const guessCode = (hash: Uint8Array, address?: Hex): boolean =>
+      this.#add(
+        storeView,
+        { name: toHex(hash), key: address && { kind: 'code', address } },
+        this.#head.head.number,
+      )
     return {
       account(who, out) {
         const lookup = state.account(who, out)
@@ -77,7 +96,7 @@ export class GuessedKeys {
         const hash = out.slice(CODE_HASH_AT, CODE_HASH_AT + EMPTY_CODE.length)
         const lacksCode = lookup === Lookup.found && !equalBytes(hash, EMPTY_CODE) && !state.code(hash)
         // The EVM caches code by its hash, so the code itself is never guessed.
-        if (lacksCode && guessCode(hash)) out.set(EMPTY_CODE, CODE_HASH_AT)
+        if (lacksCode && guessCode(hash, toHex(who))) out.set(EMPTY_CODE, CODE_HASH_AT)
         return lookup
       },
       slot(who, key, out) {
@@ -98,18 +117,25 @@ export class GuessedKeys {
   }
 
   /** Records a key whose value is that after block `number`. Returns false if nothing can be fetched there. */
-  #add(storeView: StoreView, key: Hex, number: number): boolean {
+  #add(
+    storeView: StoreView,
+    { name, key }: { readonly name: Hex; readonly key: MissingKey | undefined },
+    number: number,
+  ): boolean {
     const { pageCache } = storeView
     if (pageCache.trials?.misses) return true // it may follow from the guess for a cold page, and this trial is repeated
     // A view that was renewed during the run may have another base state.
     const isRebased = this.#target !== undefined && this.#target.first !== baseBlockOf(storeView).hash
     if (this.#keys.size === PEER_KEYS_MAX || isRebased) throw WOULD_BLOCK
     if (this.#target === undefined || number < this.#target.number) {
-      const first = fetchTarget({ storeView, head: this.#head }, number)?.first
-      if (first === undefined) return false
+      const atNode = fetchTarget({ storeView, head: this.#head }, number)
+      if (atNode === undefined) return false
+
+      const { first } = atNode
+      this.#atNode = atNode
       this.#target = { first, number, feed: storeView.identity().feed, blocks: blocksUpTo(number, storeView) }
     }
-    this.#keys.add(key)
+    this.#keys.set(name, key ?? this.#keys.get(name))
     this.#pageCache = pageCache
     pageCache.hasGuessedKeys = true
     return true

@@ -178,13 +178,15 @@ export function createMasterClient(
     await Promise.all(masters.map(measure))
   }
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
-    const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat } = caller
+    const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, extra } = caller
     const heavy = isHeavy({ method, params })
     // Witnesses and prestates consist of long strings, which take less memory than objects.
     const responseBytesMax =
       replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized, traceFormat }))
+    const body = utf8(
+      JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized, traceFormat, extra }),
+    )
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]

@@ -1,8 +1,17 @@
-/** Supplies the keys that a call has guessed (guessed-keys.ts) from complete replicas, within the limits of one call. */
+/**
+ * Supplies the keys that a call has guessed (guessed-keys.ts) from complete replicas, within the limits of one call.
+ *
+ * A round of fetching costs a complete replica about as much as two short calls. So a call that a gateway can send
+ * there instead is handed over, unless its fetch pays (P12 in docs/internals/promises.md):
+ * - the call runs for longer than its rounds take there, or
+ * - it misses a key again, which later calls will then find. These rounds have a fixed budget.
+ */
 import type { Clock } from '#base/io/clock.ts'
+import { TokenBucket } from '#base/lib/token-bucket.ts'
 import { DISCARDED_MS_PER_UNIT, replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { RecentMisses } from './recent-misses.ts'
 import type { StateFetcher } from './state-fetcher.ts'
-import type { FetchAccount, StateSupplier, Subject, SuppliedState } from './state-need.ts'
+import type { FetchAccount, StateNeed, StateSupplier, Subject, SuppliedState } from './state-need.ts'
 import type { StatePeers } from './state-peers.ts'
 
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
@@ -12,6 +21,10 @@ const BYTES_MAX = replicaRpcLimits.peerFetchBytesMax.value
 const PER_UNIT = { keys: 64, bytes: 256 * 1024 }
 /** What an account or a slot counts for, with its key. */
 const VALUE_BYTES = 96
+/** The run time of a call that pays for one round. */
+const RUN_MS_PER_ROUND = 1
+/** The other rounds, where 64 keys count as one more. They cost the complete replicas about 2 % of a core. */
+export const UNPAID_ROUNDS = { perSecond: 50, burst: 512 }
 
 export interface PeerSupplierDeps {
   readonly peers: Pick<StatePeers, 'fetch' | 'isAvailable'>
@@ -22,8 +35,39 @@ export interface PeerSupplierDeps {
   readonly clock: Clock
 }
 
+type PeerNeed = Extract<StateNeed, { kind: 'peer' }>
+
+/** Creates a factory that returns the supplier of one call. All of them share the budget. */
+export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: FetchAccount) => StateSupplier {
+  const misses = new RecentMisses()
+  const budget = new TokenBucket(UNPAID_ROUNDS)
+
+  return (account) => {
+    const { handOverAfterMs } = account
+    if (handOverAfterMs === undefined) return createPeerSupplier(account, () => true, deps)
+
+    const untilMs = deps.clock.nowMs() + handOverAfterMs
+    let isRepeated = false
+    const isWorthFetching = ({ wanted: { keys }, ranMs }: PeerNeed, round: number): boolean => {
+      // The keys of later rounds depend on a repeated one, so they are likely to be read again too.
+      for (const key of keys) if (misses.isRepeated(key)) isRepeated = true
+
+      const nowMs = deps.clock.nowMs()
+      const extraRounds = Math.floor(keys.length / PER_UNIT.keys)
+      if (nowMs >= untilMs) return false
+      if (ranMs >= RUN_MS_PER_ROUND * (round + extraRounds)) return true
+      return isRepeated && budget.reserve(1 + extraRounds, nowMs) !== undefined
+    }
+    return createPeerSupplier(account, isWorthFetching, deps)
+  }
+}
+
 /** Creates the supplier of one call. If the last peer is lost, the call runs again, and then turns to the node. */
-export function createPeerSupplier(account: FetchAccount, deps: PeerSupplierDeps): StateSupplier {
+function createPeerSupplier(
+  account: FetchAccount,
+  isWorthFetching: (need: PeerNeed, round: number) => boolean,
+  deps: PeerSupplierDeps,
+): StateSupplier {
   const { peers, fetcher, clock } = deps
   const fromNode = deps.fromNode(account)
   const untilMs = Math.min(clock.nowMs() + TIME_MAX_MS, account.untilMs ?? Number.POSITIVE_INFINITY)
@@ -34,6 +78,8 @@ export function createPeerSupplier(account: FetchAccount, deps: PeerSupplierDeps
   return async (need, signal) => {
     if (need.kind !== 'peer') return (supplied = await fromNode(need, signal))
     if (need.of !== subject) [subject, rounds] = [need.of, 0]
+    if (!isWorthFetching(need, rounds + 1)) return undefined
+
     const { wanted, ranMs, progress } = need
     account.onFetch?.(1 + Math.floor(wanted.keys.length / PER_UNIT.keys + ranMs / DISCARDED_MS_PER_UNIT))
     if (++rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() > untilMs || deps.isDiskLow?.())

@@ -48,8 +48,9 @@ async function kept(
 ) {
   const base = openBaseStore(memoryKeyValue())
   const fetcher = createStateFetcher({ base, request, log: silent, kept: { add() {} } })
-  fetcher.enqueue({ first: FIRST, block: BLOCK, stateRoot, keys })
-  fetcher.enqueue({ first: FIRST, block: NEXT, stateRoot, keys: atNextBlock })
+  // A key is fetched once it has been missed twice.
+  fetcher.enqueue({ first: FIRST, block: BLOCK, stateRoot, keys: [...keys, ...keys] })
+  fetcher.enqueue({ first: FIRST, block: NEXT, stateRoot, keys: [...atNextBlock, ...atNextBlock] })
   for (let i = 0; i < 10; i++) await turn()
   const reader = base.reader(FIRST)
   const account = new Uint8Array(ACCOUNT_BYTES)
@@ -121,4 +122,25 @@ test('StateFetcher stores a value only from a block at which its key was missing
   assert.deepEqual([slotAlone.slot, slotAlone.contract], [Lookup.found, Lookup.missing])
   const overtaken = await kept(honest, [...busy, CONTRACT_SLOT], [ACCOUNT])
   assert.deepEqual([overtaken.slot, overtaken.contract], [Lookup.missing, Lookup.found])
+})
+
+test('StateFetcher requests a key only at its second miss, and never code that it has', async () => {
+  const requested: string[] = []
+  const request: ExecutionClientRpc = (method, params) => (requested.push(method), honest(method, params))
+  const base = openBaseStore(memoryKeyValue())
+  const fetcher = createStateFetcher({ base, request, log: silent, kept: { add() {} } })
+  const requestsFor = async (key: MissingKey): Promise<string[]> => {
+    fetcher.enqueue({ first: FIRST, block: BLOCK, stateRoot, keys: [key] })
+    for (let i = 0; i < 10; i++) await turn()
+    return requested.splice(0)
+  }
+
+  for (const [key, expected] of [
+    [CONTRACT_SLOT, ['eth_getProof']],
+    [ACCOUNT, ['eth_getProof', 'eth_getCode']],
+    [ACCOUNT, ['eth_getProof']],
+  ] as const) {
+    assert.deepEqual(await requestsFor(key), [])
+    assert.deepEqual(await requestsFor(key), expected)
+  }
 })

@@ -1,8 +1,8 @@
 /**
  * Fetches missing state from a node if no complete replica has it (state-peers.ts), verifies its Merkle proofs, and writes it to the base state.
  *
- * The call that missed the state does not wait: it is forwarded to a master's node, and the next
- * call that reads the same state is served locally. A value is stored only from a block at which its key was
+ * The call that missed the state does not wait: it is forwarded to a master's node. A key that is missed again is
+ * fetched in the background, so that later calls are served locally. A value is stored only from a block at which its key was
  * missing. At a later block the key may have changed, and an older view would then read the new value.
  */
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -11,8 +11,9 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { LabelledCounter } from '#base/io/meter.ts'
 import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
-import type { MissingKeys } from './missing-keys.ts'
+import type { MissingKey, MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
+import { RecentMisses } from './recent-misses.ts'
 import type { FetchCaller } from './state-need.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
@@ -28,6 +29,8 @@ export interface FetchOptions extends FetchCaller {
   readonly onUnavailable?: () => void
   /** A node whose trace_* has another format counts as lacking those methods. */
   readonly traceFormat?: TraceFormat | undefined
+  /** The master's budget that pays for the call (master/forwarding/extra-requests.ts). */
+  readonly extra?: 'prefetch' | 'fetch'
 }
 
 /** Calls a JSON-RPC method on a node. Resolves to undefined if no result is available. */
@@ -41,8 +44,8 @@ type KeySource = 'node' | 'replica'
 
 export interface StateFetcher {
   /**
-   * Queues keys for background fetching. Keys above the limit are dropped, and a later call reports them
-   * again.
+   * Queues the keys that an earlier call has missed too, for background fetching. Keys above the limit are dropped,
+   * and a later call reports them again.
    */
   enqueue(missing: MissingKeys): void
   /** Fetches keys immediately through the `request` of a waiting trace. Resolves to false if some were not stored. */
@@ -55,6 +58,7 @@ interface AccountFetch extends Omit<MissingKeys, 'keys'> {
   readonly address: Hex
   readonly slots: Set<Hex>
   isAccountMissed: boolean
+  isCodeMissed: boolean
 }
 
 /**
@@ -67,7 +71,7 @@ export function createStateFetcher({
   log,
   kept,
 }: {
-  readonly base: Pick<BaseStore, 'insert'>
+  readonly base: BaseStore
   readonly request: ExecutionClientRpc
   readonly log: Logger
   readonly kept: LabelledCounter<{ source: readonly KeySource[] }>
@@ -75,6 +79,9 @@ export function createStateFetcher({
   /** Queued fetches by address. The newest request decides the block, because nodes prune old state. */
   const waiting = new Map<Hex, AccountFetch>()
   let running = 0
+  const misses = new RecentMisses()
+  /** The requests for code that are in flight, by its hash. Many contracts are clones. */
+  const codes = new Map<Hex, Promise<FetchedValue | undefined>>()
 
   const failed = (error: unknown, address?: Hex): false => {
     if (faultCode(error) === undefined) throw error
@@ -91,15 +98,31 @@ export function createStateFetcher({
     kept.add(found.filter(({ kind }) => kind !== 'code').length, { source })
     return true
   }
+  const fetchUnknownCode = async (
+    { first, block, address }: AccountFetch,
+    codeHash: Hex,
+    send: ExecutionClientRpc,
+  ): Promise<FetchedValue | undefined> => {
+    const reader = base.reader(first)
+    const isKnown = reader.code(fromHex(codeHash)) !== undefined
+    reader.release()
+    if (isKnown) return undefined
+
+    const pending =
+      codes.get(codeHash) ??
+      fetchCode(send, [address, { blockHash: block }], codeHash).finally(() => codes.delete(codeHash))
+    codes.set(codeHash, pending)
+    return pending
+  }
   const fetch = async (wanted: AccountFetch, send: ExecutionClientRpc): Promise<boolean> => {
-    const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
-    const at = { blockHash: block }
+    const { first, block, stateRoot, address, slots, isAccountMissed, isCodeMissed } = wanted
     const slotList = [...slots]
     try {
-      const proof = await send('eth_getProof', [address, slotList, at])
+      const proof = await send('eth_getProof', [address, slotList, { blockHash: block }])
       if (proof === undefined) return false
       const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })
-      const code = codeHash && (await fetchCode(send, [address, at], codeHash))
+      const needsCode = codeHash !== undefined && (isAccountMissed || isCodeMissed)
+      const code = needsCode ? await fetchUnknownCode(wanted, codeHash, send) : undefined
       const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
       return store(first, code ? [...missed, code] : missed)
     } catch (error) {
@@ -113,7 +136,7 @@ export function createStateFetcher({
       waiting.delete(wanted.address)
       running++
       void fetch(wanted, (method, params) =>
-        request(method, params, { callerKey: wanted.callerKey }),
+        request(method, params, { callerKey: wanted.callerKey, extra: 'prefetch' }),
       ).finally(() => {
         running--
         next()
@@ -135,10 +158,14 @@ export function createStateFetcher({
       return true
     },
     enqueue(missing) {
-      addTo(waiting, missing)
+      addTo(waiting, { ...missing, keys: missing.keys.filter((key) => misses.isRepeated(nameOf(key))) })
       next()
     },
   }
+}
+
+function nameOf(key: MissingKey): string {
+  return key.kind === 'slot' ? key.address + key.slot : key.address + key.kind
 }
 
 function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): void {
@@ -146,8 +173,12 @@ function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): v
     const { address } = key
     let wanted = all.get(address)
     if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
-    if (wanted?.block !== target.block)
-      all.set(address, (wanted = { ...target, address, slots: new Set(), isAccountMissed: false }))
+    if (wanted?.block !== target.block) {
+      wanted = { ...target, address, slots: new Set(), isAccountMissed: false, isCodeMissed: false }
+      all.set(address, wanted)
+    }
+
+    if (key.kind === 'code') wanted.isCodeMissed = true
     if (key.kind === 'account') wanted.isAccountMissed = true
     if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
   }

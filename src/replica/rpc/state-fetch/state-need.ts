@@ -95,6 +95,8 @@ export interface FetchAccount extends FetchCaller {
   /** The calls to nodes. A proof counts once more for each 16 slots. */
   fetches: number
   readonly onFetch?: (units: number) => void
+  /** See `HeavyCall`. */
+  readonly handOverAfterMs?: number | undefined
 }
 
 /** Fetches what one trace needs, one request at a time. Resolves to undefined if no more can be supplied. */

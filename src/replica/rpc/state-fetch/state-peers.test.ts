@@ -19,6 +19,7 @@ import {
 } from '#cluster/link/codec/state-sync.ts'
 import type { Exchange } from '#cluster/net/exchange.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import { dropInstances } from '#ethereum/revm/evm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -49,7 +50,7 @@ import { stored } from '#store/testing/stored.ts'
 import { ColdDisk } from '#test/support/cold-disk.ts'
 import { CODE_BYTES_MAX, createKeyServer } from './key-server.ts'
 import { type MissingKeys, PEER_KEYS_MAX } from './missing-keys.ts'
-import { createPeerSupplier } from './peer-supplier.ts'
+import { createPeerSupplierFactory, UNPAID_ROUNDS } from './peer-supplier.ts'
 import { createStateFetcher } from './state-fetcher.ts'
 import { BEHIND, PEER_TIMEOUT_MS, PROBE_INTERVAL_MS, StatePeers } from './state-peers.ts'
 
@@ -158,7 +159,11 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
     signal,
   })
   peers.update(Object.keys(exchanges ?? []))
-  const request = async (): Promise<undefined> => void counts.node++
+  const atNode: (readonly unknown[])[] = []
+  const request = async (_: string, params: readonly unknown[]): Promise<undefined> => {
+    counts.node++
+    atNode.push(params)
+  }
   const fetcher = createStateFetcher({ base, request, log, kept: { add() {} } })
   const fromNode = createStateSupplierFactory({ request, fetcher, clock: timers })
   const missed = (keys: MissingKeys): void => (peers.isAvailable ? undefined : fetcher.enqueue(keys))
@@ -173,7 +178,8 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
   }
   const queue = createComputeQueue(OPTIONS, {
     ...deps,
-    supply: (account) => createPeerSupplier(account, { peers, fetcher, fromNode, clock }),
+    onWorkers: sharedStatus.setComputeThreads,
+    supply: createPeerSupplierFactory({ peers, fetcher, fromNode, clock }),
   })
   const [box, workerEnd] = mailboxPair<ComputeJob, ComputeJobResult>()
   const cancelled = createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES))
@@ -194,11 +200,23 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
     const response = await handler.handle(body, { signal, onFetch: (units) => (counts.units += units) })
     const [item] = 'items' in response ? response.items : []
     assert.deepEqual(errors, [])
-    assert.ok(item !== undefined && (!item.usedClient || counts.node > 0))
+    assert.ok(item !== undefined && (!item.usedClient || counts.node > 0 || !peers.isAvailable))
     if (item.kind === 'forward') return item.reason
     return 'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind
   }
-  return { send, counts, timers, peers }
+  /** Sends a batch as a gateway does, and returns how many of its calls are handed over. */
+  const handedOver = async (...calls: Call[]): Promise<number> => {
+    const body = calls.map(([method, ...params], id) => ({ jsonrpc: '2.0', id, method, params }))
+    const head = withView(store, servedHeadOf)
+    const response = await handler.handle(utf8(JSON.stringify(body)), { signal, head })
+    assert.ok('items' in response)
+    return response.items.filter((item) => item.kind === 'forward' && item.reason === 'missing_state').length
+  }
+  return { send, handedOver, counts, atNode, timers, peers }
+}
+
+function servedHeadOf({ heads }: StoreView): HeadContext {
+  return { ...heads, position: 0 }
 }
 
 /** One example of each way in which a method reads state. */
@@ -310,6 +328,7 @@ for (const [name, exchange] of Object.entries<Exchange>({
     assert.equal(await withNext.send(call('sum', 9)), await replica().send(call('sum', 9)))
     assert.deepEqual([withNext.counts.node, withNext.counts.peer], [0, 3])
     const alone = replica([exchange])
+    await alone.send(call('sum', 9))
     assert.deepEqual([await alone.send(call('sum', 9)), alone.counts.node], ['missing_state', 1])
   })
 
@@ -364,11 +383,11 @@ test('a silent peer is given up, and is used again once it responds to a probe',
   const { send, counts, timers } = replica(exchanges)
   const first = send(call('sum', 9))
   while (counts.peer === 0) await nextTurn()
-  await timers.advance(PEER_TIMEOUT_MS)
-  assert.deepEqual([await first, counts.node], ['missing_state', 1])
+  await timers.advance(PEER_TIMEOUT_MS.last)
+  assert.deepEqual([await first, counts.node], ['missing_state', 0])
   exchanges[0] = serve()
   await timers.advance(PROBE_INTERVAL_MS)
-  assert.deepEqual([await send(call('sum', 9)), counts.node], [await replica().send(call('sum', 9)), 1])
+  assert.deepEqual([await send(call('sum', 9)), counts.node], [await replica().send(call('sum', 9)), 0])
 })
 
 test('a peer that has restarted is dialled again without a call to the node', async () => {
@@ -377,4 +396,51 @@ test('a peer that has restarted is dialled again without a call to the node', as
   await send(call('sum', 9))
   exchanges[0] = (bytes) => ((exchanges[0] = serve()), lost(bytes))
   assert.deepEqual([await send(call('list', 3)), counts.node], [await replica().send(call('list', 3)), 0])
+})
+
+const slotRead = (i: number): Call => ['eth_getStorageAt', toHex(addressOf('list')), toHex(word(i)), 'latest']
+
+test("a gateway's call is handed over at its first miss, and its keys are fetched when it comes again", async () => {
+  const { handedOver, counts } = replica([serve()])
+  assert.deepEqual([await handedOver(call('list', 20)), counts.peer], [1, 0])
+  assert.deepEqual([await handedOver(call('list', 20)), counts.peer], [0, 21])
+  assert.deepEqual([await handedOver(call('list', 20)), counts.peer], [0, 21])
+})
+
+test('keys that are each read twice cost the peers no more than the budget', async () => {
+  const { handedOver, counts } = replica([serve()])
+  for (let i = 0; i < UNPAID_ROUNDS.burst + 50; i++) await handedOver(slotRead(i), slotRead(i))
+  assert.equal(counts.peer, UNPAID_ROUNDS.burst)
+})
+
+test('a batch stops fetching after its time, and hands the rest over', async () => {
+  const slow: Exchange = async (bytes) => {
+    await stage.timers.advance(50)
+    return serve()(bytes)
+  }
+  const stage = replica([slow])
+  const batch = Array.from({ length: 500 }, (_, i) => slotRead(Math.floor(i / 2)))
+  const rounds = replicaRpcLimits.requestFetchTimeMaxMs.value / 50
+  assert.deepEqual([await stage.handedOver(...batch), stage.counts.peer], [500 - rounds, rounds])
+})
+
+test('a frozen peer delays a call only briefly if there is another', async () => {
+  const { send, counts, timers } = replica([() => new Promise(() => {}), serve()])
+  const first = send(call('sum', 9))
+  while (counts.peer === 0) await nextTurn()
+  await timers.advance(PEER_TIMEOUT_MS.other)
+  assert.equal(await first, await replica().send(call('sum', 9)))
+})
+
+test('without a peer, all keys of a call are requested together, once it has missed them twice', async () => {
+  const exchanges = [serve()]
+  const { send, atNode, peers } = replica(exchanges)
+  await send(call('list', 1))
+  await send(call('sum', 1))
+  peers.update([])
+
+  assert.deepEqual([await send(call('sum', 30)), atNode], ['missing_state', []])
+  await send(call('sum', 30))
+  const slots = atNode.flatMap(([, keys]) => keys as Hex[])
+  assert.ok(atNode.length <= 2 && slots.length >= 20, JSON.stringify(atNode))
 })

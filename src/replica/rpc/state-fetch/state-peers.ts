@@ -21,7 +21,8 @@ import { PEER_KEY_BYTES, type PeerKeys } from './missing-keys.ts'
 
 /** Requests in flight. Each needs its own connection. */
 const REQUESTS_MAX = 4
-export const PEER_TIMEOUT_MS = 3_000
+/** A peer is given up as soon as a gateway would give it up, unless it is the last. */
+export const PEER_TIMEOUT_MS = { last: 3_000, other: 400 }
 /** How long a fetch waits for a peer that has none of its blocks yet, and how often it asks again. */
 export const BEHIND = { waitMs: 1_000, pollMs: 25 }
 export const PROBE_INTERVAL_MS = 500
@@ -31,6 +32,7 @@ export interface StatePeersDeps {
   readonly connect: (address: string, signal: AbortSignal) => Promise<StateRequester>
   /** Reports whether there is a peer to ask, whenever that may have changed. */
   readonly onChange: (isAvailable: boolean) => void
+  readonly onRequest?: () => void
   readonly clock: Clock
   readonly random: Pick<Random, 'unit'>
   readonly log: Logger
@@ -149,7 +151,10 @@ export class StatePeers {
     const { clock } = this.#deps
     const [reused, startMs] = [peer.idle.pop(), clock.nowMs()]
     const connection = reused ?? this.#connect(peer)
-    const timer = clock.after(PEER_TIMEOUT_MS, () => connection.closed.abort())
+    this.#deps.onRequest?.()
+
+    const hasOther = [...this.#peers.values()].some((other) => other !== peer && !other.isSuspended)
+    const timer = clock.after(PEER_TIMEOUT_MS[hasOther ? 'other' : 'last'], () => connection.closed.abort())
     try {
       const pending = connection.opened.then((send) => send('values', request))
       const response = await orAborted(pending, connection.signal)

@@ -11,6 +11,8 @@ import {
   UNAIDED_ROUNDS_MAX,
 } from './state-supplier.ts'
 import { createStateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
+import { openBaseStore } from '#store/base-state/base.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { silent } from '#base/io/logger.ts'
 
 const block = '0x01' as BlockHash
@@ -29,7 +31,12 @@ function rig(responses: Readonly<Record<string, unknown>> = {}, isDiskLow = () =
     requested.push(method)
     return responses[method]
   }
-  const fetcher = createStateFetcher({ request, log: silent, kept: { add() {} }, base: { insert() {} } })
+  const fetcher = createStateFetcher({
+    request,
+    log: silent,
+    kept: { add() {} },
+    base: openBaseStore(memoryKeyValue()),
+  })
   const open = createStateSupplierFactory({ request, clock, fetcher, isDiskLow })
   return { requested, clock, begin: (account: FetchAccount = { callerKey: 1, fetches: 0 }) => open(account) }
 }

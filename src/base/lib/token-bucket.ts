@@ -1,0 +1,40 @@
+/** A token bucket whose tokens can also be earned, and reserved ahead of their refill. */
+
+export interface BucketRate {
+  readonly perSecond: number
+  readonly burst: number
+}
+
+/** Starts full. Times are in milliseconds, on one monotonic clock. */
+export class TokenBucket {
+  readonly #rate: BucketRate
+  /** Negative while tokens are reserved. */
+  #tokens: number
+  #filledMs: number | undefined
+
+  constructor(rate: BucketRate) {
+    this.#rate = rate
+    this.#tokens = rate.burst
+  }
+
+  /** Adds tokens, up to the burst. */
+  earn(tokens: number): void {
+    this.#tokens = Math.min(this.#rate.burst, this.#tokens + tokens)
+  }
+
+  /**
+   * Takes tokens, and returns how long their user must wait until they have been refilled.
+   *
+   * @returns undefined, without taking any, if that is longer than `waitMsMax`
+   */
+  reserve(tokens: number, nowMs: number, waitMsMax = 0): number | undefined {
+    const { perSecond } = this.#rate
+    this.earn((perSecond * (nowMs - (this.#filledMs ?? nowMs))) / 1_000)
+    this.#filledMs = nowMs
+
+    const waitMs = Math.max(0, (1_000 * (tokens - this.#tokens)) / perSecond)
+    if (waitMs > waitMsMax) return undefined
+    this.#tokens -= tokens
+    return waitMs
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * The admission policy of fetched state: a key is worth fetching once it has been missed twice. Most keys of a long
+ * tail are read only once, and fetching those would cost their source more than serving the call. This is the
+ * doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017, section 3.4.2), as a table of fingerprints.
+ */
+
+/** 4 MiB. A key is remembered for about a million misses. */
+const ENTRIES = 2 ** 20
+
+/** Remembers keys that were missed once. A collision only delays a fetch, or causes one. */
+export class RecentMisses {
+  #fingerprints: Int32Array | undefined
+
+  /** Records a miss, and returns whether it is the key's second. The one after that counts as a first again. */
+  isRepeated(key: string): boolean {
+    const fingerprints = (this.#fingerprints ??= new Int32Array(ENTRIES))
+    const index = hashOf(key, 0x01000193) >>> 12
+    const fingerprint = hashOf(key, 0x5bd1e995) | 1
+
+    // Forget a repeated key, so that the calls which miss it during its fetch do not each start another.
+    const isRepeated = fingerprints[index] === fingerprint
+    fingerprints[index] = isRepeated ? 0 : fingerprint
+    return isRepeated
+  }
+}
+
+function hashOf(text: string, multiplier: number): number {
+  let hash = 0
+  for (let i = 0; i < text.length; i++) {
+    hash = Math.imul(hash ^ text.charCodeAt(i), multiplier)
+    hash ^= hash >>> 15
+  }
+  return Math.imul(hash, 0x9e3779b1)
+}
