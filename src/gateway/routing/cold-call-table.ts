@@ -9,12 +9,14 @@ import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 
 /** Callers choose the kinds. */
 const KINDS_MAX = 4_096
-/** The weight of the newest request in a kind's share of calls that are handed over. */
-const SMOOTHING = 1 / 8
-/** A detour costs the complete replicas nothing, so a kind is worth it even if most of its calls take one. */
+/**
+ * The weight of the newest request in a kind's share of calls that are handed over. A detour costs the complete replicas
+ * nothing, and a replica warms up only on the calls that it gets, so one call that it serves outweighs several detours.
+ */
+const SMOOTHING = { rising: 1 / 8, falling: 1 / 2 }
 const COLD_SHARE = 0.75
 /** It is a prime, so that periodic traffic does not make every probe the same kind. */
-const REQUESTS_PER_PROBE = 31
+const REQUESTS_PER_PROBE = 7
 /** The fields of a call are in any order, so they are at either end of a body with long input. */
 const END_BYTES = 256
 const FIELDS = /"(?:method": ?"\w+|to": ?"0x[\da-f]{40}|(?:data|input)": ?"0x[\da-f]{8})/gi
@@ -40,7 +42,9 @@ export class ColdCallTable {
 
     const before = this.#shares.get(kind)
     const estimate = before ?? this.#newShare
-    const share = estimate + SMOOTHING * (handedOver.length / items.length - estimate)
+    const change = handedOver.length / items.length - estimate
+    const share = estimate + change * SMOOTHING[change > 0 ? 'rising' : 'falling']
+
     this.#shares.set(kind, share)
     if (before === undefined) this.#newShare = share
   }

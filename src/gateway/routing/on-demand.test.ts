@@ -106,7 +106,7 @@ test('a function that on-demand replicas keep handing over goes to them only as 
   }
 
   await offeredOf(30)
-  assert.ok((await offeredOf(100)) <= 4)
+  assert.ok((await offeredOf(100)) <= 15)
   assert.deepEqual(await stage.servers(QUOTE), ['complete', 'on-demand'])
 
   isCold = false

@@ -7,9 +7,9 @@ import { createPrng } from '#base/lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import { openBed } from '#test/bench/workload/bed.ts'
-import { runTurn, type Server } from '#test/bench/workload/cpu.ts'
+import { sendAll, sendEvenly, type Server } from '#test/bench/workload/cpu.ts'
 import { Deployment, type Member, pidOf, until } from '#test/bench/workload/deployment.ts'
-import { untilIdle } from '#test/bench/workload/meter.ts'
+import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
 import { bodyOf, drawRequests } from '#test/bench/workload/requests.ts'
 import { ratioOf, takeTurns } from '#test/bench/workload/rounds.ts'
 import { createRunDir } from '#test/bench/workload/run-dir.ts'
@@ -36,6 +36,8 @@ interface Load {
   /** Both measure the same process. The first is the baseline. */
   readonly servers: readonly [Server, Server]
   draw(): string[]
+  /** Set if the calls are sent at a fixed rate. geth needs far less CPU time for a call if the next one is waiting. */
+  readonly perSecond?: number
 }
 
 /** @throws if a response differs from geth's, or is an error */
@@ -74,7 +76,7 @@ export async function measureColdCalls({ isQuick, rounds, log }: Plan): Promise<
       // The mix has 10 estimates in 1,000 requests, and a draw of that kind has 60.
       draw: () => [...drawRequests('calls', 3, from), ...drawRequests('estimateSwap', 0.5, from)],
     },
-    { what: '10 new slots', servers: atNode, draw: () => drawPattern('10 new slots') },
+    { what: '10 new slots', servers: atNode, draw: () => drawPattern('10 new slots'), perSecond: 500 },
   ]
 
   const us = loads.map((): [number[], number[]] => [[], []])
@@ -97,16 +99,21 @@ export async function measureColdCalls({ isQuick, rounds, log }: Plan): Promise<
 
 /** Returns each server's CPU time for a request, in microseconds. */
 async function measureRound(
-  { what, servers, draw }: Load,
+  { what, servers, draw, perSecond }: Load,
   { round, node }: { readonly round: number; readonly node: Server },
 ): Promise<number[]> {
   // Each server gets calls of its own, because the first would otherwise warm the caches for the second.
   return takeTurns(round, servers, async (server) => {
     const bodies = draw()
-    const { responses, cpuMs } = await runTurn(server, bodies, CONNECTIONS)
+    const meter = startCpuMeter(server.pids)
+    const responses = await (perSecond === undefined
+      ? sendAll(server, bodies, CONNECTIONS)
+      : sendEvenly([server], bodies, performance.now() + (1_000 * bodies.length) / perSecond))
+    await untilIdle(server.pids)
+    const cpuMs = meter()
 
-    const expected = await runTurn(node, bodies, CONNECTIONS)
-    const [ours, theirs] = [responses, expected.responses].map((all) =>
+    const expected = await sendAll(node, bodies, CONNECTIONS)
+    const [ours, theirs] = [responses.flat(), expected].map((all) =>
       all.map(({ body }) => JSON.parse(body.toString()).result),
     )
     assert.ok(!theirs?.includes(undefined), `${what}: geth has failed a call`)
