@@ -66,8 +66,8 @@ test('an on-demand replica traces blocks on the keys of its peer, and uses the n
 
   await peer.process.kill('SIGKILL')
   const keysFromNode = await fetchedKeys(replica, 'node')
+  const request = balance()
   await waitFor('a key from the node', WAIT_MS, async () => {
-    const request = balance()
     assert.equal(await result(url, ...request), await result(rig.twin, ...request))
     return (await fetchedKeys(replica, 'node')) > keysFromNode || undefined
   })
