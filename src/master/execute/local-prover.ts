@@ -31,6 +31,7 @@ import { checkBlock } from '#ethereum/evm/block/check-block.ts'
 import { frameOf, withdrawalsDifference } from '#ethereum/evm/block/derive-block.ts'
 import { prefetchBlock } from '#ethereum/evm/block/prefetch-block.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { AssertionFailed } from '#base/lib/assert.ts'
 import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { unpaced } from '#base/lib/pace.ts'
@@ -111,7 +112,8 @@ export class LocalProver {
       prefetchBlock(block, rules, { view, pageCache })
       const leaves = leafState(trie, view)
       const slotKeys = (address: Address) => listSlots(address, { leaves, stored, layers: branch.layers })
-      const flat = proveOn(block, rules, { parent, trie, view: { ...view, slotKeys } })
+      // The trie may know the old slots of a recreated contract only by their hashes.
+      const flat = proveOn(block, rules, { parent, trie, view: { ...view, slotKeys, byHash: leaves.byHash } })
       const proof =
         'frame' in flat ? flat : proveOn(block, rules, { parent, trie, view: { ...leaves, slotKeys } })
       if (!('frame' in proof)) return proof
@@ -176,6 +178,9 @@ export class LocalProver {
       return withView(this.#store, read)
     } catch (error) {
       if (faultCode(error) === 'wasm/trap') throw error // the EVM has failed, not the store
+      // Damaged rows throw a Fault. A bug costs only this block, because restarting the store would not help.
+      if (error instanceof AssertionFailed)
+        return { obstacle: 'block', reason: `internal error, please report it: ${error.message}` }
       return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
     }
   }

@@ -5,6 +5,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { inspect } from 'node:util'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
@@ -21,6 +22,7 @@ import {
   type World,
   type WorldTransaction,
 } from '#ethereum/evm/testing/world.ts'
+import { AssertionFailed } from '#base/lib/assert.ts'
 import { bigintTo, concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { LocalProver } from '#master/execute/local-prover.ts'
@@ -55,6 +57,7 @@ test('before Cancun, every way of executing a block gives the delta of the two s
     const full = new LocalProver(fromGenesis, stored)
     const store = syncedStore(world)
     const prover = new LocalProver(store, stored)
+    const following = syncedStore(world)
     const unapplied: Frame[] = []
     for (let nonce = 0; nonce < 150; nonce += 5) {
       const transactions = [0, 1, 2, 3, 4].map((i) => ({ from: SENDER, nonce: nonce + i, ...drawCall(prng) }))
@@ -66,8 +69,16 @@ test('before Cancun, every way of executing a block gives the delta of the two s
       assert.deepEqual(executed.kind === 'executed' && executed.delta, expected.delta, `seed ${seed}`)
       const proof = prover.prove(block, world.rules, refOf(world.header))
       assert.ok('frame' in proof && !proof.isFlatStateWrong, `seed ${seed}`)
+      // An attached store that has applied the earlier blocks no longer knows their keys.
+      const hashed = new LocalProver(following, stored).prove(block, world.rules, refOf(world.header))
+      assert.ok(
+        'frame' in hashed && !hashed.isFlatStateWrong,
+        `seed ${seed}: ${inspect(hashed, { depth: 0 })}`,
+      )
+      following.commit((writer) => writer.apply(hashed.frame))
       for (const derived of [
         proof,
+        hashed,
         deriveBlock(block, world.rules, witness),
         deriveByProofs(block, world.rules, witness),
       ]) {
@@ -90,6 +101,18 @@ test('before Cancun, every way of executing a block gives the delta of the two s
     }
   }
   assert.ok(seen.cleared > 0 && seen.hashed > 0)
+})
+
+test('a bug in the prover costs one block, whereas a failed read restarts the store', () => {
+  const obstacleAfter = (error: Error) => {
+    const view = (): never => {
+      throw error
+    }
+    return new LocalProver({ view }, stored).check(refOf(createWorld({}, 'shanghai').header))
+  }
+  const reason = 'internal error, please report it: x'
+  assert.deepEqual(obstacleAfter(new AssertionFailed('x')), { obstacle: 'block', reason })
+  assert.equal(obstacleAfter(new Error('EIO'))?.obstacle, 'error')
 })
 
 function drawCall(prng: Prng): Pick<WorldTransaction, 'to' | 'data' | 'value'> {

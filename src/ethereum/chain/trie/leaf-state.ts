@@ -15,7 +15,10 @@ import { ACCOUNTS, rootKey, storageOwner, type TrieReader, type TrieRows } from 
 import { accountRlp, groupByAccount, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
 
 /** Returns the state in a trie. It is several times slower than the flat state, which must supply the rest. */
-export function leafState(rows: TrieReader, rest: Pick<StateView, 'code' | 'blockHash'>): StateView {
+export function leafState(
+  rows: TrieReader,
+  rest: Pick<StateView, 'code' | 'blockHash'>,
+): StateView & { readonly byHash: HashedReads } {
   const byHash: HashedReads = {
     account(hash, out) {
       const leaf = leafValue(rows, ACCOUNTS, hash)
