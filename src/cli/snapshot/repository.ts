@@ -5,6 +5,7 @@ import { defineCommand } from '#cli/command.ts'
 import { formatColumns } from '#service/options/format.ts'
 import { printLine, formatSize, formatDuration } from '#service/snapshot/progress.ts'
 import { Fault } from '#base/lib/fault.ts'
+import { describeSharedBases } from '#service/snapshot/coverage.ts'
 import { joinCheckFromRecords } from '#cluster/snapshot/repository/feed-coverage.ts'
 import { countBlocks } from '#cluster/snapshot/repository/history.ts'
 import { verifyHistory, verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
@@ -21,7 +22,7 @@ import {
 
 export const listCommand = defineCommand({
   name: 'snapshot list',
-  description: 'With --feed, also shows which snapshots can still join that feed.',
+  description: 'Reads only the manifests. With --feed, also shows which snapshots can still join that feed.',
   examples: ['drover snapshot list --snapshots ./snapshots --feed 127.0.0.1:8650'],
   options: {
     feed: feedAndScheduleOptions.feed,
@@ -65,7 +66,8 @@ export const listCommand = defineCommand({
               : 'replicas',
         ]),
       ]
-      printLine(values.json ? JSON.stringify({ snapshots }, null, 2) : formatColumns(rows).join('\n'))
+      const lines = [...formatColumns(rows), ...describeSharedBases(found)]
+      printLine(values.json ? JSON.stringify({ snapshots }, null, 2) : lines.join('\n'))
       if (faults[0] !== undefined) throw faults[0]
     }),
 })

@@ -12,6 +12,7 @@ import { mapOptions } from '#base/io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#base/io/storage/disk-floor.ts'
 import { reservePort } from '#base/io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from './children.ts'
+import { describeVerified } from './coverage.ts'
 import { holdReplica } from './hold.ts'
 import { replayAsMaster } from './master.ts'
 import { openChunkReader, openLocalChunks, usesSnapshots } from './locations.ts'
@@ -151,10 +152,9 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   ]
   const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
   printLine(
-    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
+    `${isChecked(snapshot) ? 'created and verified' : 'created'} snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
   )
-  if (!isChecked(snapshot))
-    printLine('its new layer was compared with the store; the full check of the root is not due yet')
+  printLine(describeVerified(snapshot, clock.wallMs()))
   if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
   if (feed === undefined)
     printLine('without --feed, this snapshot can only start replicas, and does not count for retention')

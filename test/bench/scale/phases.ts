@@ -150,7 +150,7 @@ class Run {
       '--interval',
       '1d',
     )
-    const usage = await this.#runUntil(creator, 'created and verified snapshot')
+    const usage = await this.#runUntil(creator, 'were read back')
     bed.remove('synced')
     return this.#perEntry('snapshot', usage, 'snapshots')
   }

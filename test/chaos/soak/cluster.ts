@@ -316,7 +316,7 @@ export class ProductionCluster {
         const [, level, message = ''] = /"level":"(\w+)","message":"(.*?)"/.exec(line) ?? []
         if (this.#isFeedRestarting && JOB_WITHOUT_FEED.test(line)) continue
         if (level === 'error' || UNPLANNED.test(message)) this.#problems.push(`${name} logged ${line}`)
-        if (message.startsWith('created and verified snapshot')) this.counts.snapshots++
+        if (/^created (and verified )?snapshot/.test(message)) this.counts.snapshots++
         if (message.startsWith('rebased store')) this.counts.rebases++
         if (message.startsWith('feed has been trimmed past the stored position')) this.counts.restores++
         const [, feedStart] = /^trimmed [1-9]\d* records: the feed now starts at (\d+)/.exec(message) ?? []

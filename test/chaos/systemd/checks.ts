@@ -36,7 +36,8 @@ async function checkSharedStorage({ machines }: Site): Promise<void> {
   const [node1, , node3] = machines
   assert.notEqual(await node1.shell('id -u drover'), await node3.shell('id -u drover'))
   const create = printed('operations/snapshots.md', 'snapshot create')
-  for (const machine of machines) await untilPrints(machine, `umask 077; ${create}`, /created and verified/)
+  for (const machine of machines)
+    await untilPrints(machine, `umask 077; ${create}`, /created (and verified )?snapshot/)
   assert.match((await node3.run('drover snapshot create')).stderr, /sudo -u/)
   assert.match(await node3.shell('sudo -u drover drover doctor'), /^ok +snapshots .* is writable/m)
 }
@@ -141,7 +142,7 @@ async function checkSnapshotReplica({ machines, finality }: Site): Promise<void>
   assert.deepEqual(await jobs(), before)
   const since = await node3.shell('date +@%s')
   finality.isHeld = false
-  await untilPrints(node3, `journalctl -u drover -S ${since}`, /created and verified snapshot/)
+  await untilPrints(node3, `journalctl -u drover -S ${since}`, /created (and verified )?snapshot/)
   await untilPrints(node3, findProcess('snapshot create'), new RegExp(`^(?!${before[1]}\\b)\\d`))
   await untilHealthy(node1)
 }

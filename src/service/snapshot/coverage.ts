@@ -1,0 +1,20 @@
+/** Says what the checks of snapshots have covered, and what several snapshots have in common. */
+import { isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
+import { formatDuration } from './progress.ts'
+import { shortId } from './task.ts'
+
+/** Describes what was read back when a snapshot was created. */
+export function describeVerified(snapshot: Manifest, nowMs: number): string {
+  if (isChecked(snapshot)) return 'its whole state and its new blocks were read back, and match their roots'
+
+  const age = formatDuration(nowMs - lastCheckMs(snapshot))
+  return `only its new layer and blocks were read back. The older layers were last checked ${age} ago: drover snapshot verify reads them again`
+}
+
+/** Returns a line for each base that several snapshots share, because they are not independent copies. */
+export function describeSharedBases(snapshots: readonly Manifest[]): string[] {
+  const byBase = Map.groupBy(snapshots, ({ layers: [base = []] }) => base.map(({ hash }) => hash).join())
+  return [...byBase.values()]
+    .filter((same) => same.length > 1)
+    .map((same) => `${same.map(shortId).join(', ')} share one base, so damage to it affects all of them`)
+}
