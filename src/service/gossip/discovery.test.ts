@@ -287,7 +287,7 @@ test('a member that restarts alone restores the cluster, peers, feed and state s
     createMasterMember({ id: 'm2', feed: 'a:8650', join: ['a:1'] } as never, joiner, runtime)
   {
     await using fixture = await cluster({ dataPath })
-    const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+    const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n, cluster: 'ours' }) }
     await masterIn(fixture).run(fixture.port, statusSource as never, fixture.runtime.scope.signal)
     await fixture.clock.advance(2_000)
   }
@@ -323,12 +323,36 @@ test("a master announces the feed host's own address in place of one that may wo
     fixture.joiner,
     runtime,
   )
-  const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+  const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n, cluster: 'ours' }) }
   await Promise.all([
     master.run(fixture.port, statusSource as never, runtime.scope.signal),
     clock.advance(4_000),
   ])
   assert.equal(fixture.member.membership.table.rows.get('c:1')?.record.feed?.address, 'a:1')
+})
+
+test('a master that waits for its feed is a member, and offers a link only to the cluster of that feed', async () => {
+  for (const [name, link] of [
+    ['ours', 'c:1'],
+    ['another', undefined],
+  ]) {
+    await using fixture = await cluster()
+    const { clock, runtime, joiner, port, member } = fixture
+    const seen = () => {
+      const { role, link, isStarting } = member.membership.table.rows.get('c:1')?.record ?? {}
+      return [role, link, isStarting]
+    }
+    const joined = Promise.withResolvers<object>()
+    const master = createMasterMember({ id: 'm2', feed: 'a:1', join: ['a:1'] } as never, joiner, runtime)
+    const statusSource = { now: () => undefined, joined: joined.promise }
+    const running = master.run(port, statusSource as never, runtime.scope.signal)
+    await clock.advance(6_000)
+    assert.deepEqual(seen(), ['master', undefined, true])
+
+    joined.resolve({ chainId: 7n, cluster: name })
+    await Promise.all([running, clock.advance(6_000)])
+    assert.deepEqual(seen(), ['master', link, link === undefined || undefined])
+  }
 })
 
 test('expandContact lists the addresses of one family if a name has several', async () => {

@@ -31,6 +31,8 @@ import { orAborted } from '#base/lib/abort.ts'
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
+/** How long a master that has not read its feed stays out of gossip. */
+const UNLISTED_MS_MAX = 3_000
 const POLL_INTERVAL_MS = 50
 
 export type MasterMember = ReturnType<typeof createMasterMember>
@@ -39,7 +41,7 @@ export type MasterMember = ReturnType<typeof createMasterMember>
 export function createMasterMember(
   options: MasterOptions & GossipOptions,
   join: Join,
-  { clock, scope }: Runtime,
+  { clock, log, scope }: Runtime,
 ) {
   // When a whole cluster restarts, a master may encounter a gap before any replica is up. It must then wait,
   // because every replica would lose its synced state if the feed skipped the gap. So this list is cached
@@ -124,18 +126,39 @@ export function createMasterMember(
       }
     },
     /**
-     * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
-     * rejects this master.
+     * Announces this master once the cluster ID has been read from the feed, so that another cluster never uses it.
+     * If that takes long, it first joins without a link, so that the cluster's status shows what it waits for.
      */
     async run(port: ProcessPort, statusSource: Master['statusSource'], signal: AbortSignal): Promise<void> {
-      const identity = await orAborted(statusSource.joined, signal)
-      if (identity === undefined) return
-      const { cluster, chainId, generation } = identity
       const { id: name, feed, genesisPath } = options
-      const link = port.address
-      const record = { name, role: 'master', cluster, link, isDevNode: statusSource.now()?.isDevNode }
+      let generation: number | undefined
+      const healthReport = () => ({ head: statusSource.now()?.clientNumber, generation })
+
+      let waiting: Promise<Member> | undefined
+      const timer = clock.after(UNLISTED_MS_MAX, () => {
+        if (!expectsMembers) return
+        waiting = join(
+          port,
+          { name, role: 'master', cluster: options.cluster, isStarting: true },
+          healthReport,
+        )
+        waiting.catch(() => {}) // it is awaited below
+      })
+      const identity = await orAborted(statusSource.joined, signal).finally(() => timer.cancel())
+      if (identity === undefined) return
+
+      const { cluster, chainId } = identity
+      const isDevNode = statusSource.now()?.isDevNode
+      const record = { name, role: 'master', cluster, link: port.address, isDevNode }
+      generation = identity.generation
       joinedMs = clock.nowMs()
-      const member = await join(port, record, () => ({ head: statusSource.now()?.clientNumber, generation }))
+      const member = await (waiting ?? join(port, record, healthReport))
+      if (!member.membership.claimCluster(cluster)) {
+        const fields = { code: 'handshake/cluster', cluster, members: member.membership.cluster }
+        return log.error('the members at --join belong to another cluster than the feed', fields)
+      }
+
+      member.announce({ ...record, isStarting: undefined })
       member.watch(() => updateServers(member))
       joined = member
       // Offering a genesis file reads all of it, so a master that has joined nobody waits until someone joins it.

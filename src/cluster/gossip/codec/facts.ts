@@ -62,7 +62,7 @@ export const memberRecordSchema = v.object({
   isComplete: v.optional(v.literal(true)),
   /** The newest complete snapshot of each generation that it serves on its link. */
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
-  /** Set by a replica that has not caught up yet. */
+  /** Set by a replica that has not caught up yet, and by a master that has not read its feed yet. */
   isStarting: v.optional(v.literal(true)),
   /** Set by a replica that gateways must not use (`--serve none`). */
   isUnlisted: v.optional(v.literal(true)),

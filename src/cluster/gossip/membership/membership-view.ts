@@ -61,6 +61,11 @@ export class MembershipView {
   get cluster(): string | undefined {
     return this.#cluster
   }
+  /** Names the cluster, unless it has a name already. Returns false if that is another one. */
+  claimCluster(name: string): boolean {
+    this.#cluster ??= name
+    return this.#cluster === name
+  }
   get own(): Row {
     return this.table.rows.get(this.self) as Row
   }
