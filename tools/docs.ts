@@ -75,7 +75,7 @@ export function renderMetrics(): string {
   )
   const conditions = Object.entries(CONDITIONS).map(([code, { message, remedy, ready }]) => {
     const roles = rolesWith(code).join(', ') || 'any'
-    return `| \`${code}\` | ${roles} | ${message} | ${ready === 'unready' ? '503' : '200'} | ${remedy} | ${alertLink(code as ConditionCode)} |`
+    return `| \`${code}\` | ${roles} | ${message} | ${{ ready: '200', unready: '503', replicaUnready: '503 at a replica' }[ready]} | ${remedy} | ${alertLink(code as ConditionCode)} |`
   })
   return `# Metrics
 

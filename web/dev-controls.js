@@ -1,4 +1,4 @@
-/** Controls that only a dev cluster offers: buttons that stop a member or force a reorg, and an example request. */
+/** Controls that only a dev cluster offers: buttons that add or stop a member or force a reorg, and an example request. */
 import { byId, escapeHtml, setHtml } from './dom.js'
 import { pluralize } from './format.js'
 
@@ -12,7 +12,7 @@ export function renderDevControls({ dev, members }) {
   byId('faults').hidden = dev === null
   byId('example').hidden = dev === null
   if (dev === null) return
-  const { stoppable, stopped, replaceBlocks, request } = dev
+  const { stoppable, stopped, replaceBlocks, onDemand, request } = dev
   const buttons = stoppable.map((id) => {
     const isStopped = stopped.includes(id)
     const role = members.find((member) => member.id === id)?.role
@@ -23,6 +23,10 @@ export function renderDevControls({ dev, members }) {
   if (replaceBlocks > 0)
     buttons.push(
       `<button type="button" data-command="replaceBlocks">Reorg ${pluralize(replaceBlocks, 'block')}</button>`,
+    )
+  if (onDemand !== undefined)
+    buttons.push(
+      `<button type="button" data-command="${onDemand}" data-id="on-demand">${onDemand === 'addReplica' ? 'Add an' : 'Remove the'} on-demand replica</button>`,
     )
   const focused = document.activeElement?.closest('#fault-buttons button')?.getAttribute('data-id')
   setHtml('fault-buttons', buttons.join(''))

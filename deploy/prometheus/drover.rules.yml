@@ -137,7 +137,7 @@ groups:
             {{- if eq $labels.code "gateway/head-stalled" }}{{ $labels.instance }}: the served head is stalled although a newer head exists (gateway/head-stalled){{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node (gateway/replica-differs){{ end }}
           description: |-
-            {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
+            {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame, which drover status names, and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
             {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot, create a new one from another replica.{{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
@@ -290,13 +290,13 @@ groups:
             {{- if eq $labels.code "feed/unreachable" }}{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying (feed/unreachable){{ end }}
             {{- if eq $labels.code "feed/truncated" }}{{ $labels.instance }}: the feed has lost its newest records: waiting for the masters to publish those blocks again (feed/truncated){{ end }}
             {{- if eq $labels.code "feed/silent" }}{{ $labels.instance }}: the feed is connected, but delivers no records (feed/silent){{ end }}
-            {{- if eq $labels.code "gateway/following-node" }}{{ $labels.instance }}: the head follows the node, because the feed or the replicas have stalled (gateway/following-node){{ end }}
+            {{- if eq $labels.code "gateway/following-node" }}{{ $labels.instance }}: the head follows the node, because no replica has its newest blocks (gateway/following-node){{ end }}
             {{- if eq $labels.code "gateway/head-held" }}{{ $labels.instance }}: the head is stalled, and does not follow the node because of the load or of --follow-node (gateway/head-held){{ end }}
           description: |-
             {{- if eq $labels.code "feed/unreachable" }}See the log for the reason; check the feed host or the brokers, and the network.{{ end }}
             {{- if eq $labels.code "feed/truncated" }}Check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic.{{ end }}
             {{- if eq $labels.code "feed/silent" }}Check that a master is running, and see its log for why it cannot append.{{ end }}
-            {{- if eq $labels.code "gateway/following-node" }}Check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven.{{ end }}
+            {{- if eq $labels.code "gateway/following-node" }}Wait if the masters or the replicas are catching up, and otherwise check them and the feed; until then the node serves the new blocks, which are unproven.{{ end }}
             {{- if eq $labels.code "gateway/head-held" }}Repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load.{{ end }}
           runbook: docs/reference/runbooks.md#droverfeeddegraded
       - alert: DroverGatewayGroupDegraded
@@ -379,21 +379,21 @@ groups:
           severity: warning
         annotations:
           summary: |-
-            {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: the node serves the missing state (state-sync/stalled){{ end }}
+            {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: other replicas or the node serve the missing state (state-sync/stalled){{ end }}
             {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: a copy of reth's database did not have the state root, and was discarded without being served (state-sync/wrong-root){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
-            {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: the node serves the older blocks (backfill/stalled){{ end }}
+            {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: other replicas or the node serve the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
-            {{- if eq $labels.code "replica/no-join-point" }}{{ $labels.instance }}: the replica cannot start from the feed alone, and no complete replica offers a join point: retrying (replica/no-join-point){{ end }}
-            {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master needs its node's state for each block (master/local-store){{ end }}
+            {{- if eq $labels.code "replica/no-join-point" }}{{ $labels.instance }}: the replica is waiting for a complete replica: it cannot reach the head from the feed alone (replica/no-join-point){{ end }}
+            {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master proves a block only if its node supplies the state (master/local-store){{ end }}
           description: |-
             {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically.{{ end }}
             {{- if eq $labels.code "state-sync/wrong-root" }}The replica copies it once more. If that fails too, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode.{{ end }}
-            {{- if eq $labels.code "trie/stalled" }}See the log for the reason, such as low disk space; it retries automatically.{{ end }}
-            {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.{{ end }}
+            {{- if eq $labels.code "trie/stalled" }}See the log for the reason; it retries automatically.{{ end }}
+            {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}See the log for the reason; start a complete replica, or name one with --state-from.{{ end }}
-            {{- if eq $labels.code "master/local-store" }}See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
+            {{- if eq $labels.code "master/local-store" }}See the master's log for the reason; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
           runbook: docs/reference/runbooks.md#droversyncstalled
       - alert: DroverJobFailing
         expr: |-
@@ -430,7 +430,7 @@ groups:
           severity: warning
         annotations:
           summary: |-
-            {{- if eq $labels.code "replica/no-masters" }}{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need a node (replica/no-masters){{ end }}
+            {{- if eq $labels.code "replica/no-masters" }}{{ $labels.instance }}: the replica cannot fetch state from before its feed: other replicas or the node serve it (replica/no-masters){{ end }}
             {{- if eq $labels.code "replica/trace-format-mismatch" }}{{ $labels.instance }}: a node has trace_* in another format than the cluster, so their results differ (replica/trace-format-mismatch){{ end }}
             {{- if eq $labels.code "replica/short-history" }}{{ $labels.instance }}: state history is shorter than configured: it has reached its size limit, or the disk is low (replica/short-history){{ end }}
             {{- if eq $labels.code "state-sync/no-source" }}{{ $labels.instance }}: state sync has no source: state is fetched on demand from the node (state-sync/no-source){{ end }}

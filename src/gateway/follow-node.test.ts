@@ -2,6 +2,7 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8 } from '#base/lib/bytes.ts'
+import { silent } from '#base/io/logger.ts'
 import { createForwarder } from '#master/forwarding/forwarder.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -101,6 +102,21 @@ for (const isInGroup of [false, true])
     await stage.clock.advance(200)
     assert.deepEqual([await stage.read('latest'), stage.has('gateway/following-node')], ['replica', false])
   })
+
+test('following the node is no warning until the replicas have caught up once', async () => {
+  const warnings: string[] = []
+  const log = { ...silent, warn: (message: string) => void warnings.push(message) }
+  const hasWarned = (): boolean => warnings.some((message) => message.startsWith('the head follows the node'))
+  await using stage = await open({ log, replicas: [{ at: headAt(1), respond: () => undefined }] })
+  await stage.moveNode(106, 5_700)
+  assert.deepEqual([stage.has('gateway/following-node'), hasWarned()], [true, false])
+
+  stage.replicas[0]?.apply(headAt(9, block(106)))
+  await stage.clock.advance(200)
+  assert.equal(stage.has('gateway/following-node'), false)
+  await stage.moveNode(110, 5_700)
+  assert.deepEqual([stage.has('gateway/following-node'), hasWarned()], [true, true])
+})
 
 test('after a reorg at the node, replicas serve their blocks up to the fork, and tags mean the same there', async () => {
   const respond: StubHandler = (method, [number]) => ({

@@ -112,6 +112,7 @@ export async function runApplier(
       const isDamaged = code === 'feed/damaged'
       if (options.isOnDemand && START_OVER_CODES.includes(code)) {
         deps.log.info('the store cannot continue on the feed: starting over', { code })
+        conditions.set('replica/catching-up', true)
         applier?.close()
         applier = undefined
         stuckSinceMs ??= clock.nowMs()

@@ -22,3 +22,9 @@ test('every condition that threads may share has a bit of its own in a 64-bit wo
     if (code.startsWith('gateway/')) assert.throws(() => conditionBits([code]))
     else assert.deepEqual(conditionsIn(BigInt.asIntN(64, conditionBits([code]))), [code])
 })
+
+test('a replica whose data may be wrong is not ready, but its masters are', () => {
+  for (const code of ['trie/mismatch', 'replica/wrong-state', 'replica/no-join-point', 'feed/masters-differ'])
+    assert.notEqual(notReadyReason([code]), undefined, code)
+  assert.equal(notReadyReason(['feed/masters-differ'], 'master'), undefined)
+})

@@ -12,8 +12,11 @@ export interface Condition {
   /** The log message when the condition clears. */
   readonly resolved: string
   readonly remedy: string
-  /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
-  readonly ready: 'ready' | 'unready'
+  /**
+   * `unready` makes `/ready` return 503, so that load balancers route to other members. `replicaUnready` does so only
+   * at a replica.
+   */
+  readonly ready: 'ready' | 'unready' | 'replicaUnready'
   /** The log level of `message`. An `error` pages, and an `info` condition may last for ever. */
   readonly level: 'error' | 'warn' | 'info'
 }
@@ -37,12 +40,12 @@ export const CONDITIONS = {
     message: 'sync has stopped at a bad frame',
     resolved: 'sync has resumed',
     remedy:
-      "see the log for the reason; stop the master that published the frame and start a new generation, or install a fixed release and remove the store's directory",
+      "see the log for the reason; stop the master that published the frame, which drover status names, and start a new generation, or install a fixed release and remove the store's directory",
     ready: 'unready',
     level: 'error',
   },
   'replica/no-masters': {
-    message: 'the replica cannot fetch state from before its feed: reads of that state need a node',
+    message: 'the replica cannot fetch state from before its feed: other replicas or the node serve it',
     resolved: 'the replica can fetch missing state',
     remedy: 'start the replica with --masters',
     ready: 'ready',
@@ -87,7 +90,7 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'state-sync/stalled': {
-    message: 'state sync is stalled: the node serves the missing state',
+    message: 'state sync is stalled: other replicas or the node serve the missing state',
     resolved: 'state sync has resumed',
     remedy:
       "the replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically",
@@ -121,7 +124,7 @@ export const CONDITIONS = {
   'trie/stalled': {
     message: 'the build of the state trie is stalled',
     resolved: 'the build of the state trie has resumed',
-    remedy: 'see the log for the reason, such as low disk space; it retries automatically',
+    remedy: 'see the log for the reason; it retries automatically',
     ready: 'ready',
     level: 'warn',
   },
@@ -131,7 +134,7 @@ export const CONDITIONS = {
     resolved: 'the copy of the state is no longer known to be wrong',
     remedy:
       'the replica copies the state again; if it is based on a snapshot, create a new one from another replica',
-    ready: 'ready',
+    ready: 'unready',
     level: 'error',
   },
   'replica/wrong-state': {
@@ -144,10 +147,9 @@ export const CONDITIONS = {
     level: 'error',
   },
   'backfill/stalled': {
-    message: 'backfill is stalled: the node serves the older blocks',
+    message: 'backfill is stalled: other replicas or the node serve the older blocks',
     resolved: 'backfill has resumed',
-    remedy:
-      "see the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically",
+    remedy: "see the replica's log for the reason; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
@@ -174,11 +176,10 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'replica/no-join-point': {
-    message:
-      'the replica cannot start from the feed alone, and no complete replica offers a join point: retrying',
+    message: 'the replica is waiting for a complete replica: it cannot reach the head from the feed alone',
     resolved: 'the replica no longer needs a join point',
     remedy: 'see the log for the reason; start a complete replica, or name one with --state-from',
-    ready: 'ready',
+    ready: 'unready',
     level: 'warn',
   },
   'feed/truncated': {
@@ -225,7 +226,7 @@ export const CONDITIONS = {
     resolved: 'the feed no longer has different changes for a block',
     remedy:
       'drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file)',
-    ready: 'ready',
+    ready: 'replicaUnready',
     level: 'error',
   },
   'memory/low': {
@@ -250,10 +251,10 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'gateway/following-node': {
-    message: 'the head follows the node, because the feed or the replicas have stalled',
+    message: 'the head follows the node, because no replica has its newest blocks',
     resolved: 'replicas serve the head again',
     remedy:
-      'check the feed, the masters and the replicas; until then the node serves the new blocks, which are unproven',
+      'wait if the masters or the replicas are catching up, and otherwise check them and the feed; until then the node serves the new blocks, which are unproven',
     ready: 'ready',
     level: 'warn',
   },
@@ -425,10 +426,10 @@ export const CONDITIONS = {
     level: 'error',
   },
   'master/local-store': {
-    message: "the local store cannot be used: this master needs its node's state for each block",
+    message: 'the local store cannot be used: this master proves a block only if its node supplies the state',
     resolved: 'the local store is in use or being filled again',
     remedy:
-      "see the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off",
+      "see the master's log for the reason; it retries automatically. To run without a local store, pass --local-proving off",
     ready: 'ready',
     level: 'warn',
   },
@@ -556,8 +557,14 @@ export function conditionsIn(bits: bigint): readonly ConditionCode[] {
  * The `unready` conditions come first, then the others, which may be their cause. For example, a replica with
  * a wrong secret never catches up because it cannot reach the feed.
  */
-export function notReadyReason(codes: readonly string[]): string | undefined {
-  const isUnready = (code: string): boolean => conditionOf(code)?.ready === 'unready'
+export function notReadyReason(
+  codes: readonly string[],
+  role: 'replica' | 'master' = 'replica',
+): string | undefined {
+  const isUnready = (code: string): boolean => {
+    const ready = conditionOf(code)?.ready
+    return ready === 'unready' || (ready === 'replicaUnready' && role === 'replica')
+  }
   if (!codes.some(isUnready)) return undefined
   const all = new Set([...codes.filter(isUnready), ...codes])
   return [...all].map(conditionText).join('\n')

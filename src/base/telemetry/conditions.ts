@@ -12,6 +12,8 @@ export interface Conditions<C extends ConditionCode = ConditionCode> {
    * @param fields additional log fields, such as the reason. A `remedy` among them replaces the general one.
    */
   set(code: C, isActive: boolean, fields?: Fields): void
+  /** Activates a condition that is normal at this point, and so logs it only as `info`. */
+  expect(code: C, fields?: Fields): void
   /** Clears a condition without logging a recovery, because another one now describes the problem better. */
   withdraw(code: C): void
   has(code: C): boolean
@@ -46,6 +48,14 @@ export function createConditions<C extends ConditionCode>(
       gauge.set(isActive ? 1 : 0, { code })
       if (isActive) log[level](message, { code, ...fields, remedy: fields?.['remedy'] ?? remedy })
       else log.info(resolved, { code, ...fields })
+      changed?.(all())
+    },
+    expect(code, fields) {
+      if (active.has(code)) return
+
+      active.add(code)
+      gauge.set(1, { code })
+      log.info(CONDITIONS[code].message, { code, ...fields })
       changed?.(all())
     },
     withdraw(code) {

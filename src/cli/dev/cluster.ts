@@ -48,6 +48,7 @@ import { describeSecret, unsetOverrides, withheldVariables } from './environment
 import { offerFaults } from './faults.ts'
 import { listenOnFreePort } from './free-port.ts'
 import { startLoadBalancer } from './load-balancer.ts'
+import { prepareOnDemandReplica } from './on-demand-replica.ts'
 import type { DevOptions } from './options.ts'
 
 /**
@@ -164,7 +165,9 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
     await step('traffic', [traffic], () => 'token transfers, and the reads of a wallet')
   }
   const members = [...of('master'), ...of('replica'), ...of('gateway')].map(({ child }) => child)
-  if (dashboard) offerFaults(dashboard.child, { members, anvil, request: example })
+  const [model] = of('replica')
+  const onDemand = model && prepareOnDemandReplica(model.process, { log, scope })
+  if (dashboard) offerFaults(dashboard.child, { members, anvil, onDemand, request: example })
   const row = (one: Running, note = '') => [one.child.name, urlOf(one) + note] as const
   return {
     isServing: served.every(Boolean),

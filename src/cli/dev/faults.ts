@@ -1,11 +1,12 @@
 /**
  * Executes the fault-injection commands of a dev cluster's dashboard: killing a member, stopping anvil,
- * starting either again, or triggering a reorg.
+ * starting either again, triggering a reorg, or adding and removing an on-demand replica.
  */
 import type { DevCapabilities } from '#cluster/status/contract.ts'
 import type { DevCommand } from '#cluster/status/page/dev-commands.ts'
 import type { Child } from '#service/runtime/supervisor.ts'
 import type { Anvil } from './anvil.ts'
+import type { OnDemandReplica } from './on-demand-replica.ts'
 import { serveDevCommands } from '#service/dashboard/dashboard-channel.ts'
 
 /** Depth of a triggered reorg. It must not reach anvil's finalized block. */
@@ -21,12 +22,15 @@ export function offerFaults(
   cluster: {
     readonly members: readonly Child[]
     readonly anvil: Anvil | undefined
+    readonly onDemand: OnDemandReplica | undefined
     readonly request: string
   },
 ): void {
-  const { members, anvil, request } = cluster
+  const { members, anvil, onDemand, request } = cluster
   const stopped = new Set<string>()
   const execute = async (command: DevCommand): Promise<void> => {
+    if (command.kind === 'addReplica') return onDemand?.add()
+    if (command.kind === 'removeReplica') return onDemand?.remove()
     if (command.kind === 'replaceBlocks')
       return stopped.has('client') ? undefined : anvil?.replaceBlocks?.(REORG_DEPTH)
     const { kind, id } = command
@@ -40,6 +44,7 @@ export function offerFaults(
     stoppable: [...(anvil === undefined ? [] : ['client']), ...members.map(({ name }) => name)],
     stopped: [...stopped],
     replaceBlocks: anvil?.replaceBlocks === undefined || stopped.has('client') ? 0 : REORG_DEPTH,
+    onDemand: onDemand && (onDemand.isAdded() ? 'removeReplica' : 'addReplica'),
     request,
   })
   serveDevCommands(dashboard.mailbox, capabilities, execute)

@@ -16,7 +16,8 @@ export function reportText({
   trending,
   settings,
 }: GossipReport): string {
-  const unknownNames = parseNames(settings['avoid'] ?? '').filter(
+  const avoided = parseNames(settings['avoid'] ?? '')
+  const unknownNames = avoided.filter(
     (name) => !members.some((member) => member.name === name && member.link !== undefined),
   )
   const summary = [
@@ -27,12 +28,9 @@ export function reportText({
     ['top methods (10 s)', ranked(trending.methods)],
     ['top contracts (10 s)', ranked(trending.contracts)],
     ['distinct contracts', bounded(trending.distinctContracts)],
-    [
-      'settings',
-      Object.entries(settings)
-        .map((pair) => pair.join('='))
-        .join(' '),
-    ],
+    ['failing after', `${settings['votes']} members cannot reach one (votes)`],
+    ['forgotten after', `${settings['forget-seconds']} s of silence (forget-seconds)`],
+    ['avoided', avoided.join(', ')],
     ['left', members.flatMap(({ name, health }) => (health === 'left' ? name : [])).join(', ')],
     ['unknown names in avoid', unknownNames.join(', ')],
   ]

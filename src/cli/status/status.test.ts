@@ -244,3 +244,11 @@ test('renderStatus names an on-demand replica, which needs the node only without
   const lost = render({ hasPartialState: true }, ['gateway/no-full-state'])
   assert.match(lost, /^\S+: no replica has the full state any longer.*state that is not stored on r1, r2/s)
 })
+
+test('renderStatus says what a master that is still starting waits for', async () => {
+  const { status, report } = await statusFrom(
+    { starting: ['m2'], conditions: { m2: ['snapshot/unreadable'] } },
+    'g1',
+  )
+  assert.match(renderStatus({ status, report }), /^m2 .*\n {2}m2: the snapshot storage is unreachable/m)
+})

@@ -148,9 +148,10 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
 
 function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
   const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
-  // Replicas report the other conditions too, or the table shows them.
-  const isOwn = (code: string): boolean =>
-    /^(fork|member|master)\//.test(code) && code !== 'master/client-unreachable'
+  // Leave out what the table shows, and the conditions of the feed that replicas have reported above.
+  const isListed = (code: string): boolean =>
+    code.startsWith('feed/') && report.replicas.some(({ conditions }) => conditions.includes(code))
+  const isOwn = (code: string): boolean => code !== 'master/client-unreachable' && !isListed(code)
   return [
     ...formatColumns([
       ['master', 'node', 'head', 'lag', 'source', 'address'],

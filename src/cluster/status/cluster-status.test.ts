@@ -214,8 +214,8 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       'g1',
       'warning: Control store has no quorum',
       'Control member 10.0.0.2:8610 and control member 10.0.0.3:8610 are unreachable from g1',
-      'g2 is unreachable from here, m2, r1 and r2',
-      'g3 is unreachable from here, r1, r2 and r3',
+      'g2 is unreachable from m2, r1 and r2',
+      'g3 is unreachable from r1, r2 and r3',
     ],
     [
       "the feed's process",
@@ -283,7 +283,7 @@ const FAULTS: readonly (readonly [string, CutCluster, side: string, title: strin
       { isExternal: true, stopped: ['g3'], refuses: true },
       'g1',
       'warning: Gateway g3 is down',
-      'g3 is unreachable from g1, g2, here and r3',
+      'g3 is unreachable from g1, g2 and r3',
     ],
     [
       'packet loss that fails requests at one gateway',

@@ -276,6 +276,8 @@ export interface DevCapabilities {
   readonly stopped: readonly string[]
   /** Depth of the reorg that may be triggered; 0 if the node is stopped or is not the cluster's own. */
   readonly replaceBlocks: number
+  /** The command for the on-demand replica that applies now. Absent if the cluster can have none. */
+  readonly onDemand?: 'addReplica' | 'removeReplica' | undefined
   /** An example request to paste into a terminal. */
   readonly request: string
 }

@@ -47,7 +47,12 @@ export interface GatewayReport {
     readonly compared?: number
     readonly calls?: number
     readonly forwardedCalls?: number
-    readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
+    readonly forwarded: readonly {
+      readonly method: string
+      readonly reason?: string
+      readonly text: string
+      readonly count: number
+    }[]
   }
   readonly selfCheck?: SelfCheckReport
   readonly leader: string | null

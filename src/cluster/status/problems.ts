@@ -1,5 +1,6 @@
 /**
- * The table of cluster problems and their texts, most severe first.
+ * The table of cluster problems and their texts, ranked by their effect on callers and on the node, with causes
+ * before their symptoms.
  *
  * The dashboard and `drover status` both read this table, so an operator sees the same wording in each. A problem has
  * no level: that follows from what callers get (verdict.ts).
@@ -29,6 +30,11 @@ interface ProblemValues {
   readonly condition: { readonly message: string; readonly detail: string; readonly remedy: string }
   /** Recent request failures: `No request failed in the last minute.` Empty if unknown. */
   readonly failures: string
+  /** `The node served 97 % of the reads in the last minute.` Empty if it served none. */
+  readonly nodeShare: string
+  /** The replicas that are down: `r1 and r2`. Empty if none is. */
+  readonly down: string
+  readonly isAnyReplicaUp: boolean
   /** How many replicas are routable: `2 of 3 replicas are serving.` */
   readonly serving: string
   /** A dev cluster restarts processes that exit. */
@@ -56,6 +62,8 @@ type ProblemText = Omit<Verdict, 'since' | 'level'>
 const CHECK_NETWORK =
   'Check that both ends are running, the network and firewall between them, and the advertised address.'
 
+const WAIT_FOR_REPLICA = 'Wait. If the lag grows, the disk or the CPU is too slow.'
+
 const FREE_SPACE =
   'Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.'
 
@@ -71,9 +79,12 @@ export const PROBLEMS = {
       'What callers get is unknown: a gateway that is busy, or unreachable from here, may be serving them.',
     advice: 'Check this machine’s network first, then request /ready through the load balancer.',
   }),
-  gatewayDown: ({ isDev, isOne }) => ({
+  gatewayDown: ({ isDev, isOne, isAnyReplicaUp }) => ({
     title: isOne ? 'Gateway is down' : 'All gateways are down',
-    effect: `Requests to ${isOne ? 'it' : 'them'} fail. The replicas still serve at their own addresses.`,
+    effect: sentences(
+      `Requests to ${isOne ? 'it' : 'them'} fail.`,
+      isAnyReplicaUp ? 'The replicas still serve at their own addresses.' : '',
+    ),
     advice: isOne
       ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It stores no chain data.`
       : 'Restart them, and check their logs.',
@@ -88,9 +99,14 @@ export const PROBLEMS = {
     effect: 'Requests are served as soon as one replica has it.',
     advice: 'If this lasts, check the master’s log: it begins a feed only after its node has synced.',
   }),
-  noReplica: ({ head, callers }) => ({
-    title: 'No replica is available',
+  replicasCatchUp: ({ isOne, left, callers }) => ({
+    title: `${isOne ? 'The replica is' : 'All replicas are'} catching up${timeLeft(left)}`,
     effect: callers,
+    advice: left === null ? WAIT_FOR_REPLICA : null,
+  }),
+  noReplica: ({ head, down, callers }) => ({
+    title: 'No replica is available',
+    effect: sentences(callers, down && `Down: ${down}.`),
     advice:
       head === 'no block'
         ? 'Check the first replica’s log. In a new cluster, replicas wait until the node has synced.'
@@ -179,6 +195,11 @@ export const PROBLEMS = {
     effect: sentences(callers, failures),
     advice: 'The host is up. If this lasts, start Drover there or check its log.',
   }),
+  noFullState: ({ who, isOne, nodeShare, failures }) => ({
+    title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} down, and no other has the full state`,
+    effect: sentences('The node serves the state that the others lack.', nodeShare, failures),
+    advice: `Restart ${isOne ? 'it' : 'them'}, and watch the node’s load meanwhile.`,
+  }),
   noQuorum: ({ cause, callers }) => ({
     title: 'Control store has no quorum',
     effect: sentences(
@@ -210,11 +231,7 @@ export const PROBLEMS = {
     effect: sentences(callers, failures),
     advice: CHECK_NETWORK,
   }),
-  impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
-    title: `${who}: ${message}`,
-    effect: sentences(sentence(detail), failures),
-    advice: sentence(remedy),
-  }),
+  impaired: describeCondition,
   replicaDown: ({ who, isOne, failures, serving, isDev }) => {
     const restart = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
@@ -225,20 +242,10 @@ export const PROBLEMS = {
         : `${restart} resumes from its last block.`,
     }
   },
-  replicaCatchesUp: ({ who, isOne, failures, serving, left }) => ({
-    title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
-    effect: sentences(failures, serving),
-    advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
-  }),
   oneMasterDown: ({ who, isOne, failures, isDev }) => ({
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
-  }),
-  masterStarts: ({ who, isOne, failures }) => ({
-    title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
-    effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
-    advice: 'If this lasts, check its log.',
   }),
   missing: ({ who, isOne, failures, serving }) => ({
     title: `${who} ${isOne ? 'is' : 'are'} missing`,
@@ -248,6 +255,17 @@ export const PROBLEMS = {
       serving,
     ),
     advice: 'Run drover doctor on that machine, and then drover run.',
+  }),
+  degraded: describeCondition,
+  replicaCatchesUp: ({ who, isOne, failures, serving, left }) => ({
+    title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
+    effect: sentences(failures, serving),
+    advice: left === null ? WAIT_FOR_REPLICA : null,
+  }),
+  masterStarts: ({ who, isOne, failures }) => ({
+    title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
+    effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
+    advice: 'If this lasts, check its log.',
   }),
   gatewayDegraded: ({ finding, callers, cause, failures }) => ({
     title: finding,
@@ -259,6 +277,7 @@ export const PROBLEMS = {
     effect: sentences(cause, failures),
     advice: 'If this lasts, check /ready and the log there.',
   }),
+  atRisk: describeCondition,
   damagedFiles: () => ({
     title: 'Files are damaged',
     effect: 'A process that needs them cannot start or catch up.',
@@ -294,6 +313,14 @@ export const PROBLEMS = {
 } as const satisfies Readonly<Record<string, (values: ProblemValues) => ProblemText>>
 
 export type Problem = keyof typeof PROBLEMS
+
+function describeCondition({ who, failures, condition }: ProblemValues): ProblemText {
+  return {
+    title: `${who}: ${condition.message}`,
+    effect: sentences(sentence(condition.detail), failures),
+    advice: sentence(condition.remedy),
+  }
+}
 
 /**
  * Describes which requests fail while the node is unreachable.

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { CONDITIONS, notReadyReason } from '#base/telemetry/condition-table.ts'
-import type { GatewayReport } from './gateway-report.ts'
+import type { GatewayReport, ReplicaReport } from './gateway-report.ts'
+import { readsOf } from './model/reads.ts'
 import { statusFromReports } from './model/view-model.ts'
 import type { MemberReport } from './reports/member-report.ts'
 import { addressOf, AT_MS, type CutCluster, observe, statusFrom } from './testing/cut-cluster.ts'
@@ -174,4 +175,42 @@ test('gateways that report on both sides of a head switch show one head, unless 
       [7, 8, 7],
     ],
   )
+})
+
+test('the verdict names the master that published a bad frame', () => {
+  const badFrame = { number: 1_008, producer: 'm2' }
+  const { verdict } = statusWith({ r1: { badFrame } }, { conditions: { r1: ['replica/bad-frame'] } })
+  assert.match(verdict.effect, /Master m2 published the bad frame of block 1,008\./)
+})
+
+test('a master that waits for the snapshot storage is the headline, whatever the replicas warn of', () => {
+  const conditions = { m2: ['snapshot/unreadable'], r1: ['feed/low-retention'] }
+  assert.match(statusWith({}, { starting: ['m2'], conditions }).verdict.title, /^m2: the snapshot storage/)
+})
+
+test('the reason for forwarding names on-demand mode, unless a replica is meant to have the state', () => {
+  const forwarded = [{ method: 'eth_call', reason: 'missing_state', text: 'lacking', count: 1 }]
+  const reasonWith = (...modes: boolean[]) =>
+    readsOf({
+      readsInLastMinute: { bySource: { node: 1 }, forwarded },
+      replicas: modes.map((isOnDemand) => ({ isOnDemand }) as ReplicaReport),
+    })?.forwarded[0]?.reason
+  assert.match(reasonWith(true, true) ?? '', /--state on-demand: add one with --state sync/)
+  assert.equal(reasonWith(true, false), 'lacking')
+})
+
+test('those that cannot reach a member are named in plain words', () => {
+  const { names, reportOf } = observe({})
+  const gone = { name: 'r9', role: 'replica', address: '10.0.0.1:9', hasLeft: false } as const
+  const reports = names.map((name) => ({ ...reportOf(name), members: [gone] }))
+  const summaryWith = (...from: (string | null)[]) => {
+    const unheard = [
+      { address: gone.address, failures: from.map((one) => ({ from: one, error: 'refused' })) },
+    ]
+    return statusFromReports({ reports, unheard }, AT_MS).status.summary
+  }
+  assert.deepEqual(summaryWith(addressOf('f1'), null, addressOf('m2')), [
+    'r9 is unreachable from the feed host and m2',
+  ])
+  assert.deepEqual(summaryWith(null), ['r9 is unreachable from this machine'])
 })

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { CONDITIONS } from '#base/telemetry/condition-table.ts'
 import type { Gateway, MemberRole, MemberState, MemberSummary, Verdict } from './contract.ts'
+import { worstCondition } from './impact.ts'
 import { computeVerdict, type VerdictInput } from './verdict.ts'
 
 const member = (id: string, role: MemberRole, more: Partial<MemberSummary> = {}): MemberSummary => {
@@ -139,7 +141,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a cluster without replicas',
     cluster({ r1: down(), r2: down(), r3: lagging() }),
-    'warning: No replica is available. The gateway is serving. → Check the first replica’s log: one cause often stops all replicas.',
+    'warning: No replica is available. The gateway is serving. Down: r1 and r2. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
     'a node that is down',
@@ -269,7 +271,7 @@ test('working replicas are not blamed while the gateways wait for a feed that wa
     computeVerdict(cluster({ gateway, r1: replica, r2: replica, r3: replica }, STALE))
   assert.equal(verdictWith({ active: false }).level, 'critical')
   assert.match(verdictWith({ active: false }).advice ?? '', /drover switch --force/)
-  assert.equal(verdictWith(lagging()).title, 'No replica is available')
+  assert.equal(verdictWith(lagging()).title, 'All replicas are catching up')
 })
 
 test('a healthy verdict starts when the last member recovered', () => {
@@ -295,4 +297,70 @@ test('masters that have not read the feed are no outage while their nodes serve 
 test('no member that is stalled is part of a healthy verdict', () => {
   for (const id of ['client', 'm1', 'm2', 'r1'])
     assert.notEqual(computeVerdict(cluster({ [id]: { state: 'stalled' } })).level, 'ok', id)
+})
+
+test('the loss of the complete replicas comes before the replica that waits for them', () => {
+  const stuck = lagging(has('replica/catching-up', 'replica/no-join-point'))
+  const lost = cluster({ r1: down(), r2: down(), gateway: has('gateway/no-full-state') })
+  const members = [...lost.members, member('od1', 'replica', stuck)]
+  assert.equal(
+    format(computeVerdict({ ...lost, members, reads: { withoutNode: 0.03 } })),
+    'warning: Replicas r1 and r2 are down, and no other has the full state. The node serves the state that the others lack. The node served 97 % of the reads in the last minute. No request failed in the last minute. → Restart them, and watch the node’s load meanwhile.',
+  )
+  assert.equal(computeVerdict(cluster({ r1: down(), r3: stuck })).title, 'Replica r1 is down')
+  assert.equal(
+    computeVerdict(cluster({ r3: stuck })).title,
+    'r3: the replica is waiting for a complete replica',
+  )
+})
+
+test('a condition that affects nobody yet hides no other problem', () => {
+  const failing = { gateways: [{ ...GATEWAY, isFailingRequests: true }] }
+  for (const code of ['feed/low-retention', 'fork/ahead', 'backfill/stalled']) {
+    const titleWith = (changed: Parameters<typeof cluster>[0], more = {}) =>
+      computeVerdict(cluster({ r1: has(code), ...changed }, more)).title
+    assert.match(titleWith({}), /^r1: /)
+    assert.equal(titleWith({ m2: down() }), 'Master m2 is down')
+    assert.equal(titleWith({ r2: lagging() }), 'Replica r2 is catching up')
+    assert.match(titleWith({ r3: has('snapshot/unreadable') }), /^r3: the snapshot storage/)
+    assert.match(titleWith({}, failing), /is failing requests$/)
+  }
+})
+
+test('a condition that fails calls comes before the fault of one member', () => {
+  const { title } = computeVerdict(
+    cluster({ r1: has('store/disk-low'), gateway: has('gateway/part-missing') }),
+  )
+  assert.equal(title, 'gateway: no replica stores one part of the chain')
+})
+
+test('an error outranks members that are down, and a condition that needs no action is never the headline', () => {
+  for (const [code, { level }] of Object.entries(CONDITIONS)) {
+    if (level === 'info') assert.equal(worstCondition([code]), undefined, code)
+    if (level === 'error')
+      assert.equal(worstCondition([code], ['waiting', 'node', 'latent']), undefined, code)
+  }
+})
+
+test('while the head follows the node, the verdict names whatever keeps the replicas behind', () => {
+  const following = { gateways: [{ ...GATEWAY, service: 'through the node' }] } as const
+  const verdictWith = (r: Partial<MemberSummary>, m: Partial<MemberSummary> = {}) =>
+    computeVerdict(
+      cluster({ gateway: has('gateway/following-node'), r1: r, r2: r, r3: r, m1: m, m2: m }, following),
+    )
+  assert.equal(
+    format(verdictWith(lagging(has('replica/catching-up')))),
+    'warning: All replicas are catching up. The gateway sends reads to a node. → Wait. If the lag grows, the disk or the CPU is too slow.',
+  )
+  assert.equal(verdictWith(lagging(), lagging({ behind: 64 })).title, 'Masters are catching up')
+  assert.equal(verdictWith(lagging(), { state: 'stalled' }).title, 'Masters stalled')
+  assert.equal(
+    verdictWith({ state: 'stalled', ...has('replica/bad-frame') }).title,
+    'r1, r2 and r3: sync has stopped at a bad frame',
+  )
+})
+
+test('replicas that are down are not said to serve', () => {
+  const { effect } = computeVerdict(cluster({ gateway: down(), r1: down(), r2: down(), r3: down() }))
+  assert.equal(effect, 'Requests to it fail.')
 })

@@ -15,9 +15,11 @@ import type {
   MemberRole,
   MemberSummary,
   Network,
+  Reads,
   Verdict,
 } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
+import { type Impact, worstCondition } from './impact.ts'
 import type { MemberReport } from './reports/member-report.ts'
 import {
   describeMissingState,
@@ -39,6 +41,7 @@ export interface VerdictInput {
   /** True if the cluster is known never to have served. */
   readonly isNew?: boolean
   readonly traffic: { readonly failed: number | null }
+  readonly reads?: Pick<Reads, 'withoutNode'> | null
   /** A dev cluster restarts processes that exit, unless its dashboard has stopped them. */
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
   readonly mismatch?: string | undefined
@@ -63,6 +66,8 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly services: readonly string[]
   /** Sentences about damaged files of the feed or the control store. */
   readonly damage: readonly string[]
+  /** Sentences that name the masters whose frames were rejected. */
+  readonly badFrames?: readonly string[]
   readonly lowDisks: readonly (NonNullable<MemberReport['lowDisk']> & {
     readonly role: string
     readonly owner: string
@@ -125,7 +130,16 @@ const RULES = {
   gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
   dnsFails: ({ network }) => (network.unresolved?.length ? [] : undefined),
   noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
-  noReplica({ serving, replicas, gatewayMembers, gateways, network }) {
+  replicasCatchUp: (facts) =>
+    facts.serving.length === 0 && facts.replicas.every(isOnlyBehind) && !waitsForMasters(facts)
+      ? nonEmpty(facts.replicas)
+      : undefined,
+  noReplica(facts) {
+    const { serving, replicas, gatewayMembers, gateways, network } = facts
+    if (waitsForMasters(facts)) return undefined
+    // The replicas' own condition names the cause.
+    if (!gateways.some(refuses) && nonEmpty(replicas)?.every((one) => !isDown(one) && isFaulty(one)))
+      return undefined
     // Without the feed, replicas fall behind a head that follows the node.
     const lacksFeed = ({ conditions }: MemberSummary) =>
       conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
@@ -167,16 +181,18 @@ const RULES = {
   allImpaired: ({ masters, replicas, gatewayMembers }) =>
     [masters, replicas, gatewayMembers]
       .map(notDown)
-      .find((role) => role?.every((member) => worstOf(member)?.level === 'error' || hasLostChain(member))),
+      .find((role) => role?.every((member) => isFaulty(member) || hasLostChain(member))),
   mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
     masters.every((master) => isOffFeed(master) || master.state === 'stalled')
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
+    // Right after a start, no master has published the head yet.
     nonEmpty(
       masters
-        .filter(({ active, state, behind }) => active && state === 'catching up' && behind !== null)
+        .filter(({ active }) => active || !masters.some((other) => other.active || other.state === 'at head'))
+        .filter(({ state, behind }) => state === 'catching up' && behind !== null)
         .slice(0, 1),
     ),
   headBehind({ gatewayMembers }) {
@@ -192,6 +208,12 @@ const RULES = {
   replicaDiffers: ({ selfCheck }) => (selfCheck?.differences[0]?.replicas.length ? [] : undefined),
   hostLost: ({ network }) => (network.lostHosts.length > 0 ? [] : undefined),
   hostIdle: ({ network }) => (network.idleHosts?.length ? [] : undefined),
+  noFullState({ gatewayMembers, replicas }) {
+    const heard = nonEmpty(gatewayMembers.filter((member) => !isUnheard(member)))
+    const isLost = heard?.every(({ conditions }) => conditions.includes('gateway/no-full-state'))
+    // If none is down, a cut path or a replica's own condition names the cause.
+    return isLost ? nonEmpty(replicas.filter(({ state }) => state === 'down')) : undefined
+  },
   noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
   oneGatewayDown: ({ gatewayMembers }) =>
     nonEmpty(gatewayMembers.filter(({ state }) => state === 'down' || state === 'unknown')),
@@ -206,23 +228,19 @@ const RULES = {
   oneClientDown: ({ network: { cuts, clients } }) =>
     clients.length > 0 && clients.length === cuts.length ? [] : undefined,
   unreachable: ({ network }) => (network.cuts.length + network.services.length > 0 ? [] : undefined),
-  impaired({ members }) {
-    const running = notDown(members)
-    const worst =
-      running?.find((member) => worstOf(member)?.level === 'error') ??
-      running?.find((member) => worstOf(member))
-    return worst && running?.filter((member) => worstOf(member) === worstOf(worst))
-  },
+  impaired: (facts) => mostAffected(facts, ['callers', 'member']),
   replicaDown: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'down')),
-  replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'down')),
-  masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
+  degraded: (facts) => mostAffected(facts, ['waiting', 'node']),
+  replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
+  masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
   notReady: ({ members }) =>
     nonEmpty(
       members.filter(({ state, notReadyReason }) => state === 'stalled' || notReadyReason !== undefined),
     ),
+  atRisk: (facts) => mostAffected(facts, ['latent']),
   damagedFiles: ({ network }) => (network.damage.length > 0 ? [] : undefined),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   jobFailing: ({ network }) => (network.failingJobs?.length ? [] : undefined),
@@ -297,31 +315,40 @@ const BY_CONDITION: readonly Problem[] = [
   'headStale',
   'noMasterReachable',
   'impaired',
+  'degraded',
+  'atRisk',
   'gatewayDegraded',
   'notReady',
   'noRules',
   'noStateSource',
 ]
 
-/** Conditions that a dedicated problem describes better. */
-const COVERED_CONDITIONS = [
-  'replica/catching-up',
-  'replica/behind',
-  'chain/stalled',
-  'head/stale',
-  'gateway/head-behind',
-  'gateway/differs-from-node',
-  'gateway/replica-differs',
-  'fork/no-rules',
-  'state-sync/no-source',
-]
-
-/** Returns the member's most severe condition that an operator should see. */
+/** Returns the member's condition with the largest effect. */
 function worstOf({ conditions }: MemberSummary): Condition | undefined {
-  const known = conditions.flatMap((code) =>
-    COVERED_CONDITIONS.includes(code) ? [] : (conditionOf(code) ?? []),
-  )
-  return known.find(({ level }) => level === 'error') ?? known.find(({ level }) => level === 'warn')
+  return conditionOf(worstCondition(conditions) ?? '')
+}
+
+/** Returns the running members that have the cluster's worst condition of these ranks. */
+function mostAffected({ members }: Facts, impacts: readonly Impact[]): readonly MemberSummary[] | undefined {
+  const running = notDown(members) ?? []
+  const codes = running.flatMap(({ conditions }) => conditions)
+  const worst = worstCondition(codes, impacts)
+  return worst && running.filter(({ conditions }) => conditions.includes(worst))
+}
+
+function isFaulty(member: MemberSummary): boolean {
+  return worstOf(member)?.level === 'error'
+}
+
+/** Returns true for a member that is catching up, and that nothing keeps from it. */
+function isOnlyBehind({ state, conditions }: MemberSummary): boolean {
+  return state === 'catching up' && worstCondition(conditions, ['callers', 'member', 'waiting']) === undefined
+}
+
+/** Returns true if the replicas are behind a head that follows the node because no master has published its block. */
+function waitsForMasters({ masters, replicas, gatewayMembers }: Facts): boolean {
+  if (!gatewayMembers.some(followsNode) || masters.some(({ state }) => state === 'at head')) return false
+  return masters.length > 0 && replicas.length > 0 && replicas.every(isOnlyBehind)
 }
 
 function nonEmpty(members: readonly MemberSummary[]): readonly MemberSummary[] | undefined {
@@ -357,6 +384,9 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     rules: facts.rules,
     difference: facts.selfCheck?.differences[0],
     failures: describeFailures(facts),
+    nodeShare: describeNodeShare(facts),
+    down: names(replicas.filter(isDown)),
+    isAnyReplicaUp: replicas.some(({ state }) => state === 'at head'),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })
   // A problem of the head or of one member says nothing about the network, or about gateways that differ.
@@ -368,6 +398,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ...(NAMES_CAUSE.includes(problem) ? [cause] : []),
     ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
     ...facts.network.damage.slice(0, CAUSES_MAX),
+    ...(facts.network.badFrames ?? []).slice(0, CAUSES_MAX),
     ...describeLowDisks(facts.network),
     ...(facts.network.failingJobs ?? []).slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
   ]
@@ -389,7 +420,7 @@ const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
 const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable']
 /** The problems that can stop reads or the head, apart from those whose cause is known. */
 const NAMES_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
-  (problem) => !['noBlockYet', 'clientDown', 'mastersCatchUp'].includes(problem),
+  (problem) => !['noBlockYet', 'replicasCatchUp', 'clientDown', 'mastersCatchUp'].includes(problem),
 )
 
 /** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
@@ -546,6 +577,12 @@ function describeFailures({ traffic: { failed } }: Facts): string {
   if (failed === null) return ''
   if (failed === 0) return 'No request failed in the last minute.'
   return `${count(failed)} ${failed === 1 ? 'request' : 'requests'} failed in the last minute.`
+}
+
+/** Describes how many of the recent reads have needed the node. Returns an empty string if none has. */
+function describeNodeShare({ reads }: Facts): string {
+  const percent = Math.round(100 * (1 - (reads?.withoutNode ?? 1)))
+  return percent === 0 ? '' : `The node served ${percent} % of the reads in the last minute.`
 }
 
 function latest(members: readonly MemberSummary[]): number | null {

@@ -183,6 +183,8 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   readonly outages = new Outages()
   readonly finality: FinalityCheck
   readonly #deps: HeadDeps
+  /** True once replicas have served the newest block of the nodes. */
+  #wasCurrent = false
 
   constructor(deps: HeadDeps) {
     this.finality = new FinalityCheck(deps)
@@ -222,9 +224,15 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const { head, holders } = this
     const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
     const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
-    conditions.set('gateway/following-node', isNodeHead(head) && holders.length === 0, {
-      block: head?.head.number,
-    })
+
+    // When a whole cluster starts, the node is ahead until the masters and the replicas have caught up.
+    const isFollowing = isNodeHead(head) && holders.length === 0
+    const fields = { block: head?.head.number }
+    this.#wasCurrent ||=
+      head !== undefined && holders.length > 0 && follow.isPossible() && !follow.hasLater(head)
+    if (isFollowing && !this.#wasCurrent) conditions.expect('gateway/following-node', fields)
+    else conditions.set('gateway/following-node', isFollowing, fields)
+
     conditions.set(
       'gateway/head-held',
       isHeld,

@@ -4,7 +4,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import { createDirectory } from '#cluster/link/directory.ts'
 import type { Subscribe } from '#cluster/link/shared-subscriptions.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { silent } from '#base/io/logger.ts'
+import { type Logger, silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { type HttpClient, type HttpRequest, bodyToBytes } from '#base/io/net/http.ts'
 import { openScope } from '#base/lib/scope.ts'
@@ -52,6 +52,7 @@ interface HarnessOptions {
   /** Puts the gateway into a group whose coordinator is another gateway. */
   readonly isInGroup?: boolean
   readonly failoverMs?: number
+  readonly log?: Logger
 }
 
 export const PROVIDER_KEY = 'the-key-of-the-provider'
@@ -117,7 +118,7 @@ export async function openHarness(config: HarnessOptions) {
   const own = {
     directory,
     random: createPrng(1),
-    log: silent,
+    log: config.log ?? silent,
     meter: createMeterRegistry(),
     outside: outsideOf(config),
     memory: { isShort: config.isShort ?? (() => false) },

@@ -86,5 +86,8 @@ function clientLag({ clientHead, polledNumber = 0, clusterHead }: Session): numb
 /** Returns the body of a 503 response to `/ready`, or undefined if this master's node can receive calls. */
 export function masterNotReadyReason({ phase, maintaining, conditions }: Session): string | undefined {
   if (maintaining) return 'the node of this master is under maintenance'
-  return notReadyReason(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
+  return (
+    notReadyReason(conditions.all(), 'master') ??
+    (phase === 'serving' ? undefined : `this master is ${phase}`)
+  )
 }

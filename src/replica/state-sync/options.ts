@@ -57,9 +57,12 @@ export function isOnDemandReplica(
   options: Pick<StateSyncOptions, 'stateMode'> & {
     readonly serve: string
     readonly genesisPath: string | undefined
+    readonly isTemporary?: boolean
   },
 ): boolean {
-  return options.stateMode === 'on-demand' && options.genesisPath === undefined && options.serve !== 'index'
+  // On a feed from genesis, a directory that outlives the process may hold the full state of an earlier run.
+  const keepsGenesisState = options.genesisPath !== undefined && !options.isTemporary
+  return options.stateMode === 'on-demand' && !keepsGenesisState && options.serve !== 'index'
 }
 
 /** Returns whether `--state` allows a download from a node. */

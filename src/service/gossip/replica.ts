@@ -73,7 +73,7 @@ export interface JoinedReplica {
  * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
  */
 export async function joinAsReplica(
-  configured: ConfiguredOptions & { readonly isUnlisted: boolean },
+  configured: ConfiguredOptions & { readonly isUnlisted: boolean; readonly isTemporary?: boolean },
   {
     join,
     port,
@@ -107,6 +107,7 @@ export async function joinAsReplica(
   const usesNode = syncsFromNode(options)
   const election = new StateElection()
   const isOnDemand = isOnDemandReplica({ ...configured, ...filled })
+  member.announce({ isOnDemand: isOnDemand || undefined }) // a discovered genesis may have changed that
   if (discovers && isOnDemand) await waitForMembers({ member, untilMs }, runtime)
   const findsSnapshots =
     discovers &&
@@ -169,7 +170,8 @@ export async function joinAsReplica(
   const isWhole = (): boolean =>
     sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000 && !hasWrongBase(sharedStatus)
   offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
-  const hasGenesisState = (): boolean => options.genesisPath !== undefined && !sharedStatus.baseProgress()
+  const hasGenesisState = (): boolean =>
+    options.genesisPath !== undefined && !isOnDemand && !sharedStatus.baseProgress()
   const isComplete = (): boolean =>
     sharedStatus.isReady() &&
     configured.serve !== 'index' &&

@@ -43,7 +43,8 @@ export interface MissingStateFetcher {
  * @returns undefined without `--masters`. Gateways then forward every such call to a master.
  */
 export function startMissingStateFetcher(
-  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'>,
+  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'> &
+    Partial<Pick<ReplicaOptions, 'genesisPath'>> & { readonly isOnDemand?: boolean },
   runtime: Runtime,
   {
     currentMasters,
@@ -51,7 +52,9 @@ export function startMissingStateFetcher(
   }: { readonly currentMasters: () => readonly string[]; readonly status: SharedStatus },
 ): MissingStateFetcher | undefined {
   const { clock, log, meter, scope } = runtime
-  if (replica.masters.length === 0) return undefined
+  // The masters of a dev node are no source of state, but on a feed from genesis the complete replicas are.
+  const hasPeers = replica.isOnDemand && replica.genesisPath !== undefined
+  if (replica.masters.length === 0 && !hasPeers) return undefined
   const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
   const kv = openRefillable({
     path,

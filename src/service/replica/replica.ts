@@ -99,7 +99,7 @@ export async function runReplica({
         port: claim.port,
       })
     const { options, found, isOnDemand, watchStatePeers } = await joinAsReplica(
-      { ...values, isUnlisted },
+      { ...values, isUnlisted, isTemporary: given.dataPath === undefined },
       { join, port, sharedStatus },
       runtime,
     )
@@ -108,8 +108,10 @@ export async function runReplica({
       ...(isOnDemand && ON_DEMAND_OPTIONS),
       found: found?.(),
     }
-    if (given.stateMode === 'on-demand' && replica.genesisPath !== undefined)
-      log.warn('the feed starts at genesis, so this replica keeps the full state despite --state on-demand')
+    if (given.stateMode === 'on-demand' && replica.genesisPath !== undefined && !isOnDemand)
+      log.warn(
+        'the feed starts at genesis, so --state on-demand has no effect with --datadir: keeping the full state',
+      )
     if (
       replica.snapshots.length > 0 ||
       replica.found?.snapshots ||

@@ -19,7 +19,8 @@ import type { JobReporterMethods, JobState, JobSupervisorMethods } from '#servic
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
 
-const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
+/** The entry file of every process. */
+export const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
 /** Time for a process to stop after it has drained. A role kills itself sooner if its own shutdown hangs. */
 const STOP_MS = 45_000
 const JOBS = ['snapshot', 'retain'] as const

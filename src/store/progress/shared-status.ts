@@ -13,6 +13,8 @@ import {
   PUBLIC_CONDITIONS,
   notReadyReason,
 } from '#base/telemetry/condition-table.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
 import type { Rollbacks } from '#ethereum/chain/block/decided-head.ts'
@@ -56,11 +58,15 @@ const FIELDS = {
   rethPermille: 35,
   rethSeconds: 36,
   stagedFrom: 37,
+  badBlock: 38,
+  badProducerBytes: 39,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
+/** Room for the id of a bad frame's master. A longer one is cut. */
+const PRODUCER_BYTES = 256
 
 /** Bytes of the shared buffer. */
-export const SHARED_STATUS_BYTES = FIELDS_BYTES + SHARED_SETTINGS_BYTES
+export const SHARED_STATUS_BYTES = FIELDS_BYTES + PRODUCER_BYTES + SHARED_SETTINGS_BYTES
 
 export interface SharedStatus {
   /** What the masters have announced about their nodes. */
@@ -100,6 +106,10 @@ export interface SharedStatus {
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
+  /** The replica is not ready yet, or is starting over. Its head may then be old, or on a removed branch. */
+  isCatchingUp(): boolean
+  /** Two masters differ about a block, so the state may be wrong. Cheap enough to read on every request. */
+  hasSuspectState(): boolean
   /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
@@ -112,6 +122,9 @@ export interface SharedStatus {
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
   setRepairConditions(codes: readonly ConditionCode[]): void
+  /** The frame of the condition `replica/bad-frame`. */
+  badFrame(): BadFrame | undefined
+  setBadFrame(frame: BadFrame | undefined): void
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
@@ -154,6 +167,13 @@ export interface SharedStatus {
   setComputeThreads(idle: number, all: number): void
 }
 
+/** A frame that has failed verification. */
+export interface BadFrame {
+  readonly number: number
+  /** The master that published it. Fork choice remembers that only for recent blocks. */
+  readonly producer?: string | undefined
+}
+
 /** What a store has found out about a feed that has lost its tail (replica/sync/follow/rejoin.ts). */
 export interface RejoinProgress {
   /** The number of the feed's head, as far as the store has read. */
@@ -190,6 +210,7 @@ export function describeReplica(sharedStatus: SharedStatus, { draining }: { read
   return {
     conditions: [...sharedStatus.conditions(), ...(sharedStatus.isReady() ? [] : ['replica/catching-up'])],
     notReadyReason: replicaNotReadyReason(sharedStatus, { draining, opened: true }),
+    badFrame: sharedStatus.badFrame(),
   }
 }
 
@@ -209,6 +230,8 @@ export interface FeedRetention {
 }
 
 const SHOWN_BITS = conditionBits(PUBLIC_CONDITIONS)
+const CATCHING_UP_BIT = conditionBits(['replica/catching-up'])
+const MASTERS_DIFFER_BIT = conditionBits(['feed/masters-differ'])
 
 /** 0 means not set. */
 const RETENTION_UNKNOWN = 1
@@ -221,6 +244,7 @@ const RETENTION_SECONDS = 3
  */
 export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const numbers = new BigInt64Array(buffer)
+  const producerBytes = new Uint8Array(buffer, FIELDS_BYTES, PRODUCER_BYTES)
   const load = (field: keyof typeof FIELDS): bigint => Atomics.load(numbers, FIELDS[field])
   const get = (field: keyof typeof FIELDS): number => Number(load(field))
   const set = (field: keyof typeof FIELDS, value: number | bigint): void =>
@@ -236,7 +260,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const pinned = (field: keyof typeof FIELDS): number => (get(field) || Number.POSITIVE_INFINITY) - 1
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
-    settings: new SharedSettings(buffer, FIELDS_BYTES),
+    settings: new SharedSettings(buffer, FIELDS_BYTES + PRODUCER_BYTES),
     sequence: () => get('sequence'),
     setSequence: (sequence) => set('sequence', sequence),
     announcedNumber: () => Math.max(ahead(), get('announced')),
@@ -270,6 +294,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setFeedEnd: (position) => set('feedEnd', position),
     isReady: () => get('ready') === 1,
     setReady: () => set('ready', 1),
+    isCatchingUp: () => get('ready') === 0 || (load('conditions') & CATCHING_UP_BIT) !== 0n,
+    hasSuspectState: () => (load('conditions') & MASTERS_DIFFER_BIT) !== 0n,
     conditions,
     shownCondition() {
       const bits = load('conditions') & SHOWN_BITS
@@ -282,6 +308,21 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
     setRepairConditions: (codes) => set('repairConditions', conditionBits(codes)),
+    badFrame() {
+      const number = get('badBlock') - 1
+      if (number < 0) return undefined
+
+      const producer = decodeUtf8Lossy(producerBytes.slice(0, get('badProducerBytes')))
+      return { number, producer: producer || undefined }
+    },
+    setBadFrame(frame) {
+      if (frame === undefined) return set('badBlock', 0)
+
+      const bytes = utf8(frame.producer ?? '').subarray(0, PRODUCER_BYTES)
+      producerBytes.set(bytes)
+      set('badProducerBytes', bytes.length)
+      set('badBlock', frame.number + 1) // last, so that a reader finds the master's id complete
+    },
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
     backfillProgress() {

@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { promisify } from 'node:util'
 import type { ClusterStatus } from '#cluster/status/contract.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { ownRelease } from '#service/runtime/release.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { type Page, startBrowser } from '#test/support/browser.ts'
@@ -53,6 +54,14 @@ async function assertReadsGoOn(page: Page, gateway: string): Promise<void> {
   }
   const before = await served()
   await waitFor('generated reads', WAIT_MS, async () => (await served()) > before + 1 || undefined)
+}
+
+/** Checks that the added replica has no copy of the state, and that the gateway routes requests to it. */
+async function assertServesOnDemand(gateway: string): Promise<void> {
+  await waitFor('a routable on-demand replica', WAIT_MS, async () => {
+    const added = (await fetchStatus(gateway)).replicas.find(({ id }) => id === 'od1')
+    return (added?.isOnDemand && added.hasPartialState && added.routable) || undefined
+  })
 }
 
 test('the dashboard shows the timeline of each block, and the effects of its buttons', {
@@ -108,6 +117,17 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     await assertReadsGoOn(page, survivor)
     for (const name of ['replica r2', `gateway ${coordinator}`]) await click(page, `Start ${name}`)
     await waitForText(page, '#verdict h1', /^Healthy$/)
+
+    await click(page, 'Add an on-demand replica')
+    await waitForText(page, '#events', /Replica od1 has joined\./)
+    await waitForText(page, '#verdict h1', /^Healthy$/)
+    await assertServesOnDemand(urlOf('g1'))
+    await click(page, 'Remove the on-demand replica')
+    await waitForText(page, '#events', /Replica od1 has left\./)
+    const gapBelowEvents = `['section:has(> #events)', '#events']
+      .map((selector) => document.querySelector(selector).getBoundingClientRect().bottom)
+      .reduce((panel, list) => panel - list)`
+    assert.ok(Number(await page.evaluate(gapBelowEvents)) < 20, 'the events fill their panel')
 
     await click(page, 'Reorg 3 blocks')
     // The columns may have scrolled away by the time that the event appears.

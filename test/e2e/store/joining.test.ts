@@ -7,7 +7,8 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { readBody } from '#ethereum/rpc/server/envelope.ts'
+import { toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
@@ -15,6 +16,7 @@ import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { runApplier } from '#replica/replica.ts'
+import { finalizedHeadFor } from '#replica/rpc/batch/finalized-reads.ts'
 import { headPoint } from '#replica/state-sync/serve/join-points.ts'
 import {
   createChangingChain,
@@ -35,7 +37,7 @@ import { u32 } from '#store/codec/bytes.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
-import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { type Store, withView } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
@@ -249,6 +251,57 @@ test('an on-demand replica that must start over waits for a known peer, and with
     assertFollows(replica.store, world.blocks)
     assert.ok(!replica.sharedStatus.conditions().includes('replica/no-join-point'))
   }
+})
+
+test('an on-demand replica on a removed branch is not ready, and takes none of its blocks for finalized', async () => {
+  using world = await cluster(7)
+  await world.grow(6)
+  let fetch = world.atHead
+  const { store, sharedStatus } = await world.replica(ON_DEMAND, {
+    fetchJoinPoint: (...args) => fetch(...args),
+  })
+  const notReadyReason = () => describeReplica(sharedStatus, { draining: false }).notReadyReason
+  assert.equal(notReadyReason(), undefined)
+
+  // The peer is frozen, so no request for a join point fails yet.
+  const thawed = Promise.withResolvers<void>()
+  fetch = (...args) => thawed.promise.then(() => world.atHead(...args))
+  await world.grow(1, 1)
+  assert.match(notReadyReason() ?? '', /replica\/catching-up/)
+  assert.ok(sharedStatus.isCatchingUp())
+
+  const read = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: ['0x6'] }
+  const body = readBody(utf8(JSON.stringify(read)), 0)
+  assert.ok(body.kind === 'calls')
+  const finalizedHead = withView(store, (view) =>
+    finalizedHeadFor(body, { ...view, heads: { ...view.heads, verified: view.heads.head } }, 0),
+  )
+  assert.equal(finalizedHead, undefined)
+
+  thawed.resolve()
+  await world.grow(1)
+  assert.deepEqual([notReadyReason(), sharedStatus.isCatchingUp()], [undefined, false])
+  assertFollows(store, world.blocks)
+})
+
+test('on a feed from genesis, an on-demand replica waits for a join point instead of loading that state', async () => {
+  using world = await cluster(7)
+  await world.grow(2)
+  const options = { ...ON_DEMAND, genesisPath: 'genesis.json' }
+  const { store, sharedStatus } = await world.replica(options, { fetchJoinPoint: noPeer(0) })
+  assert.equal(store.identity(), undefined)
+  assert.ok(sharedStatus.conditions().includes('replica/no-join-point'))
+})
+
+test('a replica reports the master whose frame it rejects', async () => {
+  using world = await cluster(7)
+  await world.grow(2)
+  const frame = createChangingChain(createPrng(1), 0.05).next(world.blocks[2] as TestBlock).frame as Frame
+  const { before: _, ...lacking } = frame
+  await world.feed.publish('m2', ...partsOf(lacking), headAt(frame))
+  await world.clock.advance(3_000)
+  const { badFrame } = describeReplica(world.peer.sharedStatus, { draining: false })
+  assert.deepEqual(badFrame, { number: 3, producer: 'm2' })
 })
 
 test('a replica that cannot read snapshots starts without them, or names them while it waits', async () => {

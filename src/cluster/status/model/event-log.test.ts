@@ -100,3 +100,20 @@ test('a member that returns at another address counts as recovered and keeps its
   see('old', 'down', 6_000)
   assert.deepEqual(texts(eventLog), ['Replica r1 recovered after 4.0 s.', 'Replica r1 is down.'])
 })
+
+test('a new member joins and leaves, whereas one that moves to another address does neither', () => {
+  const eventLog = createEventLog()
+  for (let at = 0; at < 30_000; at += 500) {
+    const see = (id: string, state: MemberState, address = id) =>
+      eventLog.observe({ id, role: 'replica', state, address }, at)
+    see('r1', 'at head', at < 5_000 ? 'old' : 'new')
+    if (at >= 2_000 && at < 15_000) see('od1', at < 9_700 ? 'catching up' : 'at head')
+    if (at >= 20_000) see('od1', 'at head')
+    eventLog.endCollection(at)
+  }
+  assert.deepEqual(texts(eventLog), [
+    'Replica od1 has joined.',
+    'Replica od1 has left.',
+    'Replica od1 has joined.',
+  ])
+})

@@ -24,6 +24,8 @@ interface MemberHistory {
   /** When the member was last at the head. An outage may pass through several states. */
   leftHeadAt: number
   outages: readonly Outage[]
+  /** True from when it appears until it first reaches the head. */
+  isJoining: boolean
 }
 
 export interface MemberObservation {
@@ -49,6 +51,8 @@ export interface EventLog {
     member: MemberObservation,
     at: number,
   ): { readonly since: number; readonly outages: readonly Outage[] }
+  /** Ends a collection in which all members were observed at `at`. Those that were not have left. */
+  endCollection(at: number): void
   addEvent(level: Level, text: string, at: number): void
   /** Newest first. */
   events(): readonly ClusterEvent[]
@@ -57,7 +61,10 @@ export interface EventLog {
 export function createEventLog(): EventLog {
   // A member may get a new address or id at each start.
   const histories = new LRUCache<string, MemberHistory>({ max: MEMBERS_MAX })
+  /** The members by role and name, and when each was last listed. */
+  const listed = new LRUCache<string, { readonly who: string; readonly at: number }>({ max: MEMBERS_MAX })
   let events: readonly ClusterEvent[] = []
+  let hasCollected = false
 
   const addEvent: EventLog['addEvent'] = (level, text, at) => {
     events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
@@ -72,14 +79,33 @@ export function createEventLog(): EventLog {
       const key = historyKey(member)
       const history = histories.get(key) ?? previousHistory(member) ?? begin(member, at)
       histories.set(key, history)
+      if (hasCollected && !listed.has(nameOf(member))) history.isJoining = true
+      listed.set(nameOf(member), { who: titleOf(member), at })
+
       if (history.now.state !== member.state) enter(history, member, at)
       const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
-      if (isLasting && history.logged.state !== member.state) {
+      if (history.isJoining && member.state === 'at head') {
+        addEvent('ok', `${titleOf(member)} has joined.`, at)
+        history.isJoining = false
+        history.logged = history.now
+      }
+      const isExpected = history.isJoining && member.state === 'catching up'
+      if (isLasting && !isExpected && history.logged.state !== member.state) {
         const event = describeTransition(member, { ...history.logged, since: history.leftHeadAt }, at)
         if (event !== undefined) addEvent(event.level, event.text, at)
         history.logged = history.now
       }
       return { since: history.now.since, outages: history.outages }
+    },
+    endCollection(at) {
+      hasCollected = true
+      for (const [name, last] of [...listed]) {
+        if (at - last.at <= EVENT_THRESHOLD_MS) continue
+
+        addEvent('ok', `${last.who} has left.`, at)
+        listed.delete(name)
+        for (const [key, { of }] of [...histories]) if (of === name) histories.delete(key)
+      }
     },
     addEvent,
     events: () => events,
@@ -97,7 +123,13 @@ function nameOf({ role, id }: Pick<MemberObservation, 'role' | 'id'>): string {
 
 function begin(member: MemberObservation, at: number): MemberHistory {
   const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
-  return { of: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now) }
+  const isJoining = member.state === 'missing'
+  return { of: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now), isJoining }
+}
+
+function titleOf({ id, role }: MemberObservation): string {
+  if (role === 'client') return 'Node'
+  return `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
 }
 
 function enter(history: MemberHistory, { state, began }: MemberObservation, at: number): void {
@@ -116,20 +148,17 @@ function isOutage(state: MemberState): boolean {
 }
 
 function describeTransition(
-  { id, role, state }: MemberObservation,
+  member: MemberObservation,
   before: StateEntry,
   at: number,
 ): { readonly level: Level; readonly text: string } | undefined {
-  const who =
-    role === 'client'
-      ? 'Node'
-      : `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
+  const { role, state } = member
+  const who = titleOf(member)
   const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
   const after = seconds(at - before.since)
   switch (state) {
     case 'at head':
       if (before.state === 'starting') return undefined
-      if (before.state === 'missing') return { level: 'ok', text: `${who} has joined.` }
       if (before.state !== 'stalled') return { level: 'ok', text: `${who} recovered after ${after}.` }
       return { level: 'ok', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
     case 'down':

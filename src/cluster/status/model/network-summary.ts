@@ -16,11 +16,19 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     if (role !== 'feed') return id
     return id === 'feed' ? 'the feed' : feed?.kind === 'kafka' ? `broker ${id}` : `the feed host ${id}`
   }
+  /** Names those that have tried. The observer is no member, and matters only if no member has. */
+  const sourcesOf = (paths: readonly UnreachablePath[]): string[] => {
+    const names = paths.flatMap(({ fromRole, from }) => {
+      if (fromRole === 'operator') return []
+      return fromRole === 'feed' ? 'the feed host' : label(fromRole, from)
+    })
+    return names.length > 0 ? [...new Set(names)] : ['this machine']
+  }
   /** Groups the targets that the same members cannot reach. */
   const group = (paths: readonly UnreachablePath[]) => {
     const byTarget = [...Map.groupBy(paths, ({ toRole, to }) => label(toRole, to))]
-    return [...Map.groupBy(byTarget, ([, all]) => all.map(({ from }) => from).join())].map(([, all]) => ({
-      from: (all[0]?.[1] ?? []).map(({ from }) => from),
+    return [...Map.groupBy(byTarget, ([, all]) => sourcesOf(all).join())].map(([, all]) => ({
+      from: sourcesOf(all[0]?.[1] ?? []),
       to: all.map(([target]) => target),
     }))
   }
@@ -31,7 +39,7 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
   })
   const isCut = (path: UnreachablePath): boolean => (targets.get(path)?.state ?? 'up') === 'up'
   const cutSentences = (paths: readonly UnreachablePath[]): string[] =>
-    group(paths).map(({ from, to }) => `${listNames(from)} cannot reach ${listNames(to)}`)
+    group(paths).map(({ from, to }) => capitalize(`${listNames(from)} cannot reach ${listNames(to)}`))
   const cuts = cutSentences(unreachable.filter((path) => isCut(path) && path.toRole !== 'client'))
   const clients = unreachable
     .filter(({ toRole }) => toRole === 'client')
@@ -41,13 +49,9 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
       unreachable.filter(
         (path) => !isCut(path) && roles.includes(path.toRole) && !lostHosts.includes(path.toHost ?? ''),
       ),
-    ).map(({ from, to }) => {
-      const sentence = `${listNames(to)} ${to.length === 1 ? 'is' : 'are'} unreachable from ${listNames(from)}`
-      return sentence.replace(
-        /^(broker|control|the) /,
-        (word) => `${word.charAt(0).toUpperCase()}${word.slice(1)}`,
-      )
-    })
+    ).map(({ from, to }) =>
+      capitalize(`${listNames(to)} ${to.length === 1 ? 'is' : 'are'} unreachable from ${listNames(from)}`),
+    )
   const services = downSentences('feed', 'control')
   const unresolved = group(unreachable.filter(({ error }) => isDnsOutage(error))).map(
     ({ from, to }) => `DNS fails: ${listNames(from)} cannot resolve ${listNames(to)}`,
@@ -82,9 +86,24 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
         ? ['The feed has a damaged record: repair it, or start a new generation.']
         : []),
     ],
+    badFrames: describeBadFrames(peers),
     lowDisks: peers.flatMap(({ role, id, report }) =>
       report?.lowDisk ? { ...report.lowDisk, role, owner: role === 'feed' ? 'the feed' : id } : [],
     ),
     summary: more > 1 ? [...all.slice(0, SENTENCES_MAX), `${more} more failures are listed by --json`] : all,
   }
+}
+
+/** Capitalizes a sentence, unless it begins with a member's name. */
+function capitalize(text: string): string {
+  return text.replace(/^(broker|control|the) /, (word) => `${word.charAt(0).toUpperCase()}${word.slice(1)}`)
+}
+
+function describeBadFrames(peers: Reachability['peers']): string[] {
+  const sentences = peers.flatMap(({ report }) => {
+    const { number, producer } = report?.badFrame ?? {}
+    if (number === undefined || producer === undefined) return []
+    return `Master ${producer} published the bad frame of block ${number.toLocaleString('en')}.`
+  })
+  return [...new Set(sentences)]
 }

@@ -4,22 +4,28 @@ import type { GatewayReport } from '#cluster/status/gateway-report.ts'
 
 /** An upstream is queried only after the node, so its reads count as having needed the node. */
 const LOCAL_SOURCES = ['gateway', 'cache', 'replica']
+const ONLY_ON_DEMAND = 'all replicas have --state on-demand: add one with --state sync'
 
 /** Summarizes the reads of the last minute. Returns null if the gateway does not report them. */
-export function readsOf({ readsInLastMinute }: Pick<GatewayReport, 'readsInLastMinute'>): Reads | null {
+export function readsOf({
+  readsInLastMinute,
+  replicas = [],
+}: Pick<GatewayReport, 'readsInLastMinute'> & Partial<Pick<GatewayReport, 'replicas'>>): Reads | null {
   if (readsInLastMinute === undefined) return null
   const counts = Object.entries(readsInLastMinute.bySource)
   const total = counts.reduce((sum, [, count]) => sum + count, 0)
   if (total === 0) return { total, withoutNode: null, compared: 0, sources: [], forwarded: [] }
   const local = counts.reduce((sum, [source, count]) => sum + (LOCAL_SOURCES.includes(source) ? count : 0), 0)
+  const withState = replicas.filter(({ holds }) => holds !== 'index')
+  const isOnDemand = withState.length > 0 && withState.every((replica) => replica.isOnDemand)
   return {
     total,
     withoutNode: local / total,
     compared: (readsInLastMinute.compared ?? 0) / total,
     sources: counts.flatMap(([source, count]) => (count === 0 ? [] : { source, share: count / total })),
-    forwarded: readsInLastMinute.forwarded.map(({ method, text, count }) => ({
+    forwarded: readsInLastMinute.forwarded.map(({ method, reason, text, count }) => ({
       method,
-      reason: text,
+      reason: isOnDemand && reason === 'missing_state' ? ONLY_ON_DEMAND : text,
       share: count / total,
     })),
   }

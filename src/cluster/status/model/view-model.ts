@@ -113,10 +113,13 @@ export class ViewModel {
         perSecond: this.#requests.perSecond,
         failed: report?.failedInLastMinute ?? null,
       },
+      reads: report === undefined ? null : readsOf(report),
       dev,
       selfCheck: report?.selfCheck,
       portableCalls: report ? describePortable(report) : null,
     }
+    // Without a gateway's report, the list of members may be incomplete.
+    if (report !== undefined) this.#eventLog.endCollection(at)
     const network = summarizeNetwork(reachability)
     const { lostHosts, feed, control, roundTrips, releases, unreachable } = reachability
     const isNew = reports.some(({ isFeedNew }) => isFeedNew)
@@ -131,7 +134,6 @@ export class ViewModel {
       roundTrips,
       releases,
       ...input,
-      reads: report === undefined ? null : readsOf(report),
       independence: last === undefined ? null : independenceOf(last),
       blocks,
       events: this.#eventLog.events(),

@@ -1,6 +1,6 @@
 /**
- * The commands that the dashboard page can send to a dev cluster: stop or start a member, or trigger a reorg.
- * Only `drover dev` provides and executes them.
+ * The commands that the dashboard page can send to a dev cluster: stop or start a member, trigger a reorg, and
+ * add or remove an on-demand replica. Only `drover dev` provides and executes them.
  */
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import type { HttpRequest } from '#base/io/net/http.ts'
@@ -9,6 +9,8 @@ import type { DevCapabilities } from '#cluster/status/contract.ts'
 export type DevCommand =
   | { readonly kind: 'stop' | 'start'; readonly id: string }
   | { readonly kind: 'replaceBlocks' }
+  | { readonly kind: 'addReplica' }
+  | { readonly kind: 'removeReplica' }
 
 export interface DevControl {
   readonly capabilities: DevCapabilities
@@ -33,6 +35,7 @@ export function parseCommand(body: Uint8Array, capabilities: DevCapabilities): D
     return undefined
   }
   if (value?.kind === 'replaceBlocks' && capabilities.replaceBlocks > 0) return { kind: 'replaceBlocks' }
+  if (capabilities.onDemand && value?.kind === capabilities.onDemand) return { kind: capabilities.onDemand }
   const id = capabilities.stoppable.find((each) => each === value?.id)
   const kind = value?.kind
   return (kind === 'stop' || kind === 'start') && id !== undefined ? { kind, id } : undefined

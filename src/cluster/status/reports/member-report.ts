@@ -55,6 +55,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
     | undefined
   /** Present while its feed or control store is damaged: the directory, the file and the remedy. */
   readonly damage?: string | undefined
+  /** Present while a replica has stopped at a bad frame: its block and, if known, the master that published it. */
+  readonly badFrame?: { readonly number: number; readonly producer?: string | undefined } | undefined
   readonly head?: number | undefined
   /** A master's view of the feed's head, and its latest blocks, oldest first. */
   readonly feedHead?: number | undefined
@@ -84,6 +86,7 @@ export type ReportPart = () => Partial<
     | 'clientError'
     | 'isFeedNew'
     | 'damage'
+    | 'badFrame'
     | 'head'
     | 'feedHead'
     | 'blocks'
@@ -166,6 +169,7 @@ const memberReport: Schema<MemberReport> = v.object({
   clientError: v.optional(text),
   isFeedNew: v.optional(v.boolean()),
   damage: v.optional(text),
+  badFrame: v.optional(v.object({ number: integer(), producer: v.optional(text) })),
   lowDisk: v.optional(v.object({ path: text, freeBytes: v.number(), isFull: v.boolean() })),
   head: v.optional(integer()),
   feedHead: amount,

@@ -9,7 +9,7 @@ export const FORWARD_REASONS = {
   unknown_block: 'no stored block has the hash',
   old_block: 'block is older than the stored ones',
   old_state: 'state is older than the state history',
-  missing_state: 'state is not synced yet',
+  missing_state: 'replica lacks the state',
   fetched: 'replica fetched data for it',
   node_lost: 'a node went away while a replica fetched for it',
   no_trie: 'needs the state trie',

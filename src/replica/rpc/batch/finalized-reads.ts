@@ -25,7 +25,10 @@ export function finalizedHeadFor(
   if (catchingUpTo !== undefined) return undefined
   // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
   // was read. The response reports no head, so it cannot flag a block as unverified.
-  const number = Math.min(Math.max(heads.finalized.number, prunedTo), heads.verified.number)
+  // An on-demand replica's first block is not finalized, and a reorg may have removed it.
+  const mayStartAtHead = storeView.hasPartialState && storeView.baseMarker() === undefined
+  const finalized = Math.max(heads.finalized.number, mayStartAtHead ? 0 : prunedTo)
+  const number = Math.min(finalized, heads.verified.number)
   if (items.some((item) => item.kind === 'call' && newestBlockOf(item.call, storeView) > number))
     return undefined
   const hash = storeView.hashAt(number)

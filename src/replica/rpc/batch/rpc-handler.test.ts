@@ -470,6 +470,21 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   assert.equal(error(response.items[1]).code, -32600)
 })
 
+test('a replica that starts over, or whose state may be wrong, refuses those reads except from a gateway', async () => {
+  const { add, items, sharedStatus } = replica()
+  const head = at(add())
+  const [balance, number] = [call('eth_getBalance', alice, 'latest'), call('eth_blockNumber')]
+
+  sharedStatus.setConditions(['replica/catching-up'])
+  for (const read of [balance, number]) assert.match(error((await items(read))[0]).message, /^not ready/)
+  assert.equal(result((await items(balance, { head }))[0]), '0x1')
+
+  sharedStatus.setConditions(['feed/masters-differ'])
+  assert.match(error((await items(balance))[0]).message, /^the state of the replicas may be wrong/)
+  assert.equal(result((await items(number))[0]), '0x1')
+  assert.equal(result((await items(balance, { head }))[0]), '0x1')
+})
+
 test('calls that need a node are forwarded with a fallback response', async () => {
   const { add, items, write } = replica()
   const frames = Array.from({ length: 5 }, () => add())

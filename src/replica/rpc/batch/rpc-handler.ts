@@ -3,10 +3,12 @@
  *
  * A call for a block that is announced but not served yet waits for a limited time. A call that needs a
  * node is marked for forwarding, and unknown data is never reported as absent. A gateway's
- * request is served at exactly the head that it specifies, or not at all. Until the replica is ready, only
+ * request is served at exactly the head that it specifies, or not at all. While the replica catches up, only
  * reads of finalized blocks are served.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { covers } from '#ethereum/chain/part.ts'
+import { partReadBy } from '#ethereum/rpc/methods/need.ts'
 import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { type Body, readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -79,8 +81,14 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
       const body = readBody(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
       if (isLate(request, deps)) return failAll(body, TIMED_OUT)
-      if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
-      const run = () => runner.run(body, request, request.head === undefined)
+
+      // A gateway names its head, and decides for itself whether the state at it can be trusted.
+      const isDirect = request.head === undefined
+      if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
+      if (isDirect ? sharedStatus.isCatchingUp() : !sharedStatus.isReady())
+        return handleDuringCatchUp(body, request, { runner, served, deps })
+
+      const run = () => runner.run(body, request, isDirect)
       const first = runner.awaitProfile(body, request)?.then(run) ?? run()
       if (!(first instanceof Promise) && first.kind === 'responded') return first.response
       return handleAsync(body, request, { first, runner, deps })
@@ -186,6 +194,11 @@ function notReadyError(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switch
 }
 
 const REORG: Retry = { cause: 'left', error: retryError('reorg') }
+const SUSPECT_STATE: Retry = { cause: 'left', error: retryError('suspect_state') }
+
+function readsState({ items }: Calls): boolean {
+  return items.some((item) => item.kind === 'call' && covers(partReadBy(item.call.method), 'state'))
+}
 
 function catchingUp(sharedStatus: SharedStatus): Retry {
   const detail = `at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`

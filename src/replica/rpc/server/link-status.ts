@@ -59,7 +59,7 @@ export function linkStatus({
       : base && { what: 'state', ...base }
     const repair = storeView.repairMarker()
     // A stale replica stays available to gateways, which send it requests only while it has the served head.
-    const isServing = sharedStatus.isReady() && repair.verdict !== 'wrongRows'
+    const isServing = !sharedStatus.isCatchingUp() && repair.verdict !== 'wrongRows'
     const chainFrom = Math.max(storeView.chainFrom, storeView.hasPartialState ? storeView.headersFrom + 1 : 0)
     return {
       kind: 'status',

@@ -14,8 +14,9 @@ import { startLinkServer } from '#cluster/link/server.ts'
 import type { ListenAt } from '#cluster/net/listen.ts'
 import type { RpcHandler, RpcHandlerOptions } from '#replica/rpc/batch/rpc-handler.ts'
 import { createKeyServer } from '#replica/rpc/state-fetch/key-server.ts'
+import { headPoint } from '#replica/state-sync/serve/join-points.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Store } from '#store/store.ts'
+import { type Store, withView } from '#store/store.ts'
 import type { Tracer } from '#base/telemetry/tracing/tracer.ts'
 import type { ApplierClient } from './applier-client.ts'
 import { linkStatus } from './link-status.ts'
@@ -92,13 +93,18 @@ export async function openLink(
     ].join()
     return lastKey === before && applier.decided().length === 0
   }
+  // A replica on a feed from genesis may have no state sync thread, which would otherwise serve this.
+  const joinPoints = deps.serveState ? {} : { headPoint: () => withView(store, headPoint) }
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
       ...deps,
       handle: (body, context) => rpcHandler.handle(body, context),
       forward: createFilterStore(clock),
-      state: createStateResponder({ values: createKeyServer(store, sharedStatus) }, deps.serveState),
+      state: createStateResponder(
+        { values: createKeyServer(store, sharedStatus), ...joinPoints },
+        deps.serveState,
+      ),
       status,
       onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
       feedEnd: () => applier.feedEnd(),

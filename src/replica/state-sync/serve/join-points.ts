@@ -71,8 +71,7 @@ export function headPoint(storeView: StoreView): {
   verified: BlockRef
   isWithoutRules: boolean
 } {
-  // The frames of a feed that starts at genesis lack the previous values that a store without state needs.
-  const point = storeView.hasPartialState && storeView.catchingUpTo === undefined && storeView.joinPoint()
+  const point = storeView.catchingUpTo === undefined && storeView.joinPoint()
   if (!point) throw notReady('replica has no join point at its head')
   const isWithoutRules = storeView.isWithoutRules(point.header.number)
   return { point: encodeJoinPoint(point), verified: storeView.heads.verified, isWithoutRules }

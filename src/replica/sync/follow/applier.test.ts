@@ -374,6 +374,7 @@ test('a frame that fails verification halts the applier at its parent, even afte
       incarnation.applier.halted() ?? '',
       new RegExp(`block 2 ${refAt(b).hash} failed verification: .*digest`),
     )
+    assert.deepEqual(incarnation.applier.badFrame(), { number: 2, producer: 'm1' })
   }
 })
 

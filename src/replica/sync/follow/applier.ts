@@ -27,6 +27,7 @@ import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
 import type { VerifyMode } from '#cluster/feed/codec/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#cluster/link/codec/head.ts'
 import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
+import type { BadFrame } from '#store/progress/shared-status.ts'
 import { estimateRows } from '#store/progress/commit-size.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
 import { ReorgHold } from '#replica/sync/reorg/reorg-hold.ts'
@@ -103,7 +104,7 @@ export class Applier {
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
   readonly #moves = new HeadMoveQueue()
-  #halted: { readonly number: number; readonly reason: string } | undefined
+  #halted: (BadFrame & { readonly reason: string }) | undefined
   /** Set when the feed has skipped to a newer start block. */
   #reset: StoreReset | undefined
   #wasReset = false
@@ -140,6 +141,10 @@ export class Applier {
   /** Returns why the applier is halted, or undefined if it is not. */
   halted(): string | undefined {
     return this.#halted?.reason
+  }
+  /** Returns the frame at which the applier is halted, or undefined if it is not. */
+  badFrame(): BadFrame | undefined {
+    return this.#halted && { number: this.#halted.number, producer: this.#halted.producer }
   }
   /** Returns true if no reorg can remove the bad frame any more. Further records are then ignored. */
   isPermanentlyHalted(): boolean {
@@ -345,7 +350,13 @@ export class Applier {
 
   #halt({ hash, number }: BlockRef): void {
     const reason = this.#sideChain.rejectionReason(hash) ?? ''
-    this.#halted = { number, reason: `block ${number} ${hash} failed verification: ${reason}` }
+    this.#haltAt(number, `block ${number} ${hash} failed verification: ${reason}`)
+  }
+
+  #haltAt(number: number, reason: string): void {
+    const block = this.#pending.apply.find((one) => one.number === number)
+    const producer = block && this.#machine.firstFrame(block.hash)?.producer
+    this.#halted = { number, reason, producer }
   }
 
   /** Commits the pending head change in one transaction, or in several if it is too large. */
@@ -356,8 +367,7 @@ export class Applier {
       case 'committed':
         return this.#written(outcome)
       case 'wrongRoot':
-        this.#halted = outcome
-        return
+        return this.#haltAt(outcome.number, outcome.reason)
       case 'planned':
         this.#deps.moved([], [])
         return this.#finishPlan()

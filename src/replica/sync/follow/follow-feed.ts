@@ -73,7 +73,7 @@ export async function followFeed(
   const batches = feed.tail(applier.position(), anySignal(signal, stop.signal))[Symbol.asyncIterator]()
   const progress = createProgress(applier, deps)
   await retryWhileDiskFull(() => applier.flush(), deps, signal) // reports the position even without records
-  updateConditions(applier, conditions)
+  updateConditions(applier, deps)
   progress.setReadyIfCaughtUp()
   let nextBatch = batches.next()
   try {
@@ -94,7 +94,7 @@ export async function followFeed(
       // A dev node may change its state without a block. Its master then does without the store, and nobody need act.
       const halted = deps.isLocalStore && applier.followsDevNode() && applier.halted()
       if (halted) throw new Fault('store/state-root', halted)
-      updateConditions(applier, conditions)
+      updateConditions(applier, deps)
       deps.forks?.updateConditions()
       if (applier.isPermanentlyHalted()) return await aborted(signal)
       progress.setReadyIfCaughtUp()
@@ -109,9 +109,16 @@ export async function followFeed(
   }
 }
 
-function updateConditions(applier: Applier, conditions: FollowContext['conditions']): void {
-  const [reason, mismatch] = [applier.halted(), applier.mismatch()]
-  conditions.set('replica/bad-frame', reason !== undefined, reason === undefined ? {} : { reason })
+function updateConditions(applier: Applier, { conditions, sharedStatus }: FollowContext): void {
+  const badFrame = applier.badFrame()
+  sharedStatus.setBadFrame(badFrame)
+  conditions.set(
+    'replica/bad-frame',
+    badFrame !== undefined,
+    badFrame && { reason: applier.halted(), master: badFrame.producer },
+  )
+
+  const mismatch = applier.mismatch()
   conditions.set(
     'feed/masters-differ',
     mismatch !== undefined,
@@ -193,7 +200,7 @@ function createProgress(
   let loggedMs = startMs
   return {
     setReadyIfCaughtUp(): void {
-      if (sharedStatus.isReady() || sharedStatus.applied() < sharedStatus.feedEnd()) return
+      if (!sharedStatus.isCatchingUp() || sharedStatus.applied() < sharedStatus.feedEnd()) return
       conditions.set('replica/catching-up', false, { position: applier.position() })
       sharedStatus.setReady()
       rpcThreads.post({ kind: 'moved' })

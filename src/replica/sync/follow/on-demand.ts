@@ -40,7 +40,10 @@ interface Deps extends FollowDeps, Pick<ApplierDeps, 'moved'> {
  * @throws Fault state-sync/no-source, feed/foreign, store/*, and options/invalid for the store of a complete replica
  */
 export async function joinAtHead(
-  { stuckSinceMs }: { readonly stuckSinceMs?: number | undefined },
+  {
+    stuckSinceMs,
+    genesisPath,
+  }: { readonly stuckSinceMs?: number | undefined; readonly genesisPath?: string | undefined },
   { store, feed, fetchJoinPoint, sharedStatus, clock, log, moved, markDamaged }: Deps,
   signal: AbortSignal,
 ): Promise<void> {
@@ -52,7 +55,9 @@ export async function joinAtHead(
     )
   if (identity && identity.feed !== (await feed.identity())) return
   const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
-  const canContinue = stuckSinceMs === undefined && position >= first
+  // At the start of a feed from genesis, an empty store would load the full state.
+  const canRead = position >= first && (identity !== undefined || genesisPath === undefined)
+  const canContinue = stuckSinceMs === undefined && canRead
   if (identity && canContinue && next - position < RESUME_RECORDS_MAX) return
   const point = await fetchJoinPoint(Math.max(first, Math.min(position, next)), signal).catch((error) => {
     if (!(error instanceof Fault)) throw error

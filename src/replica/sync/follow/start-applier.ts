@@ -96,7 +96,7 @@ export function headNumber(store: Store): number {
 
 /** Creates or validates the store, and notifies the RPC threads that they can open it. */
 async function open(
-  { horizon, isOnDemand }: FollowOptions,
+  { horizon, isOnDemand, genesisPath }: FollowOptions,
   deps: Omit<StartDeps, 'settings' | 'onRecords'>,
   signal: AbortSignal,
 ): Promise<void> {
@@ -106,7 +106,8 @@ async function open(
     throw error
   })
   const prepare = async () => {
-    if (fetchJoinPoint && isOnDemand) await joinAtHead(deps, { ...deps, fetchJoinPoint }, signal)
+    if (fetchJoinPoint && isOnDemand)
+      await joinAtHead({ stuckSinceMs: deps.stuckSinceMs, genesisPath }, { ...deps, fetchJoinPoint }, signal)
     // Only an operator may discard the state history of an archive.
     else if (fetchJoinPoint && (horizon.kind !== 'all' || store.identity() === undefined))
       await joinTrimmedFeed(store, { feed, fetch: fetchJoinPoint }, signal)

@@ -1,0 +1,107 @@
+/**
+ * Ranks the health conditions by their effect, so that the verdict names the one that matters most.
+ *
+ * The verdict reports the first two ranks before members that are down, and the others after them, because those may
+ * be their cause.
+ */
+import { type ConditionCode, conditionOf } from '#base/telemetry/condition-table.ts'
+
+/**
+ * - `callers`: requests fail, wait, or may get a wrong answer.
+ * - `member`: the member does not do its work, so the others must.
+ * - `waiting`: it waits for another member.
+ * - `node`: the node does more work.
+ * - `latent`: nothing is affected yet, or the condition may last for months.
+ */
+const IMPACTS = ['callers', 'member', 'waiting', 'node', 'latent'] as const
+export type Impact = (typeof IMPACTS)[number]
+
+/** `none` is for a condition that needs no attention, or that a problem of its own describes better. */
+const IMPACT_OF = {
+  'feed/masters-differ': 'callers',
+  'memory/low': 'callers',
+  'gateway/head-stalled': 'callers',
+  'gateway/head-held': 'callers',
+  'gateway/feed-missing': 'callers',
+  'gateway/no-lease': 'callers',
+  'gateway/voters-gone': 'callers',
+  'gateway/zero-length-leases': 'callers',
+  'gateway/no-masters': 'callers',
+  'gateway/part-missing': 'callers',
+
+  'replica/bad-frame': 'member',
+  'replica/wrong-state': 'member',
+  'store/disk-low': 'member',
+  'store/damaged': 'member',
+  'trie/mismatch': 'member',
+  'snapshot/unreadable': 'member',
+  'feed/unreachable': 'member',
+  'feed/truncated': 'member',
+  'feed/damaged': 'member',
+  'feed/silent': 'member',
+  'feed/stale': 'member',
+  'gateway/duplicate-id': 'member',
+  'maintenance/overdue': 'member',
+  'master/id-in-use': 'member',
+  'master/client-syncing': 'member',
+  'master/client-unreachable': 'member',
+  'master/client-unsupported': 'member',
+  'master/client-behind': 'member',
+  'master/block-rejected': 'member',
+  'master/reorg-too-deep': 'member',
+  'master/pipeline-failed': 'member',
+  'fork/stopped': 'member',
+  'fork/passed': 'member',
+  'member/unreachable': 'member',
+
+  'replica/no-join-point': 'waiting',
+
+  'replica/no-masters': 'node',
+  'state-sync/stalled': 'node',
+  'state-sync/wrong-root': 'node',
+  'gateway/following-node': 'node',
+  'gateway/no-full-state': 'node',
+  'master/call-differs': 'node',
+  'master/local-store': 'node',
+
+  'replica/trace-format-mismatch': 'latent',
+  'replica/short-history': 'latent',
+  'trie/no-state': 'latent',
+  'trie/stalled': 'latent',
+  'backfill/stalled': 'latent',
+  'feed/low-retention': 'latent',
+  'gateway/no-control-store': 'latent',
+  'fork/ahead': 'latent',
+  'fork/client-outdated': 'latent',
+  'fork/schedules-differ': 'latent',
+
+  'replica/catching-up': 'none',
+  'replica/behind': 'none',
+  'replica/trace-format-pinned': 'none',
+  'state-sync/no-source': 'none',
+  'backfill/pruned': 'none',
+  'gateway/head-behind': 'none',
+  'gateway/differs-from-node': 'none',
+  'gateway/replica-differs': 'none',
+  'chain/stalled': 'none',
+  'head/stale': 'none',
+  'fork/no-rules': 'none',
+  'client/state-changed': 'none',
+} as const satisfies Record<ConditionCode, Impact | 'none'>
+
+/**
+ * Returns the code with the largest effect, preferring errors among equals. Codes of another release are ignored.
+ *
+ * @param impacts the ranks to consider
+ */
+export function worstCondition(
+  codes: readonly string[],
+  impacts: readonly Impact[] = IMPACTS,
+): ConditionCode | undefined {
+  const known = codes.filter((code): code is ConditionCode => conditionOf(code) !== undefined)
+  for (const impact of impacts) {
+    const found = known.filter((code) => IMPACT_OF[code] === impact)
+    if (found.length > 0) return found.find((code) => conditionOf(code)?.level === 'error') ?? found[0]
+  }
+  return undefined
+}
