@@ -6,7 +6,7 @@ import type { IncomingMessage } from 'node:http'
 import type { RequestHead } from '#base/io/node/http/request.ts'
 
 /** Fields that determine routing and framing. A duplicate is rejected. */
-const FRAMING = ['host', 'content-length', 'transfer-encoding', 'expect']
+const FRAMING = ['host', 'content-length', 'transfer-encoding']
 /** Single-valued fields: a duplicate must be equal. Duplicates of other fields are joined into a list. */
 const SINGLE = [...FRAMING, 'content-type', 'authorization', 'origin', 'x-min-block']
 
@@ -36,7 +36,14 @@ export function checkHead(message: IncomingMessage, headersMax: number): Request
   if (target === undefined || (host === undefined && !isOld)) return 400
   if (coding !== undefined && (isOld || length !== undefined)) return 400
   if (coding !== undefined && coding.toLowerCase() !== 'chunked') return 501
-  if (expect !== undefined && expect.toLowerCase() !== '100-continue') return 417
+
+  // Ignore the empty elements of the list (RFC 9110 §5.6.1). Callers blank this field so as not to wait for a 100.
+  if (expect !== undefined) {
+    const expectations = expect.toLowerCase().match(/[^ \t,]+/g) ?? []
+    if (expectations.some((one) => one !== '100-continue')) return 417
+    headers['expect'] = expectations[0]
+  }
+
   if (isOld) headers['upgrade'] = headers['expect'] = undefined // RFC 9110 §7.8, §10.1.1: to be ignored
   return { method, target, headers, length: coding === undefined ? Number(length ?? 0) : undefined }
 }
