@@ -46,6 +46,8 @@ export interface NodeSource extends Source {
   readonly lacksHead?: boolean
   /** Until when it is worth waiting for, if it has only just fallen behind or silent. */
   readonly catchesUpByMs?: number
+  /** When it last came back after an outage, in which it may have missed or lost transactions. */
+  readonly returnedMs?: number
 }
 
 interface Node {
@@ -61,6 +63,8 @@ interface Node {
   had: BlockRef | undefined
   /** When it last failed or lagged while another node was `ready`. Undefined until it has been `ready` itself. */
   failedMs: number | undefined
+  /** When it last stopped being `down`, if it had been `ready` before. */
+  readonly returnedMs: number
 }
 
 interface Deps {
@@ -114,7 +118,10 @@ export class MasterSelector {
       const { state, had } = this.#stateOf(link, last, isHeld)
       if (last?.state === state && last.link === link) return Object.assign(last, { client, had })
       const failedMs = last?.failedMs
-      const now = { address, link, state, sinceMs: nowMs, unreadySinceMs: nowMs, client, had, failedMs }
+      const hasReturned = last?.state === 'down' && state !== 'down' && failedMs !== undefined
+      const returnedMs = hasReturned ? nowMs : (last?.returnedMs ?? -Infinity)
+      const times = { sinceMs: nowMs, unreadySinceMs: nowMs, failedMs, returnedMs }
+      const now = { address, link, state, client, had, ...times }
       if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
       if (last && last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
       return now
@@ -142,6 +149,11 @@ export class MasterSelector {
   /** The number of the served head. */
   get served(): number {
     return this.#served?.number ?? 0
+  }
+
+  /** When a node last came back after an outage. */
+  get lastReturnMs(): number {
+    return Math.max(...this.#nodes.map(({ returnedMs }) => returnedMs))
   }
 
   /** Returns the number of masters in the directory, connected or not. */
@@ -211,9 +223,9 @@ export class MasterSelector {
    */
   sources(order = this.ordered(), head?: BlockRef): NodeSource[] {
     const sources = this.#inOrder(order).map((node): NodeSource => {
-      const { address: id, link, state, unreadySinceMs, client } = node
+      const { address: id, link, state, unreadySinceMs, client, returnedMs } = node
       const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
-      const source = { id, tier: 'node', link, client, catchesUpByMs } as const
+      const source = { id, tier: 'node', link, client, catchesUpByMs, returnedMs } as const
       if (state !== 'behind' || client === undefined) return { ...source, state, sinceMs: node.sinceMs }
       if (link?.member.isDevNode || (head && hasHead(client, head)))
         return { ...source, state: 'ready', sinceMs: node.sinceMs }

@@ -132,7 +132,7 @@ test('a duplicate that comes by gossip or from a retry of the gateway counts as 
         master.client = { ...master.client, state }
         master.changed()
       }
-      await stage.clock.advance(1_000)
+      await stage.clock.advance(1_500) // also for the rebroadcast to the node that has returned
       assert.equal(await outcome, HASH, JSON.stringify({ place, count, fast, isLost }))
     }
 })

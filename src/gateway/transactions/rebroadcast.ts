@@ -3,12 +3,15 @@
  * until a served block includes the transaction or another one with its nonce. A master passes one on only if
  * its node has not had it, as after an outage or a restart. Each round checks all of them,
  * because otherwise mined transactions would fill the tracker and displace pending ones.
+ *
+ * When a node returns, a round offers all of them at once, because that node is about to decide again (submit.ts).
  */
 import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Scope } from '#base/lib/scope.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
+import { isUnmined } from './receipt-polls.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
@@ -32,7 +35,8 @@ const RESENT_MAX = 64
 const ROUND_MS = 10_000
 const REJECTION_CHARACTERS_MAX = 256
 
-interface Deps extends Tracking, Pick<ReceiptPollDeps, 'masters'> {
+interface Deps extends Tracking {
+  readonly masters: MasterSelector
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly reader: InternalReader
   readonly clock: Clock
@@ -41,10 +45,13 @@ interface Deps extends Tracking, Pick<ReceiptPollDeps, 'masters'> {
 
 /** Creates the rebroadcaster, and returns the function to call whenever the served head moves. */
 export function createRebroadcast(deps: Deps, scope: Scope): () => void {
-  const { clock, tracker } = deps
+  const { clock, tracker, masters } = deps
   let isChecking = false
   let isSending = false
   let lastMs = clock.nowMs()
+  /** The last return of a node for which a round has offered all transactions. */
+  let coveredReturnMs = -Infinity
+  const hasNodeReturned = (): boolean => masters.lastReturnMs > coveredReturnMs
   let timer: Timer | undefined
   scope.defer(() => timer?.cancel())
   const round = async (signal: AbortSignal): Promise<void> => {
@@ -52,17 +59,29 @@ export function createRebroadcast(deps: Deps, scope: Scope): () => void {
     // Slow nodes delay the next broadcast, but not the next lookup.
     if (isSending) return
     isSending = true
-    await resend(open, deps, signal).finally(() => (isSending = false))
+    const due = chooseDue(open, clock.nowMs(), hasNodeReturned() ? Infinity : RESENT_MAX)
+    coveredReturnMs = masters.lastReturnMs
+    await resend(due, deps, signal).finally(() => (isSending = false))
   }
   const startRound = (): void => {
     if (scope.signal.aborted) return
     timer?.cancel()
-    timer = clock.after(STILL_HEAD_MS, startRound)
+    if (tracker.count === 0) coveredReturnMs = masters.lastReturnMs
+    timer = clock.after(hasNodeReturned() ? EVERY_MS : STILL_HEAD_MS, startRound)
     if (isChecking || tracker.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
     isChecking = true
     lastMs = clock.nowMs()
     scope.spawn('rebroadcast transactions', round)
   }
+
+  // Only the process that is told of new heads rebroadcasts, and it has a timer from the first one on.
+  scope.defer(
+    masters.watch(() => {
+      if (timer === undefined || !hasNodeReturned()) return
+      timer.cancel()
+      timer = clock.after(0, startRound)
+    }),
+  )
   return startRound
 }
 
@@ -97,9 +116,8 @@ async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> 
   return open
 }
 
-async function resend(open: readonly PendingEntry[], deps: Deps, signal: AbortSignal): Promise<void> {
+async function resend(due: readonly PendingEntry[], deps: Deps, signal: AbortSignal): Promise<void> {
   const { tracker, clock } = deps
-  const due = chooseDue(open, clock.nowMs())
   for (const one of due) {
     if (signal.aborted) return
     // Its sender or a block may have replaced it during this round.
@@ -118,7 +136,7 @@ const RELAY_WAIT_MS = 50
  * Chooses the transactions of one round, in the order of their acceptance. Senders take turns, and each starts at
  * its lowest nonce, because a node that has lost its pool rejects a blob transaction after a gap.
  */
-function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[] {
+function chooseDue(open: readonly PendingEntry[], nowMs: number, countMax: number): PendingEntry[] {
   const due = open.filter(({ lane, sentMs }) => lane === 'public' || nowMs - sentMs >= PRIVATE_EVERY_MS)
   const bySender = Map.groupBy(due, ({ hash, senderNonce }) => senderNonce?.from ?? hash)
   const chosen = new Set(
@@ -126,7 +144,7 @@ function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[]
       .map((own) => own.sort((a, b) => (a.senderNonce?.nonce ?? 0) - (b.senderNonce?.nonce ?? 0)))
       .sort(([a], [b]) => (a?.sentMs ?? 0) - (b?.sentMs ?? 0))
       .flat()
-      .slice(0, RESENT_MAX),
+      .slice(0, countMax),
   )
   return due.filter((one) => chosen.has(one))
 }

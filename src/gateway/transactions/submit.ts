@@ -7,6 +7,9 @@
  * One without the served head gets a transaction only if that head allows it (served-account.ts), and comes last if it
  * stays behind.
  *
+ * A node decides only once it has received the sender's pending transactions, so it first gets those that it has missed.
+ * Only the gateway that accepted them can send them, so a node that returns also comes last for a few seconds.
+ *
  * A caller's duplicate gets the node's error. Duplicates also arise within one request, by a retry or by gossip
  * between the nodes, and those count as accepted.
  */
@@ -41,12 +44,15 @@ import {
 import { DeliveryOrder } from './delivery-order.ts'
 import { transactionHash } from './raw-transaction.ts'
 import { checkAtServedHead } from './served-account.ts'
+import type { PendingEntry, Tracking } from './tracker.ts'
 
 const SEND = 'eth_sendRawTransaction'
 /** How long a node may take to decide before the next one does. */
 const DECISION_MS = 1_000
 /** 5 s. */
 const RANK_KEPT_MS = gatewayLimits.outageWaitMaxMs.value
+/** How long a node that has returned comes last, while all gateways rebroadcast (rebroadcast.ts). */
+const RETURN_MS = 5_000
 /** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
 const DELIVERED_MAX = 16_384
 /** Rejections that reflect one node's pool or settings rather than the transaction itself. */
@@ -81,7 +87,7 @@ export interface Sender extends Pick<Caller, 'callerKey' | 'explain'> {
   readonly isIncluded?: true
 }
 
-interface SubmitDeps {
+interface SubmitDeps extends Pick<Tracking, 'tracker' | 'sync'> {
   readonly masters: MasterSelector
   readonly loop: RouteLoop
   readonly reader: InternalReader
@@ -94,17 +100,24 @@ interface SubmitDeps {
  */
 export function createSubmit(deps: SubmitDeps): Submit {
   const order = new DeliveryOrder<Link>()
-  const delivered = new LRUCache<string, Set<string>>({ max: DELIVERED_MAX })
+  const delivered = new LRUCache<string, Map<string, Delivery>>({ max: DELIVERED_MAX })
   const overdue = new WeakMap<object, Set<unknown>>()
   const respondedMs = new WeakMap<Link, number>()
   return (params, untilMs, sender) =>
     new Submission({ params, untilMs, sender }, { ...deps, order, delivered, overdue, respondedMs }).run()
 }
 
+/** What a node has made of a transaction. */
+interface Delivery {
+  /** When it last responded to it, even with a rejection. */
+  readonly atMs: number
+  readonly wasAccepted: boolean
+}
+
 interface SubmissionDeps extends SubmitDeps {
   readonly order: DeliveryOrder<Link>
-  /** The names of the masters whose nodes have had each transaction. */
-  readonly delivered: LRUCache<string, Set<string>>
+  /** The deliveries of each transaction, by the name of the master. */
+  readonly delivered: LRUCache<string, Map<string, Delivery>>
   /** The nodes that have not decided in time on a transaction of each batch. They come last for the rest of it. */
   readonly overdue: WeakMap<object, Set<unknown>>
   /** When each node last responded to a transaction. */
@@ -135,9 +148,12 @@ class Submission {
   }
 
   async run(): Promise<Submitted | undefined> {
-    const { loop, order, overdue } = this.#deps
+    const { loop, order, overdue, sync } = this.#deps
     const { batch } = this.#sender
     const attempts = this.#attempts
+    // Another process of this gateway may just have accepted a transaction of the sender.
+    if (sync !== undefined && this.#decidesFor() !== undefined) await sync()
+
     const end = await loop.run({
       limits: this.#limits,
       attempts,
@@ -160,6 +176,12 @@ class Submission {
     return this.#inFlight.size > 0 || this.#lost.size > 0
   }
 
+  /** Returns the sender, if a caller is waiting for the verdict of a pool on a transaction whose sender is known. */
+  #decidesFor(): string | undefined {
+    const { transaction, isIncluded } = this.#sender
+    return transaction?.isRebroadcast || isIncluded ? undefined : transaction?.senderNonce?.from
+  }
+
   /** Lists the nodes in the order in which they decide. */
   #deciders(): Server<ForwardResponse>[] {
     const [{ masters, overdue, respondedMs, clock }, { batch, transaction }] = [this.#deps, this.#sender]
@@ -167,8 +189,11 @@ class Submission {
     // That is safe only for a transaction whose nonce the gateway can check.
     const isOut = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
       lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
-    const placeOf = (node: NodeSource): number =>
-      isOut(node) ? 2 : Number(overdue.get(batch)?.has(node.id) ?? 0)
+    const placeOf = (node: NodeSource): number => {
+      if (isOut(node)) return 2
+      const hasJustReturned = clock.nowMs() < (node.returnedMs ?? -Infinity) + RETURN_MS
+      return Number(hasJustReturned || overdue.get(batch)?.has(node.id) === true)
+    }
     const from = transaction?.senderNonce?.from ?? ''
     const ranked = rankFor(from, masters.sources(undefined, masters.head)).toSorted(
       (a, b) => placeOf(a) - placeOf(b),
@@ -188,14 +213,60 @@ class Submission {
       if (node.lacksHead && isRejected && clock.nowMs() >= (node.catchesUpByMs ?? 0) && !isInFlight(id))
         return []
       const send: Server<ForwardResponse>['send'] =
-        link &&
-        (({ caller }) =>
-          masters.hasHead(link) || link.member.isDevNode || this.#sender.isIncluded
-            ? this.#ask(link)
-            : this.#askWithoutHead(link, node, caller.signal))
+        link && (({ caller }) => this.#decide(link, node, caller.signal))
       const before = ranked.filter((one, at) => at <= i || isInFlight(one.id))
       return { ...node, notBeforeMs: Math.max(...before.map(decidesByMs)), hedgeAfterMs: 0, send }
     })
+  }
+
+  /** Has a node decide. If it cannot be given what it has missed, it does so only when no other is left to ask. */
+  async #decide(link: Link, node: NodeSource, decided: AbortSignal): Promise<Reply<ForwardResponse>> {
+    const { masters } = this.#deps
+    const missed = this.#missedBy(link, node)
+    if (missed.length > 0) {
+      const isComplete = await this.#deliverMissed(link, missed)
+      const isUnasked = ({ address }: Link) => !this.#attempts.some(({ source }) => source.id === address)
+      if (decided.aborted || (!isComplete && masters.current().some(isUnasked))) return { kind: 'deferred' }
+    }
+
+    return masters.hasHead(link) || link.member.isDevNode || this.#sender.isIncluded
+      ? this.#ask(link)
+      : this.#askWithoutHead(link, node, decided)
+  }
+
+  /** Lists the sender's public transactions to which a node has not responded since it returned, by nonce. */
+  #missedBy({ member }: Link, { returnedMs = -Infinity }: NodeSource): PendingEntry[] {
+    const { tracker, delivered } = this.#deps
+    const from = this.#decidesFor()
+    if (from === undefined) return []
+
+    const isMissed = ({ hash, lane }: PendingEntry): boolean => {
+      const delivery = delivered.peek(hash)?.get(member.name)
+      return lane === 'public' && (delivery === undefined || delivery.atMs < returnedMs)
+    }
+    const missed = tracker.pendingFrom(from).filter(isMissed)
+    return missed.sort((a, b) => (a.senderNonce?.nonce ?? 0) - (b.senderNonce?.nonce ?? 0))
+  }
+
+  /**
+   * Rebroadcasts transactions to one node, and returns true if it has responded to all in the time that it has to
+   * decide. Its master leaves out those that it has had.
+   */
+  async #deliverMissed(link: Link, missed: readonly PendingEntry[]): Promise<boolean> {
+    const { tracker, clock } = this.#deps
+    const untilMs = Math.min(this.#limits.untilMs, clock.nowMs() + DECISION_MS)
+    this.#sender.explain?.(`sent earlier transactions to the node of ${link.member.name}`)
+
+    for (const one of missed) {
+      const { hash, senderNonce, raw, callerKey } = one
+      // Its sender or a block may have replaced it in the meantime.
+      if (tracker.find(hash, callerKey) !== one) continue
+
+      const transaction = { hash, senderNonce, isRebroadcast: true } as const
+      const { value } = await this.#request(link, { method: SEND, params: [raw], transaction }, untilMs)
+      if (value === undefined) return false
+    }
+    return true
   }
 
   async #ask(link: Link): Promise<Reply<ForwardResponse>> {
@@ -256,30 +327,56 @@ class Submission {
   }
 
   #deliver(link: Link): Promise<Reply<ForwardResponse>> {
-    const { order, delivered, respondedMs, clock } = this.#deps
     const { explain, batch, reportHeadFrom, transaction, method = SEND } = this.#sender
     const { name } = link.member
-    const recipients = () => delivered.get(transaction?.hash ?? '') ?? new Set<string>()
-    const body = encodeCall(method, this.#params, {
-      reportHeadFrom,
-      transaction: transaction && { ...transaction, wasDelivered: recipients().has(name) },
-    })
+    const call = { method, params: this.#params, transaction, reportHeadFrom }
     explain?.(`sent to the node of ${name}`)
-    const request = order
-      .send(batch, link, () => requestMaster(link, body, { ...this.#limits, clock, isTransaction: true }))
+    const request = this.#deps.order
+      .send(batch, link, () => this.#request(link, call, this.#limits.untilMs))
       .then((reply) => {
-        const { kind, value } = reply
         this.#inFlight.delete(link)
-        if (kind === 'lost') this.#lost.add(name)
-        if (value !== undefined) respondedMs.set(link, clock.nowMs())
-        if (transaction && value && (value.kind === 'result' || isKnown(value)))
-          delivered.set(transaction.hash, recipients().add(name))
+        if (reply.kind === 'lost') this.#lost.add(name)
         return reply
       })
     this.#asked.add(link)
     this.#inFlight.set(link, request)
     return request
   }
+
+  /** Sends a transaction to one master, and records the response of its node. */
+  async #request(link: Link, call: SendCall, untilMs: number): Promise<Reply<ForwardResponse>> {
+    const { delivered, respondedMs, clock } = this.#deps
+    const { method, params, transaction, reportHeadFrom } = call
+    const { name } = link.member
+    const deliveries = () => delivered.get(transaction?.hash ?? '') ?? new Map<string, Delivery>()
+    const wasAccepted = (): boolean => deliveries().get(name)?.wasAccepted === true
+
+    const body = encodeCall(method, params, {
+      reportHeadFrom,
+      transaction: transaction && { ...transaction, wasDelivered: wasAccepted() },
+    })
+    const reply = await requestMaster(link, body, { ...this.#limits, untilMs, clock, isTransaction: true })
+    const { value } = reply
+    if (value === undefined) return reply
+
+    const delivery = {
+      atMs: clock.nowMs(),
+      wasAccepted: wasAccepted() || value.kind === 'result' || isKnown(value),
+    }
+    respondedMs.set(link, delivery.atMs)
+
+    // Do not record a caller's transaction that no node has taken, or a flood of them would evict the pending ones.
+    const isPending = delivery.wasAccepted || transaction?.isRebroadcast || deliveries().size > 0
+    if (transaction !== undefined && isPending)
+      delivered.set(transaction.hash, deliveries().set(name, delivery))
+    return reply
+  }
+}
+
+interface SendCall extends Pick<Sender, 'transaction'> {
+  readonly method: string
+  readonly params: unknown
+  readonly reportHeadFrom?: number | undefined
 }
 
 /**

@@ -65,7 +65,7 @@ export class TransactionTracker {
   /** This map and the next are keyed by hash, oldest first. */
   readonly #pending = new Map<string, PendingEntry>()
   readonly #ended = new Map<string, FinishedEntry>()
-  readonly #bySenderNonce = new Map<string, PendingEntry>()
+  readonly #bySender = new Map<string, Map<number, PendingEntry>>()
   #bytes = 0
 
   constructor(clock: Clock) {
@@ -118,10 +118,13 @@ export class TransactionTracker {
     }
     this.#remove(hash)
     this.#ended.delete(hash)
-    const rival = senderNonce && this.#bySenderNonce.get(keyOf(senderNonce))
+    const rival = senderNonce && this.pendingAt(senderNonce)
     if (rival !== undefined)
       this.#end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
-    if (senderNonce !== undefined) this.#bySenderNonce.set(keyOf(senderNonce), one)
+    if (senderNonce !== undefined) {
+      const own = this.#bySender.get(senderNonce.from) ?? new Map<number, PendingEntry>()
+      this.#bySender.set(senderNonce.from, own.set(senderNonce.nonce, one))
+    }
     this.#pending.set(hash, one)
     this.#bytes += raw.length
     this.#trim()
@@ -147,8 +150,14 @@ export class TransactionTracker {
     return one && isVisibleTo(one, callerKey) ? one : undefined
   }
 
-  pendingAt(senderNonce: SenderNonce): PendingEntry | undefined {
-    return this.#bySenderNonce.get(keyOf(senderNonce))
+  pendingAt({ from, nonce }: SenderNonce): PendingEntry | undefined {
+    return this.#bySender.get(from)?.get(nonce)
+  }
+
+  /** Returns the pending transactions of a sender, in no particular order. */
+  pendingFrom(from: string): PendingEntry[] {
+    this.#trim()
+    return [...(this.#bySender.get(from)?.values() ?? [])]
   }
 
   /**
@@ -159,7 +168,7 @@ export class TransactionTracker {
     this.#trim()
     let next = nonce
     for (; Number.isSafeInteger(next); next++) {
-      const one = this.#bySenderNonce.get(keyOf({ from, nonce: next }))
+      const one = this.pendingAt({ from, nonce: next })
       if (one === undefined || one.rejection !== undefined || !isVisibleTo(one, callerKey)) break
     }
     return next
@@ -169,7 +178,11 @@ export class TransactionTracker {
     const one = this.#pending.get(hash)
     this.#pending.delete(hash)
     this.#bytes -= one?.raw.length ?? 0
-    if (one?.senderNonce !== undefined) this.#bySenderNonce.delete(keyOf(one.senderNonce))
+    if (one?.senderNonce === undefined) return one
+
+    const own = this.#bySender.get(one.senderNonce.from)
+    own?.delete(one.senderNonce.nonce)
+    if (own?.size === 0) this.#bySender.delete(one.senderNonce.from)
     return one
   }
 
@@ -196,10 +209,6 @@ export class TransactionTracker {
 
 function acceptedOf({ hash, senderNonce, lane, callerKey }: Accepted): Accepted {
   return { hash, senderNonce, lane, callerKey }
-}
-
-function keyOf({ from, nonce }: SenderNonce): string {
-  return `${from} ${nonce}`
 }
 
 function isVisibleTo(one: Accepted, callerKey: CallerKey): boolean {

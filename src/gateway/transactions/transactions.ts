@@ -48,7 +48,7 @@ export function startTransactions(
   const { tracker } = tracking
   const clientHead = (limits: CallLimits) => requestClientHead(deps.forward, limits)
   const lanes = {
-    public: createSubmit(deps),
+    public: createSubmit({ ...deps, ...tracking }),
     private: createPrivateSubmit(deps.relays, clientHead, (...args) => recordAtMasters(...args, deps)),
   }
   const all = { ...deps, ...tracking, lanes }
