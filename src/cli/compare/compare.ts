@@ -1,8 +1,8 @@
 /** `drover compare`: sends the same requests to a node and a gateway, and reports how their responses differ. */
-import { defineCommand } from '#cli/command.ts'
-import { compareOptions, runComparison } from './run.ts'
+import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
+import { compareOptions, type Run, runComparison } from './run.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
-import { renderSummary } from './report.ts'
+import { renderRun, verdictOf } from './report.ts'
 
 /** Nearly all of `ruleProbes`. */
 const EVIDENCE_CALLS_MIN = 500
@@ -10,46 +10,66 @@ const EVIDENCE_CALLS_MIN = 500
 export const compareCommand = defineCommand({
   name: 'compare',
   description:
-    'Sends the same requests to a node and a gateway at the same block, and prints differences, refusals and latency by method, and what it did not compare. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+    'Sends the same reads to a node and a gateway at the same block, and compares the responses that Drover produced itself. With --file, it also forecasts the share of that traffic that leaves the node, and the cores that it needs. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
   examples: [
     'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
-    'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000',
+    'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000 --rate 2000',
   ],
   featured: [
     'client',
     'gateway',
     'api-key',
     'file',
+    'rate',
     'requests',
     'concurrency',
     'timeout',
     'send-transactions',
     'untrusted-rules',
+    'summary',
     'json',
   ],
   options: compareOptions,
-  async run({ values }) {
+  async run({ values, origins }) {
+    rejectFlagsWithout('--file', values.path !== undefined, {
+      options: { rate: compareOptions.rate },
+      origins,
+    })
     installCommittedWasm() // judging a refused simulation needs its hash functions
-    const { summary, notes, ...run } = await runComparison(values)
-    const { same, different, refused, known } = summary.total
-    if (same + different + refused + known === 0) notes.push('No call could be compared.')
-    const ok = same + known > 0 && different + refused === 0 && !run.isAborted
-    const mayTrust = values.untrustedRules && ok && same + known >= EVIDENCE_CALLS_MIN
-    if (values.untrustedRules)
-      notes.push(
-        mayTrust
-          ? `The nearest rules gave the node's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`
-          : different > 0
-            ? "The nearest rules differ from the node's. Do not set --trust-rules-at: upgrade drover."
-            : `This run is inconclusive: it must compare at least ${EVIDENCE_CALLS_MIN} calls, and the gateway must refuse none. Do not set --trust-rules-at yet.`,
-      )
-    const trust = values.untrustedRules && { trustRulesAt: mayTrust ? run.firstBlock : null }
-    const title = `Compared ${run.requests} requests, from block ${run.firstBlock} on.`
+
+    const run = await runComparison(values)
+    const { ok, text } = verdictOf(run)
+    const trust = values.untrustedRules ? adviseOnTrust(run) : undefined
+    const notes = trust === undefined ? run.notes : [...run.notes, trust.advice]
+
+    const { requests, firstBlock, forecast, summary } = run
+    const trustRulesAt = trust?.block
+    const json = { ok, verdict: text, requests, firstBlock, trustRulesAt, notes, forecast, ...summary }
+    const detail = values.showsSummary ? 'full' : 'brief'
     process.stdout.write(
-      values.json
-        ? `${JSON.stringify({ ok, requests: run.requests, firstBlock: run.firstBlock, ...trust, notes, ...summary }, null, 2)}\n`
-        : `${[title, '', renderSummary(summary), ...notes].join('\n')}\n`,
+      `${values.json ? JSON.stringify(json, null, 2) : renderRun({ ...run, notes }, detail)}\n`,
     )
     process.exitCode = ok ? 0 : 1
   },
 })
+
+/** Says whether to set `--trust-rules-at`, and to which block. */
+function adviseOnTrust(run: Run): { readonly block: number | null; readonly advice: string } {
+  const { same, known, different } = run.summary.total
+  if (different > 0)
+    return {
+      block: null,
+      advice: "The nearest rules differ from the node's. Do not set --trust-rules-at: upgrade drover.",
+    }
+
+  if (!verdictOf(run).ok || same + known < EVIDENCE_CALLS_MIN)
+    return {
+      block: null,
+      advice: `This run is inconclusive: it must compare at least ${EVIDENCE_CALLS_MIN} calls, and the gateway must refuse none. Do not set --trust-rules-at yet.`,
+    }
+
+  return {
+    block: run.firstBlock,
+    advice: `The nearest rules gave the node's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`,
+  }
+}

@@ -21,6 +21,7 @@ import {
   type Tags,
   whyNotSent,
 } from '#ethereum/rpc/compare/calls.ts'
+import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { Endpoint } from './endpoint.ts'
 import { judge, judgeGenerated, judgeOutcomes, type Verdict } from '#ethereum/rpc/compare/judge.ts'
@@ -51,9 +52,15 @@ export interface CommonBlock {
   readonly lag: number
 }
 
+export interface CallContext {
+  /** The request as it was sent, which contains the call. */
+  readonly request: Request
+  /** Who answered the call for the gateway. Undefined if it was not sent, or the gateway has not said. */
+  readonly from?: CallSource | undefined
+}
+
 export interface Observer {
-  /** @param request the request as it was sent, which contains the call */
-  verdict(call: Call, verdict: Verdict, request: Request): void
+  verdict(call: Call, verdict: Verdict, context: CallContext): void
   latency(method: string, ms: { readonly client: number; readonly gateway: number }): void
 }
 
@@ -89,7 +96,7 @@ export class Comparison {
     const calls = given.calls.filter((call) => {
       const reason = whyNotSent(call, this.#mode)
       if (reason !== undefined)
-        this.#observer.verdict(call, { kind: 'skipped', reason: `not sent: ${reason}` }, given)
+        this.#observer.verdict(call, { kind: 'skipped', reason: `not sent: ${reason}` }, { request: given })
       return reason === undefined
     })
     const hasSubmission = calls.some(({ method }) => isSubmission(method))
@@ -112,18 +119,18 @@ export class Comparison {
         })
       const outcomes = request.calls.map((call, i) => {
         const replies = [client.replies[i], gateway.replies[i]] as [Reply, Reply]
-        return { call, replies, verdict: judgeReplies(call, ...replies) }
+        return { call, replies, verdict: judgeReplies(call, ...replies), from: gateway.sources?.[i] }
       })
       const mismatches = outcomes.filter(({ verdict }) => verdict.kind === 'different')
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)
       if (cause !== undefined && attempt < ATTEMPTS_MAX && !hasSubmission && cause !== 'behind') continue
       // A mismatch that has outlasted the gateway's catching up is real.
       const reason = cause === undefined || (cause === 'ahead' && !hasSubmission) ? undefined : EXCUSES[cause]
-      for (const { call, verdict } of outcomes)
+      for (const { call, verdict, from } of outcomes)
         this.#observer.verdict(
           call,
           reason !== undefined && verdict.kind === 'different' ? { kind: 'skipped', reason } : verdict,
-          request,
+          { request, from },
         )
       return
     }

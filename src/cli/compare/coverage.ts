@@ -2,7 +2,7 @@
 import { createPrng } from '#base/lib/prng.ts'
 import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
 import { EMPTY_BLOCK, exampleCalls, METHOD_NAMES, whyNoExample } from '#ethereum/rpc/compare/example-calls.ts'
-import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
+import type { Outcome } from './outcome.ts'
 
 /** Methods, tracers (see `nameOf`) and namespaces that were not compared for the same reason. */
 export interface NotCompared {
@@ -32,7 +32,7 @@ export class Coverage {
         this.#reasons.set(`${namespace}_*`, 'the node has this namespace, but Drover knows no read in it')
   }
 
-  record(call: Call, verdict: Verdict): void {
+  record(call: Call, verdict: Outcome): void {
     const [name, reason] = [nameOf(call), whyNotCompared(verdict)]
     if (reason === undefined) this.#reasons.delete(name)
     else if (this.#reasons.has(name)) this.#reasons.set(name, reason)
@@ -44,9 +44,10 @@ export class Coverage {
   }
 }
 
-function whyNotCompared(verdict: Verdict): string | undefined {
+function whyNotCompared(verdict: Outcome): string | undefined {
   if (verdict.kind === 'different') return undefined
   if (verdict.kind === 'refused') return 'the gateway refused it'
+  if (verdict.kind === 'forwarded') return 'the gateway forwarded it'
   if (verdict.kind === 'skipped') return verdict.reason
   if (verdict.kind === 'known' && verdict.reason !== 'dialect') return `known difference ${verdict.reason}`
   return verdict.isEmpty ? 'both returned only errors or empty results' : undefined

@@ -5,8 +5,18 @@ import { createHttpClient } from '#base/io/node/http/client.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import { NO_RESPONSE, type Reply, type Request } from '#ethereum/rpc/compare/calls.ts'
+import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
+import { sourcesIn } from './outcome.ts'
 
 const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
+
+interface Exchange {
+  /** One for each call, in their order. */
+  readonly replies: readonly Reply[]
+  /** Who answered each call, if the server is a gateway and has said so. */
+  readonly sources?: readonly (CallSource | undefined)[]
+  readonly ms: number
+}
 
 /** One side of a comparison: the node or the gateway. */
 export class Endpoint {
@@ -21,16 +31,19 @@ export class Endpoint {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Returns one reply for each call, in their order, and the latency. A failure becomes a `NO_RESPONSE` error. */
-  async send(request: Request): Promise<{ readonly replies: readonly Reply[]; readonly ms: number }> {
+  /** Sends a request, and returns the replies and the latency. A failure becomes a `NO_RESPONSE` error. */
+  async send(request: Request): Promise<Exchange> {
     const startMs = performance.now()
     const failed = (message: string) => request.calls.map(() => ({ error: { code: NO_RESPONSE, message } }))
     try {
       const body = requestText(request)
-      const { status, text } = await (this.#url.startsWith('http') ? this.#post(body) : this.#exchange(body))
+      const isHttp = this.#url.startsWith('http')
+      const { status, text, headers } = await (isHttp ? this.#post(body) : this.#exchange(body))
       const ms = performance.now() - startMs
+
       const replies = parseReplies(text, request.calls.length)
-      return { ms, replies: replies ?? failed(`${status}: ${text.slice(0, 100).trim() || 'empty response'}`) }
+      if (replies !== undefined) return { ms, replies, sources: sourcesIn(headers, replies.length) }
+      return { ms, replies: failed(`${status}: ${text.slice(0, 100).trim() || 'empty response'}`) }
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       return { ms: performance.now() - startMs, replies: failed(messageOf(error)) }
@@ -50,12 +63,16 @@ export class Endpoint {
   async #post(body: string) {
     const response = await this.#http.request(this.#url, {
       method: 'POST',
-      headers: { 'content-type': 'application/json' },
+      headers: { 'content-type': 'application/json', 'x-drover-explain': '1' },
       body,
       timeoutMs: this.#timeoutMs,
       responseBytesMax: RESPONSE_BYTES_MAX,
     })
-    return { status: `HTTP ${response.status}`, text: decodeUtf8Lossy(response.body) }
+    return {
+      status: `HTTP ${response.status}`,
+      text: decodeUtf8Lossy(response.body),
+      headers: response.headers,
+    }
   }
 
   async #exchange(body: string) {
@@ -69,7 +86,7 @@ export class Endpoint {
     socket.send(body)
     const response = await promise
     clearTimeout(timer)
-    if (typeof response === 'string') return { status: 'not JSON-RPC', text: response }
+    if (typeof response === 'string') return { status: 'not JSON-RPC', text: response, headers: {} }
     this.close() // a late response would be taken for that of the next request
     throw new Fault('net/unreachable', response.message)
   }

@@ -8,10 +8,12 @@ import { readCapturedRequests } from './captured-requests.ts'
 import { Comparison, type Pair } from './comparison.ts'
 import { Coverage } from './coverage.ts'
 import { Endpoint } from './endpoint.ts'
+import { coresAt, fetchCpuTimes, type Forecast, Offload } from './forecast.ts'
 import { generateCalls, generateRequests, sampleBlocks } from './generated-requests.ts'
 import { CLIENT_FAILED } from '#ethereum/rpc/compare/judge.ts'
+import { outcomeOf } from './outcome.ts'
 import { ruleProbes } from './rule-probes.ts'
-import { Report } from './tally.ts'
+import { Report, type Summary } from './tally.ts'
 
 /** The run stops after this many calls in a row that the node has failed, so that it does not add to an overload. */
 const CLIENT_FAILURES_MAX = 20
@@ -34,7 +36,7 @@ export const compareOptions = {
     required: true,
     secret: 'url',
     value: 'url',
-    help: 'Gateway: ws:// or http://',
+    help: 'Gateway: http:// or https://',
   },
   apiKey: { flag: 'api-key', type: 'text', secret: 'value', value: 'key', help: 'API key for the gateway' },
   path: {
@@ -42,6 +44,14 @@ export const compareOptions = {
     type: 'text',
     value: 'file',
     help: 'Replay the requests in this file, one JSON-RPC body per line; - reads standard input (default: generate requests for every method and tracer from recent blocks)',
+  },
+  rate: {
+    flag: 'rate',
+    type: 'integer',
+    default: '1000',
+    min: 1,
+    max: 10_000_000,
+    help: 'Forecast the cores for this many requests of --file per second. It does not pace the replay',
   },
   requestsMax: {
     flag: 'requests',
@@ -77,19 +87,40 @@ export const compareOptions = {
     type: 'switch',
     help: 'Compare only calls, which replicas run under the nearest rules although these are not trusted, and say whether to set --trust-rules-at',
   },
+  showsSummary: {
+    flag: 'summary',
+    type: 'switch',
+    help: 'Also print the counts and latency of each method and the methods that were not compared, and shorten no list',
+  },
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
+
+export interface Run {
+  readonly requests: number
+  readonly firstBlock: number
+  readonly summary: Summary
+  /** Present if captured traffic was replayed as callers send it. */
+  readonly forecast: Forecast | undefined
+  readonly notes: readonly string[]
+  /** Present if the run stopped early. */
+  readonly abortReason: string | undefined
+}
 
 /**
  * Compares requests until they run out, the limit is reached, or the node keeps failing.
  *
  * @throws Fault compare/unreachable, compare/diverged, options/wrong-port or options/invalid, if the run cannot begin
  */
-export async function runComparison(values: OptionValues<typeof compareOptions>) {
-  const { path, requestsMax, timeoutMs, apiKey } = values
+export async function runComparison(values: OptionValues<typeof compareOptions>): Promise<Run> {
+  const { path, rate, requestsMax, timeoutMs, apiKey } = values
+  const notes: string[] = []
+
+  // Use HTTP, which shares its port with WebSockets, because only there does a gateway say who answered.
+  const httpUrl = values.gatewayUrl.replace(/^ws/, 'http')
+  if (httpUrl !== values.gatewayUrl) notes.push('The requests went to the gateway over HTTP.')
+
   // A proxy may serve the gateway below a path.
-  const gatewayUrl =
-    apiKey === undefined ? values.gatewayUrl : values.gatewayUrl.replace(/\/?(?=\?|$)/, () => `/${apiKey}`)
+  const gatewayUrl = apiKey === undefined ? httpUrl : httpUrl.replace(/\/?(?=\?|$)/, () => `/${apiKey}`)
   const connect = (): Pair => ({
     client: new Endpoint(values.clientUrl, timeoutMs),
     gateway: new Endpoint(gatewayUrl, timeoutMs),
@@ -102,15 +133,17 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
     isGenerated ? 'the run ended first, or recent blocks lack the data for a request' : 'no request used it',
   )
   const report = new Report(coverage)
-  const notes: string[] = []
+  const offload = path === undefined || values.untrustedRules ? undefined : new Offload()
   const invalid = { count: 0, firstLine: 0 }
   let [requests, clientFailures] = [0, 0]
   let abortReason: string | undefined
   const mode = { ...values, isGenerated }
   const comparison = new Comparison(mode, {
     latency: (...sample) => report.latency(...sample),
-    verdict(call, verdict, request) {
-      report.verdict(call, verdict, request)
+    verdict(call, verdict, { request, from }) {
+      report.record(call, outcomeOf(verdict, from), request)
+      offload?.record(call, verdict, from)
+
       if (call !== request.calls[0]) return
       clientFailures = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED ? clientFailures + 1 : 0
       if (clientFailures >= CLIENT_FAILURES_MAX)
@@ -145,21 +178,19 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
         ? sample && (values.untrustedRules ? generateCalls : generateRequests)(sample, createPrng(block.hash))
         : readCapturedRequests(path, (line) => invalid.count++ === 0 && (invalid.firstLine = line))
     source = values.untrustedRules ? withProbes(given) : given
+
+    const before = offload && (await fetchCpuTimes(httpUrl))
     await Promise.all(pairs.map(work))
+    const after = before && (await fetchCpuTimes(httpUrl))
+    const forecast = offload && { ...offload.summary(), cores: coresAt({ requests, rate }, before, after) }
+
     if (invalid.count > 0)
       notes.push(
         `Lines that are not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}.`,
       )
     if (path !== undefined && requests === requestsMax)
       notes.push(`The limit of --requests ${requestsMax} was reached.`)
-    if (abortReason !== undefined) notes.push(`Stopped early: ${abortReason}.`)
-    return {
-      requests,
-      firstBlock: block.number,
-      summary: report.summary(),
-      notes,
-      isAborted: abortReason !== undefined,
-    }
+    return { requests, firstBlock: block.number, summary: report.summary(), forecast, notes, abortReason }
   } finally {
     await source?.return(undefined)
     for (const { client, gateway } of pairs) [client, gateway].forEach((side) => side.close())

@@ -1,21 +1,21 @@
-/** Collects the verdicts and latencies of a comparison by method. */
+/** Collects the outcomes and latencies of a comparison by method. */
 import { type Call, nameOf, type Request } from '#ethereum/rpc/compare/calls.ts'
-import type { Observer } from './comparison.ts'
 import type { Coverage, NotCompared } from './coverage.ts'
 import { requestText } from './endpoint.ts'
-import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
+import type { Outcome } from './outcome.ts'
+import { type ReasonCount, Reasons, withoutNumbers } from './reasons.ts'
 
 /** Bounds for a file with many distinct names or errors. The counts stay exact. */
 const METHODS_MAX = 500
 const FINDINGS_MAX = 200
 const VALUE_CHARACTERS_MAX = 200
-export const KINDS = ['same', 'different', 'refused', 'known', 'skipped'] as const
+export const KINDS = ['same', 'different', 'refused', 'known', 'forwarded', 'skipped'] as const
 
-type Counts = Record<Verdict['kind'], number>
+type Counts = Record<Outcome['kind'], number>
 export type Percentiles = { readonly p50Ms: number; readonly p99Ms: number } | null
 
 /** The first of several calls of one method and tracer that had the same kind of outcome. */
-export type Finding = Exclude<Verdict, { kind: 'same' }> & {
+export type Finding = Exclude<Outcome, { kind: 'same' | 'forwarded' }> & {
   readonly method: string
   /** The method with its tracer. */
   readonly name: string
@@ -24,7 +24,11 @@ export type Finding = Exclude<Verdict, { kind: 'same' }> & {
 }
 
 export interface Summary {
+  /** The sum of `total`. Each call of a batch counts. */
+  readonly calls: number
   readonly total: Counts
+  /** Why calls were `known`, `forwarded` or `skipped`. Each list adds up to that total. */
+  readonly reasons: Partial<Record<Outcome['kind'], readonly ReasonCount[]>>
   readonly methods: readonly (Counts & {
     readonly method: string
     readonly client: Percentiles
@@ -34,29 +38,36 @@ export interface Summary {
   readonly notCompared: readonly NotCompared[]
 }
 
-export class Report implements Observer {
+/** Counts the outcomes of a run, and keeps an example of each finding. */
+export class Report {
   readonly #total = noCounts()
   readonly #methods = new Map<string, Counts & { client: number[]; gateway: number[] }>()
   readonly #findings = new Map<string, Finding>()
+  readonly #reasons = { known: new Reasons(), forwarded: new Reasons(), skipped: new Reasons() }
   readonly #coverage: Coverage
 
   constructor(coverage: Coverage) {
     this.#coverage = coverage
   }
 
-  verdict(call: Call, verdict: Verdict, request: Request): void {
+  record(call: Call, verdict: Outcome, request: Request): void {
     const { method } = call
     const name = nameOf(call)
     this.#coverage.record(call, verdict)
     this.#total[verdict.kind]++
     this.#rowOf(method)[verdict.kind]++
     if (verdict.kind === 'same') return
+
+    const isFailure = verdict.kind === 'different' || verdict.kind === 'refused'
+    if (!isFailure) this.#reasons[verdict.kind].add(verdict.reason, method)
+    if (verdict.kind === 'forwarded') return
+
     const what = verdict.kind === 'different' ? verdict.path : verdict.reason
-    const key = `${verdict.kind} ${name} ${what.replaceAll(/(0x)?[\da-f]*\d[\da-f]*/gi, '')}`
+    const key = `${verdict.kind} ${name} ${withoutNumbers(what)}`
     const known = this.#findings.get(key)
     if (known !== undefined) return void known.count++
-    const isFailure = verdict.kind === 'different' || verdict.kind === 'refused'
     if (this.#findings.size >= (isFailure ? 2 : 1) * FINDINGS_MAX) return
+
     // A refusal may concern the batch as a whole.
     const shown = verdict.kind === 'refused' ? request : { calls: [call], isBatch: false }
     const values = verdict.kind === 'different' && {
@@ -91,7 +102,16 @@ export class Report implements Observer {
     const findings = [...this.#findings.values()].sort(
       (a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind) || b.count - a.count,
     )
-    return { total: this.#total, methods, findings, notCompared: this.#coverage.notCompared() }
+
+    const { known, forwarded, skipped } = this.#reasons
+    return {
+      calls: KINDS.reduce((sum, kind) => sum + this.#total[kind], 0),
+      total: this.#total,
+      reasons: { known: known.list(), forwarded: forwarded.list(), skipped: skipped.list() },
+      methods,
+      findings,
+      notCompared: this.#coverage.notCompared(),
+    }
   }
 
   #rowOf(name: string) {
@@ -109,7 +129,7 @@ function percentiles(samplesMs: readonly number[]): Percentiles {
 }
 
 function noCounts(): Counts {
-  return { same: 0, different: 0, refused: 0, known: 0, skipped: 0 }
+  return { same: 0, different: 0, refused: 0, known: 0, forwarded: 0, skipped: 0 }
 }
 
 function excerpt(value: unknown): string {

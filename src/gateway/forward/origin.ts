@@ -1,5 +1,6 @@
-/** Determines who answered a call, and why it was forwarded if it was. Only metrics use this. */
+/** Determines who answered a call, and why it was forwarded if it was. Only metrics and explanations use this. */
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
+import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { Caller } from '#cluster/link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
@@ -13,6 +14,8 @@ export interface Origin {
   readonly source: Source
   /** Present if the call reached a node or an upstream. */
   readonly reason?: ForwardReason
+  /** Present if the call shares the response of one that reached a node or an upstream for this reason. */
+  readonly sharedReason?: ForwardReason
 }
 
 /** A replica's response that was only compared with a dev node's. Beside any other node, the call is not forwarded. */
@@ -21,6 +24,11 @@ const CACHE: Origin = { source: 'cache' }
 const REPLICA: Origin = { source: 'replica' }
 /** A replica has answered, but it or another one has asked a node for state. */
 export const FETCHED: Origin = { source: 'node', reason: 'fetched' }
+
+/** Returns who answered a call as `X-Drover-Sources` reports it. A node's response remains the node's in a cache. */
+export function toCallSource(origin: Origin | undefined): CallSource {
+  return { source: origin?.source ?? 'gateway', reason: origin?.reason ?? origin?.sharedReason }
+}
 
 /** Returns the origin of a replica's response. */
 export function originOfItem(item: ResponseItem, isCached?: true): Origin {
@@ -31,7 +39,7 @@ export function originOfItem(item: ResponseItem, isCached?: true): Origin {
 export function originOfForward(reason: ForwardReason, response?: ForwardResponse): Origin {
   // While the head stands still, the cache would hide that every answer came from the node.
   return response?.isShared && reason !== 'stand_in'
-    ? CACHE
+    ? { source: 'cache', sharedReason: reason }
     : { source: response?.isUpstream ? 'upstream' : 'node', reason }
 }
 

@@ -22,6 +22,8 @@ import { AdmittedRequest } from '#gateway/auth/caller.ts'
 import type { Admission } from './admission.ts'
 import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/forward/calls.ts'
 import { type MethodScan, scanMethods } from '#gateway/forward/method-scan.ts'
+import { toCallSource } from '#gateway/forward/origin.ts'
+import { formatSources, SOURCES_HEADER } from '#ethereum/rpc/compare/sources.ts'
 import { type Pin, parsePin, type FreshnessChecker } from '#gateway/group/freshness.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Rate } from '#gateway/status/rate.ts'
@@ -234,7 +236,7 @@ function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
     if (typeof result === 'string') return json(200, result)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head
-    return renderResponse({
+    const response = renderResponse({
       batch,
       jsons,
       retry: retryLater,
@@ -246,6 +248,10 @@ function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
       taken: free,
       sent,
     })
+    if (caller.explain === undefined || result.outcomes === undefined) return response
+
+    const sources = result.outcomes.map(({ origin }) => toCallSource(origin))
+    return withHeader(response, SOURCES_HEADER, formatSources(sources))
   }
 }
 

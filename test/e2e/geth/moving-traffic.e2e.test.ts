@@ -60,12 +60,15 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
         `ipc:${rig.socket}`,
         '--gateway',
         url,
+        '--summary',
       )
       assert.equal(code, 0, output)
+      assert.match(output, /^Passed\. Drover itself answered [\d,]+ of/)
       assert.match(output, /^not compared: the node has this namespace.*\n {2}admin_\* /m)
       assert.match(output, /^not compared: the node does not serve it\n.* eth_callMany\b/m)
     },
   )
+  await t.test('a replay of cold calls fails, because the node answers them', () => replayCold(rig, cluster))
   await t.test('a changed field is reported in every method and tracer', () => changeFields(rig, cluster))
   await t.test('generated requests show no difference while the chain grows and reorgs', async () => {
     const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '500')
@@ -76,7 +79,8 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     }
     const { code, total, findings, methods } = await running
     assert.deepEqual([code, total.different, total.refused], [0, 0, 0], JSON.stringify(findings))
-    assert.ok(total.same > 250 && methods.length > 15, JSON.stringify(findings))
+    assert.ok(total.same + total.forwarded > 250 && methods.length > 15, JSON.stringify(findings))
+    assert.ok(total.same > 50, JSON.stringify(total))
   })
   await t.test('a replay finds a planted difference and a refusal, and sends only reads', () =>
     replay(rig, cluster),
@@ -134,6 +138,23 @@ async function compare(client: string, gateway: string, ...more: string[]) {
   )
   assert.match(output, /^\{/)
   return { code, ...(JSON.parse(output) as Summary & { notes: string[] }) }
+}
+
+/** Replays calls that each read the balance of a new account. */
+async function replayCold(rig: AttachedRig, { gateway, dir }: Cluster): Promise<void> {
+  const lines = Array.from({ length: 50 }, (_, i) => {
+    const data = `0x73${'c0'.repeat(19)}${(16 + i).toString(16)}315f5260205ff3` // returns BALANCE
+    return JSON.stringify({ method: 'eth_call', params: [{ data }, 'latest'] })
+  })
+  const file = join(dir, 'cold.jsonl')
+  writeFileSync(file, lines.join('\n'))
+
+  const both = ['--client', `ipc:${rig.socket}`, '--gateway', gateway.url]
+  const { code, output } = await DroverProcess.run('compare', ...both, '--file', file)
+  assert.equal(code, 1, output)
+  assert.match(output, /^Failed\. Nothing was compared/)
+  assert.match(output, /^ +50 forwarded/m)
+  assert.match(output, /^Forecast: 0\.0 % of these calls leave the node/m)
 }
 
 /** Changes the last field of every result. Each method and tracer must get a finding of its own, with that field. */
@@ -231,9 +252,10 @@ async function replay(rig: AttachedRig, { gateway, dir }: Cluster): Promise<void
   writeFileSync(file, lines.map((line) => JSON.stringify(line)).join('\n'))
   try {
     const { code, total, findings, notes } = await compare(client.url, faulty.url, '--file', file)
+    // The faulty proxy drops the gateway's headers, so the two calls that agree prove nothing.
     assert.deepEqual(
       [code, total],
-      [1, { same: 1, different: 1, refused: 1, known: 1, skipped: 3 }],
+      [1, { same: 0, different: 1, refused: 1, known: 0, forwarded: 0, skipped: 5 }],
       JSON.stringify(findings),
     )
     const [difference] = findings

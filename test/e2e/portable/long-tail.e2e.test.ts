@@ -1,6 +1,9 @@
 /** Portable calls under the model of an L2's traffic: calls and estimates stay off the node, and none differs. */
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import type { Forecast } from '#cli/compare/forecast.ts'
 import {
   attach,
   type Bed,
@@ -11,7 +14,9 @@ import {
   untilReady,
 } from '#test/bench/long-tail/bed.ts'
 import { SIZES } from '#test/bench/long-tail/model.ts'
+import { bodyAt } from '#test/bench/long-tail/requests.ts'
 import { compareWithNode, localShare, sendTraffic, sharesByKind } from '#test/bench/long-tail/traffic.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
@@ -22,6 +27,7 @@ const REQUESTS_PER_SECOND = 50
 /** Two minutes have about 60 requests of the rarest kind, and every run draws the same ones. */
 const SECONDS = { warmUp: 60, steady: 120, afterRestart: 10 }
 const LOCAL_SHARE_MIN = { steady: 0.97, eachKind: 0.85, afterRestart: 0.95 }
+const FORECAST = { requests: 3_000, seconds: 30, errorMax: 0.03 }
 
 test("an L2's calls and estimates stay off a geth whose rules are hidden", {
   ...needs('geth'),
@@ -42,6 +48,40 @@ test("an L2's calls and estimates stay off a node of BNB Smart Chain", {
   const node = await startBscNode(model, stack)
   await checkTraffic(t, await attach(node, { replicas: 2, rules: 'detected' }, stack), model)
 })
+
+// Without portable calls the share is at the other end of the scale, so no constant passes both.
+for (const portableCalls of ['on', 'off'])
+  test(`drover compare forecasts the share that leaves the node, with portable calls ${portableCalls}`, {
+    ...needs('geth'),
+    timeout,
+  }, async (t) => {
+    await using stack = new AsyncDisposableStack()
+    const model = await openModel(SIZE)
+    const node = await startGethNode(model, stack)
+    const masterFlags = portableCalls === 'off' ? ['--portable-calls', 'off'] : []
+    const bed = await attach(node, { replicas: 2, rules: 'hidden', masterFlags }, stack)
+
+    const { share, staying, cores } = await forecastFor(bed, model)
+    const requests = model.draw(REQUESTS_PER_SECOND * FORECAST.seconds)
+    const actual = localShare(await sendTraffic(bed, requests, FORECAST.seconds))
+
+    const text = `forecast ${share}, actual ${actual}: ${JSON.stringify({ staying, cores })}`
+    t.diagnostic(text)
+    assert.ok(Math.abs(share - actual) <= FORECAST.errorMax, text)
+    assert.ok(cores.kind === 'measured' && cores.gateways > 0 && cores.replicas > 0, text)
+  })
+
+/** Replays requests of the model against a cluster that has had no traffic. */
+async function forecastFor({ node, cluster }: Bed, model: Model): Promise<Forecast> {
+  const file = join(cluster.dir, 'requests.jsonl')
+  const bodies = model.draw(FORECAST.requests).map((request) => bodyAt(request, 'latest'))
+  writeFileSync(file, bodies.join('\n'))
+
+  const both = ['--client', node.http, '--gateway', cluster.gateway.url]
+  const replay = ['--file', file, '--requests', String(FORECAST.requests), '--json']
+  const { output } = await DroverProcess.run('compare', ...both, ...replay)
+  return (JSON.parse(output) as { forecast: Forecast }).forecast
+}
 
 async function checkTraffic(t: TestContext, bed: Bed, model: Model): Promise<void> {
   const send = (seconds: number) => sendTraffic(bed, model.draw(REQUESTS_PER_SECOND * seconds), seconds)

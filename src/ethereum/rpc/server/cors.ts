@@ -5,7 +5,7 @@ import type { OptionTable } from '#base/lib/options.ts'
 import { type AllowedOrigins, isOriginPattern, ORIGIN_FORMS, OriginList } from '#base/lib/origins.ts'
 
 const EXPOSED_HEADERS =
-  'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, X-Drover-Condition, X-Drover-Explain, X-Request-Id, Retry-After'
+  'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, X-Drover-Condition, X-Drover-Explain, X-Drover-Sources, X-Request-Id, Retry-After'
 
 export const corsOptions = {
   corsOrigins: {

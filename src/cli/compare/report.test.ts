@@ -1,0 +1,186 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
+import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
+import { type CallSource, formatSources, parseSources } from '#ethereum/rpc/compare/sources.ts'
+import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
+import { Coverage } from './coverage.ts'
+import { coresAt, Offload } from './forecast.ts'
+import { outcomeOf, sourcesIn } from './outcome.ts'
+import { renderRun, verdictOf } from './report.ts'
+import type { Run } from './run.ts'
+import { Report } from './tally.ts'
+
+const SAME: Verdict = { kind: 'same' }
+const DIFFERENT: Verdict = { kind: 'different', path: 'result', client: 1, gateway: 2 }
+const REPLICA: CallSource = { source: 'replica' }
+const NODE: CallSource = { source: 'node', reason: 'old_state' }
+const CACHED_NODE: CallSource = { source: 'cache', reason: 'no_rules' }
+const FETCHED: CallSource = { source: 'node', reason: 'fetched' }
+
+type Calls = readonly [count: number, method: string, verdict: Verdict, from?: CallSource | undefined]
+
+function runOf(...groups: readonly Calls[]): Run {
+  const report = new Report(new Coverage('no request used it'))
+  const offload = new Offload()
+  for (const [count, method, verdict, from] of groups)
+    for (let i = 0; i < count; i++) {
+      const call = { method, params: [] }
+      report.record(call, outcomeOf(verdict, from), { calls: [call], isBatch: false })
+      offload.record(call, verdict, from)
+    }
+
+  const cores = { kind: 'measured', rate: 2_000, gateways: 0.25, replicas: 1.5 } as const
+  const forecast = { ...offload.summary(), cores }
+  return {
+    requests: 9,
+    firstBlock: 7,
+    summary: report.summary(),
+    forecast,
+    notes: [],
+    abortReason: undefined,
+  }
+}
+
+test('verdictOf passes a run only if Drover itself answered a call, and none differs', () => {
+  const cases: [CallSource | undefined, boolean][] = [
+    [REPLICA, true],
+    [{ source: 'cache' }, true],
+    [FETCHED, true],
+    [{ source: 'replica', reason: 'dev_node' }, true],
+    [NODE, false],
+    [CACHED_NODE, false],
+    [{ source: 'upstream', reason: 'old_block' }, false],
+    [undefined, false],
+  ]
+  for (const [from, ok] of cases) {
+    for (const verdict of [SAME, { kind: 'known', reason: 'dialect' } as const])
+      assert.equal(verdictOf(runOf([50, 'eth_call', verdict, from])).ok, ok, JSON.stringify(from))
+
+    const withDifference = runOf([1, 'eth_call', SAME, REPLICA], [1, 'eth_call', DIFFERENT, from])
+    assert.equal(verdictOf(withDifference).text, 'Failed. Drover differs from the node in 1 call.')
+  }
+})
+
+test('renderRun leads with the verdict, accounts for every call, and forecasts', () => {
+  const run = runOf(
+    [1_500, 'eth_call', SAME, REPLICA],
+    [100, 'eth_getBalance', SAME, FETCHED],
+    [20, 'web3_clientVersion', { kind: 'known', reason: 'client-version' }, REPLICA],
+    [200, 'eth_call', SAME, NODE],
+    [40, 'eth_call', SAME, CACHED_NODE],
+    [60, 'eth_sendRawTransaction', { kind: 'skipped', reason: 'not sent: a write' }],
+    [80, 'eth_getFilterChanges', { kind: 'skipped', reason: 'not sent: a filter' }],
+  )
+  assert.equal(
+    renderRun(run, 'brief'),
+    `Passed. Drover itself answered 1,620 of 2,000 calls, with no unexpected difference.
+
+2,000 calls in 9 requests, from block 7 on:
+  1,600 same: Drover answered as the node did
+      0 different
+      0 refused
+     20 known: explained in docs/reference/differences-from-geth.md
+         20 client-version (web3_clientVersion)
+    240 forwarded: not compared, because the node answered for Drover
+        200 ${FORWARD_REASONS.old_state} (eth_call)
+         40 ${FORWARD_REASONS.no_rules} (eth_call)
+    140 skipped: not compared
+         80 not sent: a filter (eth_getFilterChanges)
+         60 not sent: a write (eth_sendRawTransaction)
+
+Forecast: 80.0 % of these calls leave the node. The rest stay:
+   10.0 % ${FORWARD_REASONS.old_state} (eth_call)
+    5.0 % ${FORWARD_REASONS.fetched} (eth_getBalance)
+    3.0 % ${FORWARD_REASONS.transaction} (eth_sendRawTransaction)
+    2.0 % ${FORWARD_REASONS.no_rules} (eth_call)
+At 2,000 requests a second, replicas need about 1.50 cores in all, and gateways 0.25.
+
+Add --summary for the counts and latency of each method, and those not compared.`,
+  )
+
+  const full = renderRun(run, 'full')
+  assert.match(full, /^eth_call +1500 +– +– +– +240 +– +13\.8 %/m)
+  assert.match(full, /^not compared: no request used it$/m)
+})
+
+test('renderRun stays short and its reasons add up, however many there are', () => {
+  const nameOf = (i: number): string => 'x'.repeat(i + 1)
+  const skipped = Array.from(
+    { length: 300 },
+    (_, i): Calls => [2, 'eth_call', { kind: 'skipped', reason: nameOf(i) }],
+  )
+  const different = Array.from({ length: 50 }, (_, i): Calls => [1, nameOf(i), DIFFERENT, REPLICA])
+  const run = runOf(...skipped, ...different)
+
+  for (const detail of ['brief', 'full'] as const) {
+    const [, rows = ''] = /600 skipped.*\n((?: +\d+ .*\n)+)/.exec(renderRun(run, detail)) ?? []
+    const counts = rows.match(/\d+/g)?.map(Number) ?? []
+    assert.equal(
+      counts.reduce((sum, count) => sum + count, 0),
+      600,
+    )
+  }
+  assert.ok(renderRun(run, 'brief').split('\n').length < 60)
+})
+
+test('coresAt scales the CPU time of each role to the rate, and only if it has measured all of it', () => {
+  const reportsOf = (cpuSeconds: Readonly<Record<string, number>>): ClusterReports => ({
+    reports: Object.entries(cpuSeconds).map(([name, seconds]) => ({
+      name,
+      address: name,
+      role: name.split(' ')[0] as 'gateway' | 'replica' | 'master',
+      counters: { cpuSeconds: seconds, memoryBytes: 1 },
+      conditions: [],
+      peers: [],
+      members: [],
+    })),
+    unheard: [],
+  })
+  const replay = { requests: 1_000, rate: 500 }
+  const before = reportsOf({ gateway: 10, 'replica a': 20, 'replica b': 30, master: 1 })
+  const after = reportsOf({ gateway: 11, 'replica a': 22, 'replica b': 34, master: 99 })
+  assert.deepEqual(coresAt(replay, before, after), {
+    kind: 'measured',
+    rate: 500,
+    gateways: 0.5,
+    replicas: 3,
+  })
+
+  const unusable = [
+    undefined,
+    reportsOf({ gateway: 11, 'replica a': 22 }),
+    reportsOf({ gateway: 11, 'replica a': 22, 'replica c': 34 }),
+    reportsOf({ gateway: 11, 'replica a': 52, 'replica b': 1 }),
+  ]
+  for (const reports of unusable) assert.equal(coresAt(replay, before, reports).kind, 'unknown')
+  assert.equal(coresAt({ ...replay, requests: 10 }, before, after).kind, 'unknown')
+})
+
+test('parseSources returns what formatSources has listed, and a truncated header misattributes no call', () => {
+  const sources = fc.array(fc.constantFrom(REPLICA, NODE, CACHED_NODE), { maxLength: 2_000, size: 'max' })
+  fc.assert(
+    fc.property(sources, (given) => {
+      const header = formatSources(given)
+      const parsed = parseSources(header, given.length)
+      assert.ok(header.length <= 1_500)
+      assert.deepEqual(given.length > 300 ? parsed.map((one, i) => one ?? given[i]) : parsed, given)
+    }),
+  )
+})
+
+test('sourcesIn judges by the whole request beside an older gateway, and not at all without its headers', () => {
+  const kindsOf = (headers: Record<string, string>) =>
+    sourcesIn(headers, 2).map((from) => outcomeOf(SAME, from).kind)
+  const explained = { 'x-drover-explain': 'sent to r1' }
+  const forwarded = { ...explained, 'x-drover-forwarded': '1' }
+
+  assert.deepEqual(kindsOf({}), ['skipped', 'skipped'])
+  assert.deepEqual(kindsOf(explained), ['same', 'same'])
+  assert.deepEqual(kindsOf(forwarded), ['forwarded', 'forwarded'])
+  assert.deepEqual(kindsOf({ ...forwarded, 'x-drover-sources': 'replica=1; node:new=0' }), [
+    'forwarded',
+    'same',
+  ])
+})
