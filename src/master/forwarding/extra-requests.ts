@@ -14,8 +14,10 @@ export const EXTRA_REQUESTS = {
   prefetch: { share: 0.1, perSecond: 10, burst: 128, waitMsMax: 1_000 },
   /** State that a call waits for, because the node cannot serve it as a replica does. */
   fetch: { share: 0, perSecond: 100, burst: 1_024, waitMsMax: 2_000 },
-  /** The reads around a forwarded call, such as whether the node is on the served chain. Its permit bounds the wait. */
-  check: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
+  /** Reads of the node's chain and head around a forwarded call. Concurrent calls share them. */
+  chain: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
+  /** Other reads for one forwarded call, such as the diagnosis of an error. Its permit bounds how many wait. */
+  check: { share: 0, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
 } as const
 export type ExtraKind = keyof typeof EXTRA_REQUESTS
 
@@ -25,6 +27,7 @@ export class ExtraRequests {
   readonly #buckets = {
     prefetch: new TokenBucket(EXTRA_REQUESTS.prefetch),
     fetch: new TokenBucket(EXTRA_REQUESTS.fetch),
+    chain: new TokenBucket(EXTRA_REQUESTS.chain),
     check: new TokenBucket(EXTRA_REQUESTS.check),
   }
 

@@ -149,13 +149,14 @@ export function createForwarder(
       }) ?? deps.client.request(method, params),
   }
   const extras = deps.clock && new ExtraRequests(deps.clock)
-  const checker: typeof client = {
+  const paidFrom = (kind: 'chain' | 'check'): typeof client => ({
     async request(...call) {
-      await extras?.admit('check')
+      await extras?.admit(kind)
       return client.request(...call)
     },
-  }
-  const isOnChain = createChainCheck(checker)
+  })
+  const checker = paidFrom('check')
+  const isOnChain = createChainCheck(paidFrom('chain'))
   const gate = new NodeGate({ ...deps, client: checker, responseBytesMax: deps.spools?.responseBytesMax })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const { permits = new ForwardPermits(deps.callsMax) } = deps
@@ -164,7 +165,7 @@ export function createForwarder(
   /** The proof that is in flight while the profile has none. */
   let proofProbe: Promise<Outcome> | undefined
   const requestAdapted = createCallAdapter()
-  const readHead = shareFreshRead(() => requestHead(checker.request))
+  const readHead = shareFreshRead(() => requestHead(paidFrom('chain').request))
   const checkHead = shareFreshRead(
     () =>
       readHead().then(

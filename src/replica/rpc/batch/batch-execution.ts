@@ -81,6 +81,8 @@ const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 const FETCHING_MS_MAX = replicaRpcLimits.requestFetchTimeMaxMs.value
 /** After so many, the other calls of a batch that miss state are handed over without a search for their keys. */
 const HANDED_OVER_MAX = 64
+/** How long a call that goes to a node waits for a compute thread to search for its other keys. */
+const SEARCH_WAIT_MS_MAX = 50
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 /** The methods that refuse chain data in a batch which they would stream alone. */
@@ -375,7 +377,9 @@ export class BatchExecution implements RpcContext {
       return this.#waitForSuspended(items.length, body)
     if (this.#heavy.length > 0 && items.length > 1) {
       this.#hasHeavyPermit ||= this.#deps.heavyPermits.tryAcquire(this.#request.callerKey)
-      if (!this.#hasHeavyPermit) return this.#waitToOffload(body)
+      if (!this.#hasHeavyPermit) this.#handOverAll()
+      if (!this.#hasHeavyPermit && this.#heavy.length > 0) return this.#waitToOffload(body)
+      if (this.#heavy.length === 0) return this.#runFrom(items.length, body)
     }
     const block = this.head.head
     const verifiedNumber = Math.min(this.storeView.heads.verified.number, block.number)
@@ -505,10 +509,10 @@ export class BatchExecution implements RpcContext {
     return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
 
-  /** Returns whether a gateway has sent the call, and would find a complete replica to serve it instead. */
+  /** Returns whether a gateway has sent the call, and has others to serve it. A node may be unable to serve a trace. */
   #mayHandOver({ method, waitsForState }: Call): boolean {
     const readsOneState = methodOf(method)?.calls !== undefined || methodOf(method)?.costClass === 'light'
-    return this.#request.head !== undefined && !waitsForState && readsOneState && !method.startsWith('trace_')
+    return this.#request.head !== undefined && !waitsForState && readsOneState && !method.includes('trace')
   }
 
   /** Returns whether a compute thread can find the other keys of a call that goes to a node, without delaying it much. */
@@ -541,6 +545,14 @@ export class BatchExecution implements RpcContext {
   #markForOffload(at: number, call: HeavyCall, handOver?: ForwardItem): undefined {
     this.#heavy.push({ at, call, handOver })
     this.#items[at] = failure(call, TIMED_OUT).item
+  }
+
+  /** Hands over the calls that can do without a compute thread, instead of waiting for one. */
+  #handOverAll(): void {
+    for (const entry of this.#heavy.splice(0)) {
+      if (entry.handOver === undefined) this.#heavy.push(entry)
+      else this.#setResponse(entry.at, entry.call, entry.handOver)
+    }
   }
 
   async #waitForSuspended(next: number, body: Calls): Promise<BatchOutcome> {
@@ -592,6 +604,8 @@ export class BatchExecution implements RpcContext {
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
     const startMs = clock.nowMs()
+    const fetchingMs = Math.min(this.#fetchingMsLeft(startMs), call.hasMissed ? SEARCH_WAIT_MS_MAX : Infinity)
+    if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, call, handOver)
     if (startMs >= untilMs) return undefined // the call keeps its timeout error
     if (this.#length > this.settings.batchResponseBytesMax)
       return this.#set(at, failure(call, TOO_LARGE).item)
@@ -599,8 +613,6 @@ export class BatchExecution implements RpcContext {
     if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
     signal.throwIfAborted()
 
-    const fetchingMs = this.#fetchingMsLeft(startMs)
-    if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, call, handOver)
     const sent: HeavyCall = {
       ...call,
       // A batch response is sent in one piece, so its large results are not paged.
@@ -613,12 +625,17 @@ export class BatchExecution implements RpcContext {
       signal,
       callerKey,
       onFetch: (units) => this.#request.onFetch?.(units),
-      timeoutMs: untilMs - clock.nowMs(),
+      timeoutMs: Math.min(untilMs - clock.nowMs(), handOver === undefined ? Infinity : fetchingMs),
       isAdmitted: this.#hasHeavyPermit || call.resumed !== undefined,
     })
     signal.throwIfAborted()
-    // A call that could be handed over needs no compute thread.
-    if (outcome.kind === 'full' && handOver !== undefined) return this.#setResponse(at, call, handOver)
+
+    if (handOver !== undefined || 'fetches' in outcome) this.#firstMissMs ??= startMs
+    if (handOver !== undefined && !isServed(outcome)) {
+      this.#handedOver++
+      return this.#setResponse(at, call, handOver)
+    }
+
     if (outcome.kind === 'notHeld') return NOT_HELD
     if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
     if (outcome.kind === 'full') return BUSY
@@ -630,10 +647,6 @@ export class BatchExecution implements RpcContext {
     if (outcome.isCached) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, undefined)
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, callerKey), outcome.slices)
     const { item } = outcome
-    const isHandedOver = item.kind === 'forward' && item.reason === 'missing_state'
-    if (isHandedOver) this.#handedOver++
-    if (isHandedOver || outcome.fetches !== undefined) this.#firstMissMs ??= startMs
-
     const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
     this.#setResponse(at, call, item, isRefused && STREAMED.test(call.method) ? item.json : undefined)
     if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)
@@ -716,6 +729,15 @@ export class BatchExecution implements RpcContext {
     if (before) this.storeView = before
     return Boolean(before)
   }
+}
+
+/** Returns false if a compute thread has not served a call, for lack of state, time or room. */
+function isServed(outcome: OffloadOutcome): boolean {
+  if (outcome.kind !== 'responded') return outcome.kind === 'notHeld' || outcome.kind === 'tooLow'
+
+  const { item } = outcome
+  if (item.kind === 'forward') return item.reason !== 'missing_state' && item.reason !== 'node_lost'
+  return item.kind !== 'responded' || errorCodeIn(item.json) !== CODE.timeout
 }
 
 function throwOffloadRequired(): never {

@@ -43,20 +43,16 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
   const budget = new TokenBucket(UNPAID_ROUNDS)
 
   return (account) => {
-    const { handOverAfterMs } = account
-    if (handOverAfterMs === undefined) return createPeerSupplier(account, () => true, deps)
+    if (account.handOverAfterMs === undefined) return createPeerSupplier(account, () => true, deps)
 
-    const untilMs = deps.clock.nowMs() + handOverAfterMs
     let isRepeated = false
     const isWorthFetching = ({ wanted: { keys }, ranMs }: PeerNeed, round: number): boolean => {
       // The keys of later rounds depend on a repeated one, so they are likely to be read again too.
       for (const key of keys) if (misses.isRepeated(key)) isRepeated = true
 
-      const nowMs = deps.clock.nowMs()
       const extraRounds = Math.floor(keys.length / PER_UNIT.keys)
-      if (nowMs >= untilMs) return false
       if (ranMs >= RUN_MS_PER_ROUND * (round + extraRounds)) return true
-      return isRepeated && budget.reserve(1 + extraRounds, nowMs) !== undefined
+      return isRepeated && budget.reserve(1 + extraRounds, deps.clock.nowMs()) !== undefined
     }
     return createPeerSupplier(account, isWorthFetching, deps)
   }
@@ -70,7 +66,8 @@ function createPeerSupplier(
 ): StateSupplier {
   const { peers, fetcher, clock } = deps
   const fromNode = deps.fromNode(account)
-  const untilMs = Math.min(clock.nowMs() + TIME_MAX_MS, account.untilMs ?? Number.POSITIVE_INFINITY)
+  const timeMaxMs = account.handOverAfterMs ?? TIME_MAX_MS
+  const untilMs = Math.min(clock.nowMs() + timeMaxMs, account.untilMs ?? Number.POSITIVE_INFINITY)
   let [rounds, bytes] = [0, 0]
   let subject: Subject | undefined
   /** The next run may still need what the node has supplied, such as the pending block. */
@@ -82,9 +79,13 @@ function createPeerSupplier(
 
     const { wanted, ranMs, progress } = need
     account.onFetch?.(1 + Math.floor(wanted.keys.length / PER_UNIT.keys + ranMs / DISCARDED_MS_PER_UNIT))
-    if (++rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() > untilMs || deps.isDiskLow?.())
+    if (++rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() >= untilMs || deps.isDiskLow?.())
       return undefined
-    const found = await peers.fetch(wanted, account.callerKey)
+
+    const fetched = peers.fetch(wanted, account.callerKey)
+    const mayHandOver = account.handOverAfterMs !== undefined
+    const found = await (mayHandOver ? beforeDeadline(fetched, untilMs, clock) : fetched)
+    if (found === 'late') return undefined
     if (found === undefined ? peers.isAvailable : !fetcher.store(wanted.first, found, 'replica'))
       return undefined
     const size = (found ?? []).reduce((sum, one) => sum + ('code' in one ? one.code.length : VALUE_BYTES), 0)
@@ -92,4 +93,10 @@ function createPeerSupplier(
     if (size >= PER_UNIT.bytes) account.onFetch?.(Math.floor(size / PER_UNIT.bytes))
     return { kind: 'nothing', ...supplied, ...(progress && { progress }) }
   }
+}
+
+async function beforeDeadline<T>(pending: Promise<T>, untilMs: number, clock: Clock): Promise<T | 'late'> {
+  const late = Promise.withResolvers<'late'>()
+  const timer = clock.after(untilMs - clock.nowMs(), () => late.resolve('late'))
+  return Promise.race([pending, late.promise]).finally(() => timer.cancel())
 }

@@ -17,8 +17,8 @@ import { RecentMisses } from './recent-misses.ts'
 import type { FetchCaller } from './state-need.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
-/** Missing accounts queued for fetching; further ones are left to a later call. */
-const ACCOUNTS_MAX = 10_000
+/** Missing accounts queued for fetching. The oldest are dropped, because the node may have pruned their block by then. */
+const ACCOUNTS_MAX = 256
 /** Concurrent fetches of missing accounts. */
 const FETCHES_MAX = 8
 /** geth's limit on the slots in one eth_getProof. */
@@ -160,6 +160,7 @@ export function createStateFetcher({
     enqueue(missing) {
       addTo(waiting, { ...missing, keys: missing.keys.filter((key) => misses.isRepeated(nameOf(key))) })
       next()
+      while (waiting.size > ACCOUNTS_MAX) waiting.delete(waiting.keys().next().value as Hex)
     },
   }
 }
@@ -172,7 +173,6 @@ function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): v
   for (const key of keys) {
     const { address } = key
     let wanted = all.get(address)
-    if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
     if (wanted?.block !== target.block) {
       wanted = { ...target, address, slots: new Set(), isAccountMissed: false, isCodeMissed: false }
       all.set(address, wanted)

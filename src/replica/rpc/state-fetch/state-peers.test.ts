@@ -415,13 +415,21 @@ test('keys that are each read twice cost the peers no more than the budget', asy
 
 test('a batch stops fetching after its time, and hands the rest over', async () => {
   const slow: Exchange = async (bytes) => {
-    await stage.timers.advance(50)
+    await stage.timers.advance(60)
     return serve()(bytes)
   }
   const stage = replica([slow])
   const batch = Array.from({ length: 500 }, (_, i) => slotRead(Math.floor(i / 2)))
-  const rounds = replicaRpcLimits.requestFetchTimeMaxMs.value / 50
-  assert.deepEqual([await stage.handedOver(...batch), stage.counts.peer], [500 - rounds, rounds])
+  const rounds = Math.floor(replicaRpcLimits.requestFetchTimeMaxMs.value / 60)
+  assert.deepEqual([await stage.handedOver(...batch), stage.counts.peer], [500 - rounds, rounds + 1])
+})
+
+test("the last peer's silence delays a gateway's call only for the request's time", async () => {
+  const { handedOver, counts, timers } = replica([() => new Promise(() => {})])
+  const batch = handedOver(slotRead(1), slotRead(1))
+  while (counts.peer === 0) await nextTurn()
+  await timers.advance(replicaRpcLimits.requestFetchTimeMaxMs.value)
+  assert.equal(await batch, 2)
 })
 
 test('a frozen peer delays a call only briefly if there is another', async () => {
