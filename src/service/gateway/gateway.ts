@@ -1,5 +1,6 @@
 /** Wires up a gateway, which serves requests in this process or, with `--processes`, in worker processes. */
 import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
+import { exportSaturation } from '#service/runtime/saturation.ts'
 import { serveReports } from '#service/reports.ts'
 import { preparePort, type ProcessPort } from '#service/runtime/port.ts'
 import { runService } from '#service/runtime/service.ts'
@@ -75,6 +76,7 @@ export async function runGateway(
     const members = { directory, usesGossip: discovers }
     const serve = values.processes === 1 ? serveAlone : startPrimary
     const serving = (started = await serve(values, { members, port, collectReports }, runtime))
+    exportSaturation('gateway', { gateway: values.processes }, runtime)
     publishTrends(member, () => serving.takeUsageSamples(), runtime)
     log.info('JSON-RPC server started', serving.urls)
     return { ...serving.urls, address: port.address }

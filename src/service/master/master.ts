@@ -23,6 +23,7 @@ import { resolveId } from '#service/runtime/member-id.ts'
 import { checkLinkAddress } from '#service/runtime/members.ts'
 import { preparePort } from '#service/runtime/port.ts'
 import { createRuntime } from '#service/runtime/runtime.ts'
+import { exportSaturation } from '#service/runtime/saturation.ts'
 import { runService } from '#service/runtime/service.ts'
 import { openSpools } from '#service/runtime/spools.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
@@ -70,6 +71,7 @@ export async function runMaster({
     const port = await openPort()
     ownAddress = port.localAddress
     const metrics = createMasterMetrics(runtime.meter)
+    exportSaturation('master', { executor: 1 }, runtime)
     const node = connectClient(values, runtime)
     const { client, heavy, engine, subscribe } = node
     let started: Master | undefined

@@ -36,6 +36,7 @@ import { openThread, type Thread, type ThreadSpec } from '#service/runtime/worke
 import { YOUNG_GENERATION_MB } from '#service/runtime/young-generation.ts'
 import type { TraceSettings } from '#service/runtime/traces.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
+import { exportSaturation } from '#service/runtime/saturation.ts'
 
 const RPC_THREADS_MAX = 8
 const COMPUTE_THREADS_MAX = 64
@@ -81,6 +82,7 @@ export async function startReplicaThreads(
   const computeDeps = slotDeps(Number.POSITIVE_INFINITY)
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
+  exportSaturation('replica', { rpc: streams, compute: computeThreads(replica) }, { clock, meter, scope })
   const threads = trackThreads(scope)
   const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
     threads.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))

@@ -7,8 +7,11 @@
  */
 import type { Clock } from '#base/io/clock.ts'
 import { createMeterRegistry, type MetricsSnapshot } from './meter-registry.ts'
+import { Utilization } from './utilization.ts'
 
 export const SNAPSHOT_TIMEOUT_MS = 250
+/** The counter in which a thread reports its busy time, with its kind as the label `thread`. */
+export const THREAD_BUSY_SECONDS = 'drover_thread_busy_seconds_total'
 
 /** The collector's handle for one thread. */
 export interface CollectedThread {
@@ -21,6 +24,7 @@ export interface CollectedThread {
 interface Thread {
   readonly requestSnapshot: () => void
   latest: MetricsSnapshot
+  readonly utilization: Utilization
   /** Open requests, oldest first. */
   readonly pending: { readonly sentMs: number; readonly resolve: () => void }[]
 }
@@ -36,11 +40,12 @@ export class ThreadCollector {
 
   /** Adds a thread. `requestSnapshot` must make it send one snapshot. */
   add(requestSnapshot: () => void): CollectedThread {
-    const thread: Thread = { requestSnapshot, latest: [], pending: [] }
+    const thread: Thread = { requestSnapshot, latest: [], utilization: new Utilization(), pending: [] }
     this.#threads.add(thread)
     return {
-      receive(snapshot) {
+      receive: (snapshot) => {
         thread.latest = snapshot
+        thread.utilization.record(this.#clock.nowMs(), 1_000 * (busyTimeIn(snapshot)?.value ?? 0))
         thread.pending.shift()?.resolve()
       },
       remove: () => {
@@ -74,4 +79,19 @@ export class ThreadCollector {
   snapshots(): readonly MetricsSnapshot[] {
     return [...[...this.#threads].map(({ latest }) => latest), this.#exited.snapshot()]
   }
+
+  /** Sums the utilization of the running threads of one kind. A thread is busy while a request to it is open. */
+  busyThreads(kind: string): number {
+    const nowMs = this.#clock.nowMs()
+    return [...this.#threads]
+      .filter(({ latest }) => busyTimeIn(latest)?.labels['thread'] === kind)
+      .reduce(
+        (sum, { utilization, pending }) => sum + utilization.ratio(nowMs - (pending[0]?.sentMs ?? nowMs)),
+        0,
+      )
+  }
+}
+
+function busyTimeIn(snapshot: MetricsSnapshot) {
+  return snapshot.find(({ name }) => name === THREAD_BUSY_SECONDS)?.series[0]
 }

@@ -18,6 +18,7 @@ import {
   sampleLine,
 } from '#base/telemetry/metrics/meter-registry.ts'
 import { type CollectedThread, ThreadCollector } from '#base/telemetry/metrics/thread-collector.ts'
+import { Utilization } from '#base/telemetry/metrics/utilization.ts'
 import { Channel } from '#base/io/channel.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
@@ -38,6 +39,8 @@ export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
   snapshotAll(): MetricsSnapshot
   /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
   threadTotal(name: string): number | undefined
+  /** Returns how many threads of this kind were busy in the last 10 s, on average. */
+  busyThreads(kind: ThreadKind | 'main'): number
 }
 
 interface ThreadMethods {
@@ -60,6 +63,7 @@ export function createProcessMeter({
 }): ProcessMeter {
   const own = createMeterRegistry()
   const threads = new ThreadCollector(clock)
+  const mainThread = new Utilization()
   const collected = new Map<string, CollectedCounter>()
   let renderer: PrometheusRenderer | undefined
   const render = shareFreshRead(async () => {
@@ -76,6 +80,7 @@ export function createProcessMeter({
   scope.spawn('collect thread metrics', async (signal) => {
     for (;;) {
       await waitForTick(clock, SNAPSHOT_INTERVAL_MS, signal)
+      mainThread.record(clock.nowMs(), performance.eventLoopUtilization().active)
       void threads.refresh()
     }
   })
@@ -99,6 +104,7 @@ export function createProcessMeter({
       return remote
     },
     snapshotAll: () => [own.snapshot(), ...threads.snapshots()].flat(),
+    busyThreads: (kind) => (kind === 'main' ? mainThread.ratio() : threads.busyThreads(kind)),
     threadTotal(name) {
       const series = threads
         .snapshots()
