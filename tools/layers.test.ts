@@ -20,6 +20,7 @@ const WITHOUT_COMMAND = {
   'it selects the command': ['commands', 'main', 'program', 'run'],
   'it prints': [
     'status/cluster-view',
+    'status/load-view',
     'status/report-text',
     'status/screen',
     'status/status',

@@ -5,6 +5,13 @@ export const UNKNOWN = '–'
 /** Formats a number with thousands separators. @param {number | null | undefined} value */
 export const formatCount = (value) => (value == null ? UNKNOWN : value.toLocaleString('en'))
 
+/** Formats a rate. Only exactly none is shown as 0. @param {number | null} perSecond */
+export function formatRate(perSecond) {
+  if (perSecond === null) return UNKNOWN
+  if (perSecond === 0 || perSecond >= 9.95) return formatCount(Math.round(perSecond))
+  return perSecond < 0.05 ? '<0.1' : perSecond.toFixed(1)
+}
+
 /** Formats a count with its noun: `1 block`, `3 blocks`. @param {number} count @param {string} noun */
 export const pluralize = (count, noun) => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
 

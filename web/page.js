@@ -6,6 +6,7 @@ import { renderCluster } from './cluster.js'
 import { renderDevControls } from './dev-controls.js'
 import { escapeHtml, setHtml } from './dom.js'
 import { formatApproxDuration, formatDuration, formatTime } from './format.js'
+import { renderLoad } from './load.js'
 import { renderEvents, renderResources, renderSyncProgress, renderTraffic } from './panels.js'
 import { renderReads, renderStats, renderVerdict } from './summary.js'
 import { clientName } from './timeline-labels.js'
@@ -50,6 +51,7 @@ function render() {
   renderStats(status)
   renderCluster(status)
   renderTimeline(status)
+  renderLoad(status.load)
   renderSyncProgress(status.independence)
   renderTraffic(traffic)
   renderResources(members)

@@ -31,7 +31,13 @@ export function renderTraffic({ perSecond, methods, failed }) {
   )
 }
 
-const ROLE_LABELS = { client: 'node', master: 'master', replica: 'replica', gateway: 'gateway' }
+const ROLE_LABELS = {
+  client: 'node',
+  master: 'master',
+  replica: 'replica',
+  onDemand: 'on demand',
+  gateway: 'gateway',
+}
 
 /**
  * Renders CPU, memory and disk usage, averaged by role so that one replica can be compared with one node.
@@ -40,7 +46,7 @@ const ROLE_LABELS = { client: 'node', master: 'master', replica: 'replica', gate
 export function renderResources(members) {
   const rows = Object.entries(ROLE_LABELS).flatMap(([role, label]) => {
     const usages = members.flatMap((member) =>
-      member.role === role && member.cost !== null ? [member.cost] : [],
+      (member.isOnDemand ? 'onDemand' : member.role) === role && member.cost !== null ? [member.cost] : [],
     )
     if (usages.length === 0) return []
     const note = usages.length > 1 ? ` <small>avg of ${usages.length}</small>` : ''

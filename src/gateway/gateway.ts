@@ -23,6 +23,7 @@ import { createHandlers, type Handlers } from './request/handlers.ts'
 import { Shutdown } from './request/shutdown.ts'
 import { startSelfCheck } from './self-check/self-check.ts'
 import { startHead } from './start-head.ts'
+import { type ChainFacts, readChainFacts } from './status/chain-facts.ts'
 import { createStatus } from './status/create-status.ts'
 import type { GatewayStatus } from './status/status.ts'
 import { withTotals } from './status/totals.ts'
@@ -36,6 +37,8 @@ export interface Gateway extends Handlers {
   status(): GatewayStatus
   /** Like `status`, but without the gateway's other processes. */
   ownStatus(): GatewayStatus
+  /** Reads the scheduled forks and the timestamp of a block, without counting that as a caller's request. */
+  describeChain(blockHash: string | undefined, signal: AbortSignal): Promise<ChainFacts>
   /** Shares the limits of API keys with the gateway group, if there is one. Call it at most once. */
   readonly shareLimits: (limits: GroupLimits) => void
   /** True while a replica holds the served head, or that head follows a node. */
@@ -139,6 +142,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     joined: group?.listening,
     status,
     ownStatus,
+    describeChain: (blockHash, signal) => readChainFacts(blockHash, served.read, signal),
     shareLimits: (limits) => group?.shareLimits(limits, scope),
     isReady: () =>
       head.isReady() || (isNodeHead(head.served()) && health.describe().service === 'through the node'),

@@ -166,6 +166,11 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_forwarded_calls_total',
       'Calls forwarded to the node, on behalf of gateways.',
     ),
+    clientRequests: meter.counter(
+      'drover_master_client_requests_total',
+      "Requests to the node, by cause: callers' calls, replicas' fetches and backfill, the checks around those, samples, and following the chain.",
+      { cause: ['forwarded', 'fetch', 'backfill', 'check', 'sample', 'follow'] },
+    ),
     portableChecks: meter.counter(
       'drover_master_portable_checks_total',
       'Checks of portable calls at the node: confirmations of new facts, and samples of served calls.',

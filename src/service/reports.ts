@@ -15,6 +15,7 @@ import {
   type ReportPart,
   REPORTING_ROLES,
 } from '#cluster/status/reports/member-report.ts'
+import { RecentLoad } from '#cluster/status/reports/recent-load.ts'
 import { createReportRequester, createReportServer } from '#cluster/status/reports/service.ts'
 import { splitThread } from '#base/io/net/transport.ts'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
@@ -73,13 +74,19 @@ export async function serveReports(
     }
   }
   const release = ownBuild()
-  const fullReport = (): MemberReport => ({
-    release,
-    counters: countersOf([...standardSnapshot(), ...meter.snapshotAll()]),
-    wallMs: clock.wallMs(),
-    failingJobs: failingJobsIn(meter.snapshotAll()),
-    ...report(),
-  })
+  const readMetrics = (): MetricsSnapshot => [...standardSnapshot(), ...meter.snapshotAll()]
+  const load = new RecentLoad(readMetrics)
+  const fullReport = (): MemberReport => {
+    const metrics = readMetrics()
+    return {
+      release,
+      counters: countersOf(metrics),
+      load: load.report(metrics, clock.nowMs()),
+      wallMs: clock.wallMs(),
+      failingJobs: failingJobsIn(metrics),
+      ...report(),
+    }
+  }
   const listener = await listenForServices(
     port,
     {
@@ -108,6 +115,7 @@ export async function serveReports(
   )
   scope.spawn('count unreachable peers', async (signal) => {
     for (; ; await waitForTick(clock, MEASURE_EVERY_MS, signal)) {
+      load.tick(clock.nowMs())
       if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
       const { peers, damage } = report()
       damaged.set(Number(damage !== undefined))

@@ -276,6 +276,22 @@ const REPORTS = {
     control: { leader: null, members: ['a:3'] },
   },
   withRelease: { ...member, name: 'r1', role: 'replica', address: 'a:4', release: '0.2.0+2c01dcf47' },
+  withLoad: {
+    ...member,
+    name: 'g1',
+    role: 'gateway',
+    address: 'a:5',
+    load: {
+      cores: 1,
+      callsPerSecond: 2,
+      queuedCalls: 3,
+      hitRatio: 0.4,
+      saturation: 0.5,
+      clientRequestsPerSecond: { fetch: 6 },
+    },
+    clientId: 'node',
+    consumers: [{ kind: 'key', name: 'shop', reason: 'sends a transaction', calls: 7 }],
+  },
 } satisfies Record<string, ClusterReports['reports'][number]>
 
 const STATUS: Format = {

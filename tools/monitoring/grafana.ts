@@ -12,6 +12,8 @@ const REQUESTS = 'drover_gateway_requests_total'
 const LATENCY = 'drover_gateway_request_duration_seconds'
 const CALLS = 'drover_gateway_calls_total'
 const CALL_ERRORS = 'drover_gateway_call_errors_total'
+const NODE_REQUESTS = 'drover_master_client_requests_total'
+const PARTIAL_STATE_CALLS = 'drover_replica_partial_state_calls_total'
 const SOURCE = { type: 'prometheus', uid: '${datasource}' }
 /** Label matchers for the dashboard's variables. */
 const IN_CLUSTER = 'cluster=~"$cluster"'
@@ -63,6 +65,7 @@ export function grafanaDashboard(metrics: readonly Metric[]) {
     ...layOut(overviewStats(), HEIGHT, 6),
     ...layOut(overviewCharts(), 2 * HEIGHT, 2),
   ]
+  const overviewEnd = Math.max(...overview.map(({ gridPos }) => (gridPos?.y ?? 0) + HEIGHT))
   const sections = ROWS.map(([title, names]) => ({
     title,
     panels: metrics.filter(({ name }) => names.test(name)).map(metricPanel),
@@ -73,7 +76,7 @@ export function grafanaDashboard(metrics: readonly Metric[]) {
       title,
       collapsed: true,
       panels: layOut(panels, 0, 3),
-      gridPos: { x: 0, y: 6 * HEIGHT + i, w: COLUMNS, h: 1 },
+      gridPos: { x: 0, y: overviewEnd + i, w: COLUMNS, h: 1 },
     }),
   )
   return {
@@ -168,7 +171,28 @@ function overviewCharts(): readonly Panel[] {
   const rateBy = (labels: string, name: string): string =>
     `sum by (${labels}) (rate(${name}{${SELECTED}}[$__rate_interval]))`
   const p99BySource = `histogram_quantile(0.99, ${rateBy('source, le', 'drover_gateway_call_duration_seconds_bucket')})`
+  const hits = `sum by (instance) (rate(${PARTIAL_STATE_CALLS}{${SELECTED}, outcome="hit"}[$__rate_interval]))`
+  const hitRatio = `${hits} / (${rateBy('instance', PARTIAL_STATE_CALLS)} > 0)`
   return [
+    chart(
+      'Calls from callers, and requests to each node',
+      [
+        [`sum(rate(${CALLS}{${IN_CLUSTER}}[$__rate_interval]))`, 'callers'],
+        [rateBy('instance', NODE_REQUESTS), 'node of {{instance}}'],
+      ],
+      'reqps',
+    ),
+    chart('Requests to the nodes by cause', [[rateBy('cause', NODE_REQUESTS), '{{cause}}']], 'reqps'),
+    chart('Calls by replica', [[rateBy('instance', 'drover_replica_calls_total'), '{{instance}}']], 'cps'),
+    chart('Hit ratio of replicas with partial state', [[hitRatio, '{{instance}}']], 'percentunit'),
+    chart(
+      'Saturation',
+      ['gateway', 'replica', 'master'].map((role) => [
+        `drover_${role}_saturation_ratio{${SELECTED}}`,
+        `${role} {{instance}}`,
+      ]),
+      'percentunit',
+    ),
     chart('Calls by who answered', [[rateBy('source', CALLS), '{{source}}']], 'cps'),
     chart(
       'Top forwarded methods',

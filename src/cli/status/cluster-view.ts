@@ -145,7 +145,7 @@ export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly
 }
 
 /** Formats a share. Only exactly none or all is shown as 0 or 100. */
-function percent(share: number): string {
+export function percent(share: number): string {
   return `${Number.isInteger(share) ? 100 * share : Math.min(99.9, Math.max(0.1, 100 * share)).toFixed(1)} %`
 }
 
@@ -197,7 +197,8 @@ export function renderResources({ members }: ClusterStatus): readonly string[] {
   return rows.length === 0 ? [] : ['', ...formatColumns([['member', 'CPU', 'memory', 'disk'], ...rows])]
 }
 
-const count = (value: number): string => value.toLocaleString('en')
+/** Formats a number with thousands separators. */
+export const count = (value: number): string => value.toLocaleString('en')
 
 /** Formats a number of seconds. */
 export function durationText(total: number): string {

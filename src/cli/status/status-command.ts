@@ -15,7 +15,7 @@ import { repositoryOptions } from '#cluster/snapshot/options.ts'
 import { expectedMembers } from '#service/dashboard/cluster.ts'
 import { fetchReports, obtainReports } from '#service/dashboard/collect.ts'
 import { renderMasters, renderStatus } from './status.ts'
-import { fetchNextForks, fetchTimestamp } from '#service/dashboard/gateway-status.ts'
+import { fetchChainFacts } from '#service/dashboard/gateway-status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
 import type { ClusterSettings } from '#cluster/status/follow.ts'
 import { feedChain } from '#service/options/roles/feed.ts'
@@ -94,7 +94,7 @@ async function printStatus(
   { isFromFile, hasFile }: Record<'isFromFile' | 'hasFile', boolean>,
 ): Promise<void> {
   const { gatewayUrl, members: showsAll } = values
-  const [reports, nextForks, positions, snapshots, gossip] = await Promise.all([
+  const [reports, chain, positions, snapshots, gossip] = await Promise.all([
     obtainReports(values, values).catch(async (error: unknown) => {
       if (faultCode(error) !== 'status/no-dns' || !isFromFile) throw error
       // The file's gateway may be on this machine, and already knows the members' addresses.
@@ -102,15 +102,16 @@ async function printStatus(
       process.stderr.write(`DNS does not resolve the members' names here, so ${gatewayUrl} has asked them\n`)
       return relayed
     }),
-    fetchNextForks(gatewayUrl),
+    fetchChainFacts(gatewayUrl),
     values.masters && fetchMasterPositions(values.masters, resolveSecret(values)),
     values.snapshots.length > 0 ? snapshotStatusLines(values) : undefined,
     values.members && values.join.length > 0 ? inspectMembers(values) : undefined,
   ])
   const { status, report } = statusFromReports(reports, Date.now(), values.expected)
   // A gateway that has not answered the first call would delay the status again.
-  const headTimestamp =
-    report?.head && nextForks ? await fetchTimestamp(gatewayUrl, report.head.hash) : undefined
+  const atHead = report?.head && chain ? await fetchChainFacts(gatewayUrl, report.head.hash) : undefined
+  const headTimestamp = atHead?.timestamp
+  const nextForks = chain?.nextForks
   process.exitCode = EXIT_CODES[status.verdict.level]
   const json = {
     ...status,

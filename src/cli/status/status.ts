@@ -16,6 +16,7 @@ import {
   renderUnreachable,
   ROWS_MAX,
 } from './cluster-view.ts'
+import { renderLoad } from './load-view.ts'
 import { type MasterPosition, findMissingMasters } from '#service/feed/master-positions.ts'
 import { describePortable } from '#cluster/status/model/reads.ts'
 import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
@@ -76,6 +77,7 @@ export function renderStatus(
           ...masterLines(report, status, rowsMax),
           ...(details.showsAll ? profileLines(report.masters) : []),
         ]),
+    ...renderLoad(status, rowsMax),
     ...renderResources(status),
   ]
   return `${lines.join('\n')}\n`

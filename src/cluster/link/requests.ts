@@ -71,6 +71,8 @@ export interface Caller {
   readonly sizes?: Readonly<Partial<Record<'batchCalls' | 'rangeBlocks', number | undefined>>> | undefined
   /** The lists of the caller's API key. */
   readonly forwardLists?: ForwardLists | undefined
+  /** The name of the caller's API key. */
+  readonly keyName?: string | undefined
   /** The counters of the caller's API key. */
   readonly usage?: Record<'errors' | 'forwarded', number> | undefined
   /** Charges the caller's API key further cost units, one for each state fetch of its calls. */

@@ -5,6 +5,7 @@
  * however long it was disconnected. Times are Unix milliseconds, durations are milliseconds and sizes are
  * bytes. `null` means unknown.
  */
+import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 export interface ClusterStatus extends Network {
   readonly at: number
@@ -31,6 +32,8 @@ export interface ClusterStatus extends Network {
   readonly traffic: Traffic
   /** Null while no gateway responds. */
   readonly reads: Reads | null
+  /** Null if no member reports its load. */
+  readonly load: Load | null
   readonly selfCheck?: SelfCheckReport | undefined
   /** Without trusted rules: the share of calls that replicas serve all the same, and the samples that were checked. */
   readonly portableCalls?: string | null
@@ -248,6 +251,44 @@ export interface Reads {
   readonly sources: readonly { readonly source: string; readonly share: number }[]
   /** The methods that were forwarded most often, most frequent first. */
   readonly forwarded: readonly { readonly method: string; readonly reason: string; readonly share: number }[]
+}
+
+/** The load on the nodes and the replicas over the last minute. It covers the members that reported theirs. */
+export interface Load {
+  /** One sentence on what is saturated and what to add. Null if no member reports its saturation. */
+  readonly saturation: { readonly isSaturated: boolean; readonly text: string } | null
+  /** What callers send to all gateways. Each call of a batch counts. Null if a gateway's report lacks it. */
+  readonly callsPerSecond: number | null
+  readonly nodes: readonly NodeLoad[]
+  /** The largest few of each kind. Null if the reports came through a gateway's public port. */
+  readonly consumers: readonly NodeConsumer[] | null
+  /** One row for each replica. */
+  readonly replicas: readonly ReplicaLoad[]
+  /** The same, with one row for the replicas of a kind whose load is alike. */
+  readonly replicaGroups: readonly ReplicaLoad[]
+}
+
+/** What Drover sends to one node. */
+export interface NodeLoad {
+  /** The names of its masters, as a phrase. */
+  readonly masters: string
+  readonly requestsPerSecond: number
+  /** The causes that occurred, most requests first. See master/client/request-count.ts. */
+  readonly causes: readonly { readonly cause: string; readonly requestsPerSecond: number }[]
+}
+
+/** The load of one replica, or the mean of several. */
+export interface ReplicaLoad {
+  /** Their names, as a phrase. */
+  readonly replicas: string
+  readonly kind: 'complete' | 'syncing' | 'on demand' | 'index' | 'unknown'
+  readonly callsPerSecond: number
+  readonly cores: number
+  /** Heavy calls that are waiting for a compute thread. */
+  readonly queuedCalls: number
+  /** The share of its calls for which it lacked no state. Null with the full state, or without calls. */
+  readonly hitRatio: number | null
+  readonly saturation: number | null
 }
 
 export interface Traffic {

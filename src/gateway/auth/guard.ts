@@ -250,6 +250,7 @@ export class Guard {
           isPrivate: request.isPrivate,
           forwardLists: request.forwardLists,
           sizes: request.sizes,
+          keyName: account?.name,
           usage: account?.usage,
           surcharge: request.surcharge,
         }),

@@ -191,6 +191,8 @@ export function encodeCall(
   > & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
+    /** Set if no caller has sent the call. */
+    readonly cause?: 'sample'
   } = {},
 ): Uint8Array {
   const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, hasRun, traceFormat } =
@@ -205,6 +207,7 @@ export function encodeCall(
     finalized,
     blockNumber,
     transaction,
+    cause: forMaster.cause,
     isTrusted,
     hasRun,
     traceFormat,

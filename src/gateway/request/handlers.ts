@@ -8,12 +8,14 @@ import { Admission } from './admission.ts'
 import type { SlotDemand, SlotGrants } from '#gateway/routing/shared-slots.ts'
 import { type UsageCounts, UsageSampler } from '#gateway/routing/usage-sampler.ts'
 import type { Health } from '#gateway/status/health.ts'
+import { NodeConsumers } from '#gateway/status/node-consumers.ts'
 import type { NodeLoad } from '#gateway/status/node-load.ts'
 import { createRate } from '#gateway/status/rate.ts'
 import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { HttpGate, HttpHandler } from '#base/io/net/http.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { canonicalBody } from '#ethereum/rpc/dialect/lenient-params.ts'
 import { createGate } from '#ethereum/rpc/server/gate.ts'
 import type { SlotUse } from '#ethereum/rpc/server/request-slots.ts'
@@ -32,6 +34,8 @@ export interface Handlers {
   readonly onBroken: (cause: unknown) => void
   /** Returns the estimated request counts by method and by contract since the last call. */
   takeUsageSamples(): UsageCounts
+  /** Lists the contracts, functions and API keys whose calls needed a node most often in the last minute. */
+  nodeConsumers(): readonly NodeConsumer[]
   /** Applies the primary's grants to the limits on requests in flight, and returns how much of them is used. */
   resizeSlots(grants: SlotGrants): SlotDemand
 }
@@ -53,6 +57,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
   const admission = new Admission(limits, clock)
   const calls = new CallMetrics(deps.meter, deps.load)
+  const consumers = new NodeConsumers()
   const [rate, failures, topics] = [createRate(clock), createRate(clock), new UsageSampler(random)]
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
@@ -68,6 +73,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     ...deps,
     admission,
     calls,
+    consumers,
     rate,
     failures,
     topics,
@@ -96,6 +102,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     },
     gate,
     takeUsageSamples: () => topics.take(),
+    nodeConsumers: () => consumers.top(clock.nowMs()),
     resizeSlots(grants) {
       admission.resize(grants.get(undefined) ?? options.requestsInFlightMax)
       const callers: Map<string | undefined, SlotUse> = gate.resize(grants)

@@ -26,6 +26,7 @@ import { toCallSource } from '#gateway/forward/origin.ts'
 import { formatSources, SOURCES_HEADER } from '#ethereum/rpc/compare/sources.ts'
 import { type Pin, parsePin, type FreshnessChecker } from '#gateway/group/freshness.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { NodeConsumers } from '#gateway/status/node-consumers.ts'
 import type { Rate } from '#gateway/status/rate.ts'
 import type { UsageSampler } from '#gateway/routing/usage-sampler.ts'
 import type { Caller } from '#cluster/link/requests.ts'
@@ -55,6 +56,7 @@ export interface RpcHandlerDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly calls: CallMetrics
+  readonly consumers: NodeConsumers
   readonly meter: ScrapableMeter
   readonly rate: Rate
   readonly failures: Rate
@@ -169,9 +171,10 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const endMs = clock.nowMs()
     metrics.requestDuration.observe((endMs - startMs) / 1_000)
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
-    const recorded = { startMs, endMs, usage: caller.usage, count: input.count }
+    const recorded = { startMs, endMs, usage: caller.usage, keyName: caller.keyName, count: input.count }
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
       deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
+    deps.consumers.record(input, outcomes, recorded)
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
     else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
     const isLate = endMs >= limits.untilMs
@@ -312,6 +315,10 @@ class HttpCaller implements Caller {
 
   get surcharge(): Caller['surcharge'] {
     return this.#request instanceof AdmittedRequest ? this.#request.surcharge : undefined
+  }
+
+  get keyName(): string | undefined {
+    return this.#request instanceof AdmittedRequest ? this.#request.caller.account?.name : undefined
   }
 
   get usage(): Caller['usage'] {

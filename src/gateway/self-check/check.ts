@@ -103,7 +103,7 @@ export class Check {
   async askNode(call: ForwardRequest): Promise<Reply | undefined> {
     const [clock, caller, startMs] = [this.#clock, { signal: this.#signal }, this.#clock.nowMs()]
     // The gate cannot tell that the code of an example is only a few instructions long.
-    const body = encodeCall(call.method, call.params, { ...call, isTrusted: true })
+    const body = encodeCall(call.method, call.params, { ...call, isTrusted: true, cause: 'sample' })
     const { value } = await requestMaster(this.#master, body, {
       untilMs: startMs + TIMEOUT_MS,
       caller,

@@ -13,6 +13,7 @@ import { redactUrl } from '#base/lib/url-format.ts'
 import { type CallTracker, createCallTracker, isResponseTooLarge, type RpcOutcome } from './calls.ts'
 import { type ClientOptions, type ExecutionClientDeps, lost, post } from './client.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
+import type { RequestCause } from './request-count.ts'
 import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
 const IDLE_MS = 30_000
@@ -22,6 +23,8 @@ const DRAINED_BYTES_MAX = 64 * 1024
 const PAUSED_MS_MAX = 9_000
 
 export interface PooledCall {
+  /** Default: `check`. */
+  readonly cause?: RequestCause
   /** Aborted when nobody wants the response any more. */
   readonly signal?: AbortSignal
   /** Set if the node stops working on the call when its connection closes: how long an unwanted call may run. */
@@ -43,7 +46,9 @@ interface Connection {
   idleTimer?: Timer
 }
 
-type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'>
+type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'> & {
+  readonly onRequest?: (cause: RequestCause) => void
+}
 
 /** Sends calls to one node, each on a connection of its own. */
 export class ConnectionPool {
@@ -96,6 +101,7 @@ export class ConnectionPool {
     const patience = cancelAfterMs === undefined ? undefined : clock.after(cancelAfterMs, cancelIfUnwanted)
     try {
       if (this.#isClosed) throw notSent('the master is stopping')
+      this.#deps.onRequest?.(call.cause ?? 'check')
       const outcome = await connection.calls.request(method, params)
       isReusable = paused === undefined && stalled === undefined
       return outcome

@@ -35,6 +35,7 @@ import { CLIENT_HEAD, type ClientState } from '#cluster/link/codec/master-status
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
 import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import type { RequestCause } from '#master/client/request-count.ts'
 import {
   classifyError,
   isMissingData,
@@ -107,6 +108,8 @@ interface Body {
   readonly hasRun?: unknown
   /** The format in which the caller needs trace_*. */
   readonly traceFormat?: unknown
+  /** `fetch` or `sample`, if no caller has sent the call. It only labels a metric. */
+  readonly cause?: unknown
 }
 
 interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
@@ -196,6 +199,7 @@ export function createForwarder(
   const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
     const { method, params, throttle, spool } = call
     const options = {
+      cause: causeOf(call),
       signal,
       throttle,
       overflow: spool?.open,
@@ -413,6 +417,11 @@ function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weigh
   // A heavy call that is lost goes to no other node, so it counts as lost only if it may be the cause.
   if (weight > 0 && code === 'master/client-busy') return retryLater('refused', messageOf(error))
   return retryLater(weight > 0 && (!isSent || isUnsent(error)) ? 'deferred' : 'lost', messageOf(error))
+}
+
+function causeOf({ bulk, cause }: Body): RequestCause {
+  if (bulk) return 'backfill'
+  return cause === 'fetch' || cause === 'sample' ? cause : 'forwarded'
 }
 
 function isUnsent(error: unknown): boolean {

@@ -186,7 +186,7 @@ async function callForPortable(
   const release = await permits.acquire({ method }, PORTABLE_CALLER, signal)
   try {
     signal.throwIfAborted()
-    return await (pool?.request(method, params, { signal, cancelAfterMs: 0 }) ??
+    return await (pool?.request(method, params, { cause: 'sample', signal, cancelAfterMs: 0 }) ??
       client.request(method, params))
   } finally {
     timer.cancel()

@@ -2,10 +2,10 @@
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#service/runtime/http-request.ts'
-import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import type { ChainFacts } from '#gateway/status/chain-facts.ts'
 
 const TIMEOUT_MS = 5_000
-const FORKS_TIMEOUT_MS = 2_000
+const CHAIN_TIMEOUT_MS = 2_000
 
 /**
  * Fetches `/status` from the gateway at `url`.
@@ -31,21 +31,12 @@ export function noGateway(url: string, cause: unknown): Fault {
 }
 
 /**
- * Fetches the chain's scheduled forks through the gateway. Returns undefined if that fails; the status itself shows why.
+ * Fetches the chain's scheduled forks and, given a block's hash, its timestamp. Returns undefined if that fails, in which
+ * case the status shows why, or if the gateway is of release 0.3.0.
  */
-export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[] | undefined> {
-  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
-  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
-    .then((response) => jsonOf(response) as { result?: { nextForks?: ScheduledFork[] } })
+export function fetchChainFacts(url: string, blockHash?: string): Promise<ChainFacts | undefined> {
+  const page = new URL(`/status/chain${blockHash === undefined ? '' : `?block=${blockHash}`}`, url)
+  return httpRequest(page, { timeoutMs: CHAIN_TIMEOUT_MS })
+    .then((response) => jsonOf(response) as ChainFacts)
     .catch(() => undefined)
-  return reply?.result && (reply.result.nextForks ?? [])
-}
-
-/** Fetches the timestamp of a block through the gateway. Returns undefined if that fails. */
-export async function fetchTimestamp(url: string, hash: string): Promise<number | undefined> {
-  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] })
-  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
-    .then((response) => jsonOf(response) as { result?: { timestamp?: string } | null })
-    .catch(() => undefined)
-  return reply?.result?.timestamp === undefined ? undefined : Number(reply.result.timestamp)
 }

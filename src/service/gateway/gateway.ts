@@ -60,7 +60,10 @@ export async function runGateway(
   let started: Serving | undefined
   const start = async (): Promise<Readonly<Record<string, unknown>>> => {
     const port = await openPort()
-    const describe = () => describeGateway(started?.status(), values)
+    const describe = () => ({
+      ...describeGateway(started?.status(), values),
+      consumers: started?.nodeConsumers(),
+    })
     const collectReports = await serveReports(
       port,
       { name: values.id, role: 'gateway', describe, cluster },

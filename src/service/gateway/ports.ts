@@ -7,6 +7,7 @@ import { withSockets } from '#ethereum/rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
 import { type HttpListener, type ServerCertificate } from '#base/io/net/http.ts'
+import { withoutConsumers } from '#cluster/status/reports/member-report.ts'
 import { createAudit } from '#gateway/auth/audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
@@ -18,6 +19,8 @@ import { type Access, openAccess } from './access.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { gatewayIdOf } from '#service/options/roles/gateway-workers.ts'
 import type { ClusterAccess } from './serving.ts'
+
+const CHAIN_PAGE = /^\/status\/chain(?:\?block=(0x[\da-f]{64}))?$/
 
 /**
  * Starts listening on the public port, and on the admin port if one is set.
@@ -36,10 +39,19 @@ export async function openPorts(
   const guard = createGuard(values, access, { ...runtime, gateway })
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
-  const handle: typeof rpc = (request) =>
-    request.target === '/status/cluster' && request.method === 'GET'
-      ? runtime.collectReports().then((reports) => json(200, reports))
-      : rpc(request)
+  const withStatusPages =
+    (collectReports: ClusterAccess['collectReports']): typeof rpc =>
+    (request) => {
+      if (request.method !== 'GET') return rpc(request)
+      if (request.target === '/status/cluster') return collectReports().then((reports) => json(200, reports))
+
+      const chainPage = CHAIN_PAGE.exec(request.target)
+      if (chainPage === null) return rpc(request)
+      return gateway
+        .describeChain(chainPage[1], request.signal)
+        .then((facts) => json(200, JSON.stringify(facts)))
+    }
+  const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutConsumers))
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
   let listener: HttpListener | undefined
@@ -51,10 +63,11 @@ export async function openPorts(
   const listenOptions = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
   listener = await runtime.listen(
     { ...common, ...listenOptions, gate: guard.gate(gateway.gate), origins: guard.origins },
-    guard.handler(handle),
+    guard.handler(handlePublic),
   )
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
+  const handle = withStatusPages(runtime.collectReports)
   const handleAdmin: typeof rpc = (request) =>
     request.target === '/keys'
       ? access.usage().then((usage) => json(200, JSON.stringify(usage)))

@@ -39,7 +39,7 @@ export interface ClusterAccess {
 }
 
 /** A gateway whose ports are open, whatever its number of processes. */
-export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting'> {
+export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting' | 'nodeConsumers'> {
   readonly urls: Readonly<Record<string, string>>
   readonly listeners: readonly Pick<HttpListener, 'close'>[]
   status(): GatewayStatus | undefined

@@ -17,6 +17,7 @@ import { describeMaster } from '#master/report.ts'
 import { requireSecretUnlessLocal } from '#cluster/net/listen.ts'
 import type { masterCommandOptions } from '#service/options/roles/master.ts'
 import { locationKind } from '#service/options/roles/snapshot.ts'
+import { resolveClientId } from '#service/runtime/client-address.ts'
 import { readExpectedChain } from '#service/runtime/expected-chain.ts'
 import { readGenesisBlock } from '#service/runtime/genesis-file.ts'
 import { resolveId } from '#service/runtime/member-id.ts'
@@ -72,12 +73,13 @@ export async function runMaster({
     ownAddress = port.localAddress
     const metrics = createMasterMetrics(runtime.meter)
     exportSaturation('master', { executor: 1 }, runtime)
-    const node = connectClient(values, runtime)
+    const node = connectClient(values, metrics, runtime)
     const { client, heavy, engine, subscribe } = node
     let started: Master | undefined
     const readClientUsage = createUsageReader(values.clientUrl)
     const describe = () => ({
       ...describeMaster(started),
+      clientId: resolveClientId(values),
       // What a dev node needs for a tiny chain says nothing about a real node.
       clientCounters: started?.statusSource.now()?.isDevNode === false ? readClientUsage() : undefined,
     })
@@ -121,7 +123,7 @@ export async function runMaster({
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
       {
         client,
-        pool: connectForForwarding(values, runtime),
+        pool: connectForForwarding(values, metrics, runtime),
         spools: openSpools(values),
         transport,
         pending,

@@ -11,9 +11,11 @@ import { ChainNotifications } from '#master/client/chain-notifications.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { ConnectionPool } from '#master/client/connection-pool.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
+import { countRequests } from '#master/client/request-count.ts'
 import { createResponsePacer } from '#master/client/response-pacer.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS } from '#master/limits.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
 import type { MasterOptions } from '#master/options.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
@@ -25,11 +27,19 @@ import { KeccakStream } from '#ethereum/revm/keccak-stream.ts'
 export type NodeConnections = ReturnType<typeof connectClient>
 
 /** Creates the connections through which a master calls its node, one for each kind of call. */
-export function connectClient(values: MasterOptions, { clock, random, log, scope }: Runtime) {
-  const http = createHttpClient()
-  scope.defer(() => http.close())
+export function connectClient(
+  values: MasterOptions,
+  metrics: MasterMetrics,
+  { clock, random, log, scope }: Runtime,
+) {
+  const transports = { http: createHttpClient(), webSocket: createSocketClient() }
+  scope.defer(() => transports.http.close())
+  const { http, webSocket } = countRequests(transports, () =>
+    metrics.clientRequests.add(1, { cause: 'follow' }),
+  )
+
   const isHttp = values.clientUrl.startsWith('http')
-  const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
+  const clientDeps = { clock, random, http, webSocket, log }
   const clientUrls = { url: values.clientUrl }
   const sizeLimits = { responseBytesMax: values.responseBytesMax, hasRoom: createThreadRoomCheck() }
   const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
@@ -55,12 +65,21 @@ export function connectClient(values: MasterOptions, { clock, random, log, scope
 }
 
 /** Creates the connections for forwarded calls. They share no queue or timeout with the master's own. */
-export function connectForForwarding(values: MasterOptions, { clock, scope }: Runtime) {
+export function connectForForwarding(
+  values: MasterOptions,
+  metrics: MasterMetrics,
+  { clock, scope }: Runtime,
+) {
   const http = createHttpClient()
   scope.defer(() => http.close())
   const pool = new ConnectionPool(
     { url: values.clientUrl, timeoutMs: FORWARDED_CALL_MS_MAX, pacer: createResponsePacer(clock) },
-    { clock, http, webSocket: createSocketClient() },
+    {
+      clock,
+      http,
+      webSocket: createSocketClient(),
+      onRequest: (cause) => metrics.clientRequests.add(1, { cause }),
+    },
   )
   scope.defer(() => pool.close())
   return pool

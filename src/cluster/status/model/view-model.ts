@@ -20,6 +20,7 @@ import { createClockOffsets } from './clock-offsets.ts'
 import { createEventLog, historyKey } from './event-log.ts'
 import { describeGateways, mergeGateways } from './gateways.ts'
 import { independenceOf } from './independence.ts'
+import { summarizeLoad } from './load.ts'
 import { describeMembers, highest, type MemberRow } from './members.ts'
 import { summarizeNetwork } from './network-summary.ts'
 import { assessReachability, compare, PATHS_MAX } from './reachability.ts'
@@ -134,6 +135,7 @@ export class ViewModel {
       roundTrips,
       releases,
       ...input,
+      load: summarizeLoad(reports, report),
       independence: last === undefined ? null : independenceOf(last),
       blocks,
       events: this.#eventLog.events(),

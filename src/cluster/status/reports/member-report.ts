@@ -6,6 +6,7 @@ import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
 import { boundedArray, integer, parse, type Schema } from '#base/lib/schema.ts'
 import type { PeerStatus } from '#cluster/net/peers.ts'
+import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { type GatewayReport, isGatewayReport } from '#cluster/status/gateway-report.ts'
 
 /** Members from which reports are collected; further ones are left out. */
@@ -64,6 +65,12 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly counters?: Counters | undefined
   /** Those of a master's node, if it runs on the same machine and is no dev node. */
   readonly clientCounters?: Counters | undefined
+  /** Absent in the report of release 0.3.0, like the next two. */
+  readonly load?: LoadReport | undefined
+  /** Identifies a master's node, which other masters may share. */
+  readonly clientId?: string | undefined
+  /** A gateway's list. See cluster/link/node-consumers.ts. */
+  readonly consumers?: readonly NodeConsumer[] | undefined
   /** When it made the report, by its own wall clock. */
   readonly wallMs?: number | undefined
   /** How long before the end of the collection the report arrived. */
@@ -91,6 +98,8 @@ export type ReportPart = () => Partial<
     | 'feedHead'
     | 'blocks'
     | 'clientCounters'
+    | 'clientId'
+    | 'consumers'
     | 'members'
     | 'gateway'
     | 'control'
@@ -158,6 +167,18 @@ const counters = v.object({
 })
 export type Counters = v.InferOutput<typeof counters>
 
+/** Rates over the last minute, and the present queue and saturation. See recent-load.ts. */
+const loadReport = v.object({
+  cores: v.number(),
+  callsPerSecond: v.number(),
+  queuedCalls: v.number(),
+  hitRatio: amount,
+  saturation: amount,
+  /** A master's requests to its node, by cause. */
+  clientRequestsPerSecond: v.record(text, v.number()),
+})
+export type LoadReport = v.InferOutput<typeof loadReport>
+
 const memberReport: Schema<MemberReport> = v.object({
   ...addressFields,
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
@@ -176,6 +197,9 @@ const memberReport: Schema<MemberReport> = v.object({
   blocks: v.optional(list(blockReport)),
   counters: v.optional(counters),
   clientCounters: v.optional(counters),
+  load: v.optional(loadReport),
+  clientId: v.optional(text),
+  consumers: v.optional(list(v.object({ kind: text, name: text, reason: text, calls: v.number() }))),
   wallMs: amount,
   ageMs: amount,
   peers: list(
@@ -214,6 +238,13 @@ export function parseMemberReport(json: string): MemberReport {
 /** Parses the JSON of a gateway's `/status/cluster`. @throws Fault status/malformed */
 export function parseClusterReports(json: string): ClusterReports {
   return parseJson(clusterReports, json)
+}
+
+/** Removes the consumers from the JSON of a cluster's reports, for a gateway's public port. */
+export function withoutConsumers(json: string): string {
+  const collected = JSON.parse(json) as ClusterReports
+  const reports = collected.reports.map((report) => ({ ...report, consumers: undefined }))
+  return JSON.stringify({ ...collected, reports })
 }
 
 function parseJson<T>(schema: Schema<T>, json: string): T {

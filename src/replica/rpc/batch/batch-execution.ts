@@ -151,6 +151,14 @@ export type BatchOutcome =
   /** The deadline passed while the batch waited for a permit. */
   | { readonly kind: 'late' }
 
+/** What is known of a call that ran on a compute thread. */
+interface Computed {
+  /** Its error, if its result is too large for a batch but could be streamed alone. */
+  readonly refusal?: string | undefined
+  /** True if it has waited for state, from a complete replica or from a node. */
+  readonly hasFetched?: boolean
+}
+
 export type Calls = Extract<Body, { kind: 'calls' }>
 
 export interface ExecutionDeps extends BatchDeps {
@@ -530,11 +538,18 @@ export class BatchExecution implements RpcContext {
   }
 
   /** Leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it. */
-  #setResponse(at: number, call: Call, item: ResponseItem, refusal?: string): undefined {
+  #setResponse(
+    at: number,
+    call: Call,
+    item: ResponseItem,
+    { refusal, hasFetched }: Computed = {},
+  ): undefined {
     const before = this.#length
     // Without a complete replica to ask, the keys that the call has missed may be on their way from a node.
     const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && this.missed !== undefined
     this.#set(at, isMissing && !this.#deps.sharedStatus.hasStatePeer() ? { ...item, usedClient: true } : item)
+    if (this.storeView.hasPartialState)
+      this.#deps.metrics.countLookup(isMissing || hasFetched ? 'miss' : 'hit')
     if (!this.#isBatch || before > BUFFERED_BYTES_MAX || (this.#length <= BUFFERED_BYTES_MAX && !refusal))
       return
     const otherwise = refusal ?? errorText(call.idText, TOO_LARGE)
@@ -648,7 +663,10 @@ export class BatchExecution implements RpcContext {
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, callerKey), outcome.slices)
     const { item } = outcome
     const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
-    this.#setResponse(at, call, item, isRefused && STREAMED.test(call.method) ? item.json : undefined)
+    this.#setResponse(at, call, item, {
+      refusal: isRefused && STREAMED.test(call.method) ? item.json : undefined,
+      hasFetched: outcome.fetches !== undefined,
+    })
     if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)
     return undefined
   }

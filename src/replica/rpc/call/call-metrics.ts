@@ -10,11 +10,15 @@ const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
   Object.keys(METHODS).map((method) => [method, { method }]),
 )
 
+const LOOKUP_LABELS = { hit: { outcome: 'hit' }, miss: { outcome: 'miss' } } as const
+
 export interface CallMetrics {
   /** Records one completed call. `errorCode` is set if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
   /** Records a trial that has missed a page. `next` says how the call continues. */
   countTrial(next: 'trial' | 'blocking'): void
+  /** Records whether a replica with partial state had all that a call read. */
+  countLookup(outcome: 'hit' | 'miss'): void
 }
 
 export function declareCallMetrics(meter: Meter): CallMetrics {
@@ -36,7 +40,13 @@ export function declareCallMetrics(meter: Meter): CallMetrics {
     'Discarded trials: runs of a call that met data on disk, by whether another trial follows or its reads may now block.',
     { next: ['trial', 'blocking'] },
   )
+  const lookups = meter.counter(
+    'drover_replica_partial_state_calls_total',
+    'State hits and misses: the calls at a replica that started without the state. A miss had to fetch state, or was passed on for lack of it.',
+    { outcome: ['hit', 'miss'] },
+  )
   return {
+    countLookup: (outcome) => lookups.add(1, LOOKUP_LABELS[outcome]),
     countTrial: (next) => trials.add(1, { next }),
     count(method, seconds, errorCode) {
       const labels = BY_METHOD.get(method) ?? OTHER

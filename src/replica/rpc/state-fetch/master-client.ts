@@ -185,7 +185,16 @@ export function createMasterClient(
       replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(
-      JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized, traceFormat, extra }),
+      JSON.stringify({
+        jsonrpc: '2.0',
+        id: 1,
+        method,
+        params,
+        finalized,
+        traceFormat,
+        extra,
+        cause: 'fetch',
+      }),
     )
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS

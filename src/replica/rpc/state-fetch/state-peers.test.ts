@@ -212,7 +212,7 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
     assert.ok('items' in response)
     return response.items.filter((item) => item.kind === 'forward' && item.reason === 'missing_state').length
   }
-  return { send, handedOver, counts, atNode, timers, peers }
+  return { send, handedOver, counts, atNode, timers, peers, meter: deps.meter }
 }
 
 function servedHeadOf({ heads }: StoreView): HeadContext {
@@ -275,6 +275,16 @@ test('a call that needs too many rounds is forwarded without asking the node, an
   const request = call('list', roundsMax + 10)
   assert.deepEqual([await send(request), counts.peer, counts.node], ['missing_state', roundsMax, 0])
   assert.equal(await send(request), await replica().send(request))
+})
+
+test('a call counts as a miss if it fetches from a peer or is passed on, and otherwise as a hit', async () => {
+  for (const [{ send, meter }, calls, expected] of [
+    [replica([serve()]), 3, /"hit"\} 2\n.*"miss"\} 1\n/],
+    [replica([]), 1, /"hit"\} 0\n.*"miss"\} 1\n/],
+  ] as const) {
+    for (let i = 0; i < calls; i++) await send(call('sum', 20))
+    assert.match(meter.render(), new RegExp(`partial_state_calls_total.*${expected.source}`))
+  }
 })
 
 test('a replica that has just started at the head serves calls before its first block, if it has rules', async () => {

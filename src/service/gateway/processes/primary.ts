@@ -9,6 +9,7 @@ import type { ClusterAccess, MemberSources, Serving } from '#service/gateway/ser
 import type { ProcessPort } from '#service/runtime/port.ts'
 import { ownRelease } from '#service/runtime/release.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
+import { mergeConsumers, type NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { LimitAuthority } from '#gateway/auth/shared-limits.ts'
 import type { FilterReply } from '#gateway/filters/shared-filters.ts'
 import { createMemoryStore } from '#gateway/group/memory-store.ts'
@@ -54,6 +55,7 @@ export async function startPrimary(
     urls,
     listeners: [{ close: (grace) => primary.closeListeners(grace) }],
     status: () => primary.status(),
+    nodeConsumers: () => primary.nodeConsumers(),
     takeUsageSamples: () => primary.takeUsageSamples(),
     failReadiness: () => primary.failReadiness(),
     answerWaiting: () => primary.answerWaiting(),
@@ -156,6 +158,10 @@ class Primary {
     const reports = this.#responsive().flatMap(({ report }) => report ?? [])
     const best = reports.find(({ isReady }) => isReady) ?? reports[0]
     return best && withTotals(best.status, this.#totals())
+  }
+
+  nodeConsumers(): NodeConsumer[] {
+    return mergeConsumers(this.#responsive().flatMap(({ report }) => report?.consumers ?? []))
   }
 
   async takeUsageSamples(): Promise<UsageCounts> {

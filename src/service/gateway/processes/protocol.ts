@@ -16,6 +16,7 @@ import type { TrackerChange } from '#gateway/transactions/tracker.ts'
 import type { HttpListener, ServerCertificate } from '#base/io/net/http.ts'
 import type { PortKind } from '#base/io/net/ports.ts'
 import type { Members } from '#cluster/link/directory.ts'
+import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import type { PeerStatus } from '#cluster/net/peers.ts'
 import type { MetricsSnapshot } from '#base/telemetry/metrics/meter-registry.ts'
 
@@ -51,6 +52,7 @@ export interface WorkerReport {
   readonly slots: SlotDemand
   readonly spending: readonly Spending[]
   readonly usage: ReadonlyMap<string, Usage>
+  readonly consumers: readonly NodeConsumer[]
 }
 
 export interface PrimaryMethods {

@@ -104,6 +104,7 @@ export async function runWorker(
         slots: gateway.resizeSlots(known.slots),
         spending: access.sharedLimits?.takeSpending() ?? [],
         usage: access.accounts?.takeUsage() ?? new Map(),
+        consumers: gateway.nodeConsumers(),
       }
     },
     metrics() {

@@ -1,0 +1,140 @@
+/** Combines the load that the members report: what reaches each node and who causes it, and how busy each replica is. */
+import { lacksState } from '#cluster/link/partial-state.ts'
+import type { Load, NodeLoad, ReplicaLoad } from '#cluster/status/contract.ts'
+import { type GatewayReport, isComplete, type ReplicaReport } from '#cluster/status/gateway-report.ts'
+import { listNames } from '#cluster/status/problems.ts'
+import type { LoadReport, MemberReport } from '#cluster/status/reports/member-report.ts'
+import { mergeConsumers } from '#cluster/link/node-consumers.ts'
+import { compare } from './reachability.ts'
+import { describeSaturation, SATURATED_MIN } from './saturation.ts'
+import { sum } from './traffic.ts'
+
+const CONSUMERS_SHOWN = 3
+/** Two figures are alike if they differ by at most this share of the larger one, or by less than their noise. */
+const ALIKE_SHARE = 0.25
+const NOISE = { perSecond: 1, cores: 0.05, queuedCalls: 2 }
+
+type Loaded = MemberReport & { readonly load: LoadReport }
+
+/**
+ * Summarizes the load of the last minute. Returns null if no member reports any.
+ *
+ * @param gateway the gateways' merged report, which has the kind of each replica
+ */
+export function summarizeLoad(
+  reports: readonly MemberReport[],
+  gateway: GatewayReport | undefined,
+): Load | null {
+  const loaded = reports
+    .filter((report): report is Loaded => report.load !== undefined)
+    .sort((a, b) => compare(a.name, b.name))
+  const {
+    gateway: gateways = [],
+    master: masters = [],
+    replica = [],
+  } = Object.groupBy(loaded, ({ role }) => role)
+  if (gateways.length + masters.length + replica.length === 0) return null
+
+  const lines = new Map(gateway?.replicas.map((line) => [line.id, line]))
+  const replicas = replica.map((report) => describeReplica(report, kindOf(lines.get(report.name))))
+
+  // A part of the calls beside all requests to the nodes would look like amplification.
+  const hasOlderGateway = reports.some(({ role, load }) => role === 'gateway' && load === undefined)
+  const hasConsumers = reports.some(({ consumers }) => consumers !== undefined)
+  const consumers = reports.flatMap((report) => report.consumers ?? [])
+
+  return {
+    saturation: describeSaturation([
+      ...gateways.map(({ name, load }) => ({ name, pool: 'gateway' as const, ratio: load.saturation })),
+      ...replicas.map(({ replicas: name, kind, saturation }) => ({ name, pool: kind, ratio: saturation })),
+      ...masters.map(({ name, load }) => ({ name, pool: 'master' as const, ratio: load.saturation })),
+    ]),
+    callsPerSecond:
+      gateways.length === 0 || hasOlderGateway ? null : sum(gateways.map(({ load }) => load.callsPerSecond)),
+    nodes: [...Map.groupBy(masters, ({ clientId, name }) => clientId ?? name).values()].map(describeNode),
+    consumers: hasConsumers ? mergeConsumers(consumers, CONSUMERS_SHOWN) : null,
+    replicas,
+    replicaGroups: collapse(replicas),
+  }
+}
+
+function describeReplica({ name, load }: Loaded, kind: ReplicaLoad['kind']): ReplicaLoad {
+  const { callsPerSecond, cores, queuedCalls, hitRatio = null, saturation = null } = load
+  return {
+    replicas: name,
+    kind,
+    callsPerSecond,
+    cores,
+    queuedCalls,
+    hitRatio: kind === 'complete' ? null : hitRatio,
+    saturation,
+  }
+}
+
+function kindOf(line: ReplicaReport | undefined): ReplicaLoad['kind'] {
+  if (line === undefined) return 'unknown'
+  if (line.isOnDemand) return 'on demand'
+  if (line.holds === 'index') return 'index'
+  if (isComplete(line)) return 'complete'
+  return lacksState(line) ? 'syncing' : 'unknown'
+}
+
+/** Adds up the requests of the masters that share one node. */
+function describeNode(masters: readonly Loaded[]): NodeLoad {
+  const rates = masters.flatMap(({ load }) => Object.entries(load.clientRequestsPerSecond))
+  const causes = [...Map.groupBy(rates, ([cause]) => cause)]
+    .map(([cause, same]) => ({ cause, requestsPerSecond: sum(same.map(([, rate]) => rate)) }))
+    .filter(({ requestsPerSecond }) => requestsPerSecond > 0)
+    .sort((a, b) => b.requestsPerSecond - a.requestsPerSecond)
+
+  return {
+    masters: listNames(masters.map(({ name }) => name)),
+    requestsPerSecond: sum(causes.map(({ requestsPerSecond }) => requestsPerSecond)),
+    causes,
+  }
+}
+
+/** Merges the rows that are alike into their mean, so that a replica that differs stands out. Saturated ones come first. */
+function collapse(replicas: readonly ReplicaLoad[]): ReplicaLoad[] {
+  const groups: [ReplicaLoad, ...ReplicaLoad[]][] = []
+  for (const replica of replicas) {
+    const group = groups.find(([first]) => areAlike(first, replica))
+    if (group === undefined) groups.push([replica])
+    else group.push(replica)
+  }
+
+  const rows = groups.map((group) => ({
+    replicas: listNames(group.map((row) => row.replicas)),
+    kind: group[0].kind,
+    callsPerSecond: mean(group.map((row) => row.callsPerSecond)) ?? 0,
+    cores: mean(group.map((row) => row.cores)) ?? 0,
+    queuedCalls: Math.round(mean(group.map((row) => row.queuedCalls)) ?? 0),
+    hitRatio: mean(group.map((row) => row.hitRatio)),
+    saturation: mean(group.map((row) => row.saturation)),
+  }))
+  return rows.sort((a, b) => Number(isSaturated(b)) - Number(isSaturated(a)) || compare(a.kind, b.kind))
+}
+
+function areAlike(a: ReplicaLoad, b: ReplicaLoad): boolean {
+  const isClose = (read: (row: ReplicaLoad) => number, noise: number): boolean =>
+    Math.abs(read(a) - read(b)) <= Math.max(noise, ALIKE_SHARE * Math.max(read(a), read(b)))
+
+  return (
+    a.kind === b.kind &&
+    isSaturated(a) === isSaturated(b) &&
+    isClose((row) => row.callsPerSecond, NOISE.perSecond) &&
+    isClose((row) => row.callsPerSecond * (1 - (row.hitRatio ?? 1)), NOISE.perSecond) &&
+    isClose((row) => row.cores, NOISE.cores) &&
+    isClose((row) => row.queuedCalls, NOISE.queuedCalls)
+  )
+}
+
+function isSaturated({ saturation }: ReplicaLoad): boolean {
+  return (saturation ?? 0) >= SATURATED_MIN
+}
+
+/** Averages the known values, or returns null if there are none. */
+function mean(values: readonly (number | null)[]): number | null {
+  const known = values.filter((value) => value !== null)
+  return known.length === 0 ? null : sum(known) / known.length
+}
