@@ -7,6 +7,7 @@
 import { byId, invalidate, setHtml } from './dom.js'
 import { formatCount } from './format.js'
 import { lastRowAboveFeed, renderBlockDetails, renderMemberLabels } from './timeline-labels.js'
+import { collapseReplicas } from './timeline-rows.js'
 
 /** @import { BlockTimeline, ClusterStatus, Member } from '../src/cluster/status/contract.ts' */
 
@@ -44,11 +45,11 @@ export function renderTimeline(status) {
   lastStatus = status
   const { chain } = status
   const gateways = status.members.filter(({ role }) => role === 'gateway')
-  const members = [...status.members.filter(({ role }) => role !== 'gateway'), ...sharedRow(gateways)]
+  const rows = [...status.members.filter(({ role }) => role !== 'gateway'), ...sharedRow(gateways)]
   const chartWidth = byId('chart').clientWidth
   if (chartWidth < CHART_WIDTH_MIN) return
   const columnCount = Math.max(3, Math.floor(chartWidth / (chartWidth < 400 ? 46 : 62)))
-  const blocks = status.blocks.slice(-columnCount)
+  const { members, blocks } = collapseReplicas(rows, status.blocks.slice(-columnCount))
   // Leave a margin so that the rightmost dot is not clipped.
   const columnWidth = (chartWidth - 8) / columnCount
   const offsetX = (columnCount - blocks.length) * columnWidth
