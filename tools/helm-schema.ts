@@ -28,7 +28,6 @@ export function renderValuesSchema(): string {
   const { $schema, definitions, properties } = JSON.parse(renderSchema(), (key, value) =>
     key === 'description' ? undefined : value,
   )
-  const role = mapping({ ...POD, count: integer(1), persistence: VOLUME }, 'count')
   const values = {
     image: mapping(
       {
@@ -47,10 +46,10 @@ export function renderValuesSchema(): string {
     envFrom: OBJECTS,
     ...MOUNTS,
     serviceAccountName: TEXT,
-    master: role,
+    master: mapping({ ...POD, count: integer(1), persistence: VOLUME }, 'count'),
     replica: mapping({ ...POD, ...scaling(1, 2), persistence: VOLUME, basePersistence: VOLUME }),
     onDemand: mapping({ ...POD, ...scaling(0, 1) }),
-    gateway: role,
+    gateway: mapping({ ...POD, ...scaling(1, 2), persistence: VOLUME }),
     snapshots: mapping({ ...POD, dedicated: SWITCH }, 'dedicated'),
     service: mapping(
       {
@@ -87,6 +86,7 @@ function scaling(countMin: number, autoscaledMin: number): object {
       minReplicas: integer(autoscaledMin),
       maxReplicas: integer(autoscaledMin),
       targetCPUUtilizationPercentage: integer(1),
+      behavior: OBJECT,
     }),
   }
 }

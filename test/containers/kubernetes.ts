@@ -121,6 +121,8 @@ async function install({ key }: Chain): Promise<void> {
   for (const role of ['master', 'replica', 'onDemand', 'gateway', 'snapshots'])
     values[role] = { ...values[role], resources: { requests: { cpu: '50m', memory: '128Mi' } } }
   values.onDemand.resources.requests['ephemeral-storage'] = 0
+  // The requests must fit on two cores, so the autoscaler aims above them, at 120m.
+  values.onDemand.autoscaling.targetCPUUtilizationPercentage = 240
   values.gateway.count = 2
   writeFileSync('values.yaml', renderYaml(values))
   writeFileSync('policy.yaml', policy)

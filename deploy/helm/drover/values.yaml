@@ -67,6 +67,10 @@ replica:
     minReplicas: 2
     maxReplicas: 6
     targetCPUUtilizationPercentage: 60
+    # A new replica is busy while it copies the state, and is expensive to replace, so the number changes slowly.
+    behavior:
+      scaleUp: { stabilizationWindowSeconds: 120, policies: [{ type: Pods, value: 1, periodSeconds: 600 }] }
+      scaleDown: { stabilizationWindowSeconds: 3600, policies: [{ type: Pods, value: 1, periodSeconds: 1800 }] }
   # There is no memory limit, because it would also limit the page cache, in which the store is read.
   resources:
     requests: { cpu: "2", memory: 4Gi }
@@ -88,12 +92,29 @@ onDemand:
     minReplicas: 1
     maxReplicas: 20
     targetCPUUtilizationPercentage: 60
+    # A new pod is busy while it starts and fills its cache, which must not start the next one. A removed pod takes only its cache with it.
+    behavior:
+      scaleUp:
+        stabilizationWindowSeconds: 30
+        policies: [{ type: Percent, value: 100, periodSeconds: 60 }, { type: Pods, value: 4, periodSeconds: 60 }]
+      scaleDown: { stabilizationWindowSeconds: 120, policies: [{ type: Percent, value: 50, periodSeconds: 60 }] }
   # The store is on the disk of the Kubernetes node.
   resources:
     requests: { cpu: "2", memory: 2Gi, ephemeral-storage: 8Gi }
 
 gateway:
+  # As for `replica`, null leaves the number to an autoscaler of your own.
   count: 3
+  autoscaling:
+    enabled: false
+    minReplicas: 3
+    maxReplicas: 12
+    targetCPUUtilizationPercentage: 60
+    # A removed gateway closes its WebSockets, so the number falls late. Each has left the group before the next one stops.
+    behavior:
+      scaleUp: { stabilizationWindowSeconds: 30, policies: [{ type: Percent, value: 100, periodSeconds: 60 }] }
+      scaleDown: { stabilizationWindowSeconds: 600, policies: [{ type: Pods, value: 1, periodSeconds: 120 }] }
+  # Request one core for each of config.gateway.processes.
   resources:
     requests: { cpu: "1", memory: 512Mi }
     limits: { memory: 1Gi }

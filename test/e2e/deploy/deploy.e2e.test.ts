@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { PROCESS_OPTIONS } from '#service/cluster-file/layout.ts'
 import { optionsFor } from '#service/cluster-file/machine.ts'
@@ -76,7 +77,7 @@ const CHANGES: Readonly<Record<string, RegExp | string>> = {
   'replica.persistence.storageClass=other': VOLUME,
   'replica.basePersistence.size=1Ti': VOLUME,
   'replica.persistence=null': /set onDemand\.count/,
-  'replica.autoscaling.enabled=true,onDemand.autoscaling.enabled=true': '',
+  'replica.autoscaling.enabled=true,onDemand.autoscaling.enabled=true,gateway.autoscaling.enabled=true': '',
   'snapshots.dedicated=true': 'replica snapshot',
   'snapshots.resources.requests.cpu=1': 'replica retain',
   'service.port=80': FIXED,
@@ -135,8 +136,38 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     await assert.rejects(render(), /set config\.feed\.kafka/)
     await assert.rejects(render('--set', 'config.feed.kafka={k:9092}'), /set config\.control\.etcd/)
     await render('--set', 'config.feed.kafka={k:9092},gateway.count=1')
-    const bounds = 'gateway.count=1,onDemand.autoscaling.enabled=true,onDemand.autoscaling.minReplicas=30'
-    await assert.rejects(render('--set', `config.feed.kafka={k:9092},${bounds}`), /above maxReplicas/)
+    for (const several of ['gateway.count=null', 'gateway.count=1,gateway.autoscaling.enabled=true'])
+      await assert.rejects(
+        render('--set', `config.feed.kafka={k:9092},${several}`),
+        /set config\.control\.etcd/,
+      )
+  })
+
+  await t.test('refuses an autoscaler that cannot settle', async () => {
+    const renderScaled = (role: string, change: string) =>
+      render(...required, `--set=${role}.autoscaling.enabled=true,${change}`)
+    for (const role of ['replica', 'onDemand', 'gateway']) {
+      const cpu = `${role}.resources.requests.cpu`
+      await renderScaled(role, `${cpu}=0.2`)
+      for (const [change, refusal] of [
+        [`${role}.autoscaling.minReplicas=30`, /above maxReplicas/],
+        [`${cpu}=50m`, /aims at 30m .* never be removed/],
+        [`${cpu}=null`, /aims at 0m/],
+        [
+          `${cpu}=null,${role}.resources.limits.cpu=500m,${role}.autoscaling.targetCPUUtilizationPercentage=95`,
+          /CPU limit/,
+        ],
+      ] as const)
+        await assert.rejects(renderScaled(role, change), refusal, change)
+    }
+
+    const twoCores = 'gateway.resources.requests.cpu=2'
+    await assert.rejects(renderScaled('gateway', twoCores), /one core at most/)
+    await renderScaled('gateway', `${twoCores},config.gateway.processes=2`)
+    await assert.rejects(renderScaled('gateway', 'gateway.autoscaling.minReplicas=1'), /minimum/)
+    const sized = (pods: number) => `config.gateway.processes=2,gateway.autoscaling.maxReplicas=${pods}`
+    await renderScaled('gateway', sized(GATEWAYS_MAX / 2))
+    await assert.rejects(renderScaled('gateway', sized(GATEWAYS_MAX / 2 + 1)), /a gateway group has at most/)
   })
 
   await t.test('refuses an unknown key and a wrong type at every level', async () => {
@@ -182,6 +213,7 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
         },
       },
       onDemand: { count: 1, autoscaling: { enabled: true } },
+      gateway: { autoscaling: { enabled: true } },
       networkPolicy: { callers: peers },
       serviceMonitor: { enabled: true, labels: { release: 'prometheus' } },
     })
@@ -287,25 +319,29 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
   })
 
   for (const mode of ['--server-side=true', '--server-side=false'])
-    await t.test(`keeps the number of replicas when an autoscaler takes over, with ${mode}`, async () => {
-      const workloads = ['statefulset/drover-replica', 'deployment/drover-on-demand']
+    await t.test(`keeps the number of pods when an autoscaler takes over, with ${mode}`, async () => {
+      const workloads = [
+        'statefulset/drover-replica',
+        'deployment/drover-on-demand',
+        'statefulset/drover-gateway',
+      ]
       const counts = async () => (await kubectl('get', ...workloads, '-o=jsonpath={..spec.replicas}')).trim()
       await helm('uninstall', 'drover')
       await upgrade('replica.count=3,onDemand.count=3', mode)
       for (const change of [
-        'replica.count=null,onDemand.autoscaling.enabled=true',
-        'replica.autoscaling.enabled=true,onDemand.count=null',
+        'replica.count=null,onDemand.autoscaling.enabled=true,gateway.autoscaling.enabled=true',
+        'replica.autoscaling.enabled=true,onDemand.count=null,gateway.count=null',
       ]) {
         await upgrade(change, mode)
-        assert.equal(await counts(), '3 3')
+        assert.equal(await counts(), '3 3 3')
       }
       await kubectl('scale', ...workloads, '--replicas=4')
       for (const threads of [3, 4]) {
         await upgrade(
-          `replica.count=null,onDemand.count=null,config.replica.rpcThreads=${threads},allowDowntime=true`,
+          `replica.count=null,onDemand.count=null,gateway.count=null,config.replica.rpcThreads=${threads},allowDowntime=true`,
           mode,
         )
-        assert.equal(await counts(), '4 4')
+        assert.equal(await counts(), '4 4 4')
       }
     })
 })

@@ -35,3 +35,46 @@ the new `count` and `annotations`.
   {{- end }}
 {{- end }}
 {{- end }}
+
+{{/*
+Refuses an autoscaler that could only grow, or never grow, or that would overfill the gateway group. Takes the root context,
+the `key` of a role in the values, and its values.
+*/}}
+{{- define "drover.checkAutoscaler" -}}
+{{- $scaling := .values.autoscaling }}
+{{- if gt (int $scaling.minReplicas) (int $scaling.maxReplicas) }}
+  {{- fail (printf "%s.autoscaling has minReplicas above maxReplicas" .key) }}
+{{- end }}
+
+{{- $resources := .values.resources | default dict }}
+{{- $limit := include "drover.millicores" (dig "limits" "cpu" 0 $resources) | int }}
+{{- $request := include "drover.millicores" (dig "requests" "cpu" 0 $resources) | int | default $limit }}
+{{- $target := div (mul $request $scaling.targetCPUUtilizationPercentage) 100 }}
+{{- $aim := printf "%s.autoscaling aims at %dm of CPU for each pod" .key $target }}
+{{- /* An idle pod uses about 40m, and two pods become one only below half of the target. */}}
+{{- if lt $target 100 }}
+  {{- fail (printf "%s, so idle pods would never be removed: raise %s.resources.requests.cpu until that is at least 100m" $aim .key) }}
+{{- end }}
+{{- /* Kubernetes adds a pod only from 110 % of the target on. */}}
+{{- $threshold := div (mul $target 110) 100 }}
+{{- if and $limit (ge $threshold $limit) }}
+  {{- fail (printf "%s, so its CPU limit would keep it from adding one: lower targetCPUUtilizationPercentage" $aim) }}
+{{- end }}
+
+{{- if eq .key "gateway" }}
+  {{- /* This is 0 if it comes from a variable. */}}
+  {{- $processes := dig "gateway" "processes" 1 .root.Values.config | int }}
+  {{- if and $processes (ge $threshold (mul $processes 1000)) }}
+    {{- fail (printf "%s, but a gateway process uses one core at most: lower gateway.resources.requests.cpu, or raise config.gateway.processes" $aim) }}
+  {{- end }}
+  {{- if gt (mul (max $processes 1) $scaling.maxReplicas) 128 }}
+    {{- fail "a gateway group has at most 128 processes: lower gateway.autoscaling.maxReplicas or config.gateway.processes" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Converts a quantity of CPU, such as 1.5 or 200m. */}}
+{{- define "drover.millicores" -}}
+{{- $text := toString . }}
+{{- mulf (trimSuffix "m" $text) (ternary 1 1000 (hasSuffix "m" $text)) | int }}
+{{- end }}

@@ -67,8 +67,8 @@ gateway: { internal: 8610, metrics: 8611 }
   {{- fail "set config.feed.kafka to the addresses of your Kafka brokers" }}
 {{- end }}
 {{- if not (dig "control" "etcd" nil $config) }}
-  {{- if gt (int .Values.gateway.count) 1 }}
-    {{- fail "several gateways share their head through etcd: set config.control.etcd to its client URLs, or gateway.count to 1" }}
+  {{- if or (ne (int .Values.gateway.count) 1) (dig "autoscaling" "enabled" false .Values.gateway) }}
+    {{- fail "several gateways share their head through etcd: set config.control.etcd to its client URLs, or gateway.count to 1 without an autoscaler" }}
   {{- end }}
   {{- $_ := unset $config "control" }}
 {{- end }}

@@ -1,9 +1,8 @@
-{{- range $role, $values := dict "replica" .Values.replica "on-demand" .Values.onDemand }}
+{{- range $key, $role := dict "replica" "replica" "onDemand" "on-demand" "gateway" "gateway" }}
+{{- $values := get $.Values $key }}
 {{- with $values.autoscaling }}
 {{- if .enabled }}
-{{- if gt (int .minReplicas) (int .maxReplicas) }}
-  {{- fail (printf "the autoscaler of the %s pods has minReplicas above maxReplicas" $role) }}
-{{- end }}
+{{- include "drover.checkAutoscaler" (dict "root" $ "key" $key "values" $values) }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -11,7 +10,7 @@ metadata: {{- include "drover.metadata" (dict "root" $ "role" $role) | nindent 2
 spec:
   scaleTargetRef:
     apiVersion: apps/v1
-    kind: {{ ternary "StatefulSet" "Deployment" (eq $role "replica") }}
+    kind: {{ ternary "Deployment" "StatefulSet" (eq $role "on-demand") }}
     name: {{ include "drover.name" $ }}-{{ $role }}
   minReplicas: {{ int .minReplicas }}
   maxReplicas: {{ int .maxReplicas }}
@@ -19,26 +18,11 @@ spec:
     - type: ContainerResource
       containerResource:
         name: cpu
-        container: replica
+        container: {{ ternary "gateway" "replica" (eq $role "gateway") }}
         target: { type: Utilization, averageUtilization: {{ int .targetCPUUtilizationPercentage }} }
-  behavior:
-    {{- if eq $role "replica" }}
-    # A new replica is busy while it copies the state, and is expensive to replace, so the number changes slowly.
-    scaleUp:
-      stabilizationWindowSeconds: 120
-      policies: [{ type: Pods, value: 1, periodSeconds: 600 }]
-    scaleDown:
-      stabilizationWindowSeconds: 3600
-      policies: [{ type: Pods, value: 1, periodSeconds: 1800 }]
-    {{- else }}
-    scaleUp:
-      stabilizationWindowSeconds: 0
-      policies: [{ type: Percent, value: 100, periodSeconds: 15 }, { type: Pods, value: 4, periodSeconds: 15 }]
-    # A removed replica takes only its cache with it.
-    scaleDown:
-      stabilizationWindowSeconds: 120
-      policies: [{ type: Percent, value: 50, periodSeconds: 60 }]
-    {{- end }}
+  {{- with .behavior }}
+  behavior: {{- toYaml . | nindent 4 }}
+  {{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
