@@ -8,6 +8,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { type Chain, SLOTS, TABLE, wordOf } from './chain.ts'
 
 const PAUSE_MS = 200
+const LOAD_TICK_MS = 10
 const WAIT_MS = 60_000
 
 export type Callers = Awaited<ReturnType<typeof startCallers>>
@@ -16,9 +17,10 @@ export type Callers = Awaited<ReturnType<typeof startCallers>>
 export async function startCallers(url: string, chain: Chain) {
   const violations: string[] = []
   const counts = { requests: 0, resumed: 0 }
+  const attempt = (request: () => Promise<unknown>): Promise<unknown> =>
+    request().catch((error) => violations.push(`${new Date().toISOString()} ${messageOf(error)}`))
   const repeat = async (request: () => Promise<void>): Promise<void> => {
-    for (; ; await sleep(PAUSE_MS))
-      await request().catch((error) => violations.push(`${new Date().toISOString()} ${messageOf(error)}`))
+    for (; ; await sleep(PAUSE_MS)) await attempt(request)
   }
   const ask = (method: string, ...params: readonly unknown[]) => (
     counts.requests++, result(url, method, params)
@@ -44,8 +46,28 @@ export async function startCallers(url: string, chain: Chain) {
     counts.resumed++
   })
   return {
+    url,
     counts,
+    ask,
     head: () => head,
+    /** Sends requests at a constant rate, however slow the responses are. Disposing waits for the open ones. */
+    load(perSecond: number, request: () => Promise<unknown>): AsyncDisposable {
+      const open = new Set<Promise<unknown>>()
+      const startMs = performance.now()
+      let sent = 0
+      const timer = setInterval(() => {
+        for (; sent < (perSecond * (performance.now() - startMs)) / 1_000; sent++) {
+          const done: Promise<unknown> = attempt(request).then(() => open.delete(done))
+          open.add(done)
+        }
+      }, LOAD_TICK_MS)
+      return {
+        async [Symbol.asyncDispose]() {
+          clearInterval(timer)
+          await Promise.all(open)
+        },
+      }
+    },
     /** Waits until the subscription has a new block, and returns what has gone wrong since the last call. */
     async check(): Promise<string[]> {
       const { newHeads, logs } = subscriber.events
@@ -61,7 +83,7 @@ export async function startCallers(url: string, chain: Chain) {
         const at = numbers.findIndex((number, i) => i > 0 && number !== (numbers[i - 1] ?? 0) + 1)
         if (at > 0) violations.push(`the subscription went from block ${numbers[at - 1]} to ${numbers[at]}`)
       }
-      const asked = Map.groupBy(chain.tableRequests.splice(0), (method) => method)
+      const asked = Map.groupBy(chain.stateRequests.splice(0), (method) => method)
       const ofNode = [...asked].map(
         ([method, all]) => `the node was asked for state: ${all.length} × ${method}`,
       )

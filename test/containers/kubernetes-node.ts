@@ -3,14 +3,17 @@ import { spawn } from 'node:child_process'
 import { existsSync, globSync, linkSync, mkdirSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { startControlPlane } from '#test/e2e/deploy/api-server.ts'
 import { KafkaBroker } from '#test/support/kafka-broker.ts'
-import { ETCD, VERSITYGW } from '#test/support/prerequisites.ts'
+import { ETCD, METRICS_SERVER, VERSITYGW } from '#test/support/prerequisites.ts'
 import { ADDRESS, sh, startDaemon } from './namespaces.ts'
 import { until } from './steps.ts'
 
 const POD_NETWORK = '10.244.0.0/24'
 const VOLUMES = 16
+const IDLE_MS = 30_000
+const METRICS_PORT = 4443
 const SIGTERM_CODE = 143
 const S3 = { AWS_ACCESS_KEY_ID: 'tests', AWS_SECRET_ACCESS_KEY: 'not-a-secret', AWS_REGION: 'us-east-1' }
 export const S3_ENDPOINT = 'http://s3-0.s3:9000'
@@ -62,6 +65,52 @@ export async function startNode(images: string): Promise<void> {
   writeJson('objects.json', { apiVersion: 'v1', kind: 'List', items: objects() })
   await sh('kubectl create -f objects.json')
   await Promise.all([kafka, imported, until('kubectl wait --for=condition=Ready node/node1')])
+}
+
+/** Starts metrics-server beside the kubelet, unless it runs already, and resolves when the API server offers its metrics. */
+export async function startMetricsServer(): Promise<void> {
+  if (existsSync('metrics-server.json')) return
+
+  // Let the pods become idle, because an autoscaler acts on its first sample without a stabilization window.
+  await sleep(IDLE_MS)
+
+  const access = ['kubeconfig', 'authentication-kubeconfig', 'authorization-kubeconfig']
+  startDaemon(
+    METRICS_SERVER,
+    ...access.map((flag) => `--${flag}=${process.env['KUBECONFIG']}`),
+    '--authentication-skip-lookup',
+    '--kubelet-insecure-tls',
+    '--kubelet-preferred-address-types=InternalIP',
+    '--metric-resolution=15s',
+    '--cert-dir=metrics-server',
+    `--secure-port=${METRICS_PORT}`,
+  )
+
+  const metadata = { name: 'metrics-server', namespace: 'kube-system' }
+  const items = [
+    {
+      apiVersion: 'v1',
+      kind: 'Service',
+      metadata,
+      spec: { type: 'ExternalName', externalName: 'localhost' },
+    },
+    {
+      apiVersion: 'apiregistration.k8s.io/v1',
+      kind: 'APIService',
+      metadata: { name: 'v1beta1.metrics.k8s.io' },
+      spec: {
+        service: { ...metadata, port: METRICS_PORT },
+        group: 'metrics.k8s.io',
+        version: 'v1beta1',
+        insecureSkipTLSVerify: true,
+        groupPriorityMinimum: 100,
+        versionPriority: 100,
+      },
+    },
+  ]
+  writeJson('metrics-server.json', { apiVersion: 'v1', kind: 'List', items })
+  await sh('kubectl create -f metrics-server.json')
+  await until('kubectl top pods')
 }
 
 /** Starts S3 with the bucket `backups`, and returns its process. */

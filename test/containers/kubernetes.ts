@@ -6,18 +6,27 @@ import assert from 'node:assert/strict'
 import type { ChildProcess } from 'node:child_process'
 import { symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { DocsPage } from '#test/support/docs-page.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { parseYaml, renderYaml } from '#tools/yaml.ts'
+import { cheapReads, coldCalls, warmCalls } from './autoscaling.ts'
 import { type Callers, startCallers } from './callers.ts'
 import { type Chain, startChain } from './chain.ts'
 import { S3_ENDPOINT, startNode, startS3, watchCrashes } from './kubernetes-node.ts'
 import { sh } from './namespaces.ts'
+import {
+  GUIDE,
+  healthy,
+  metricOf,
+  metricsOf,
+  podsOf,
+  printed,
+  settle,
+  upgrade,
+  WORKLOADS,
+} from './release.ts'
 import { commandOf, runStep, until } from './steps.ts'
 
-const GUIDE = new DocsPage('production/containers.md', 'Helm')
-const WORKLOADS = 'statefulset/drover-{master,replica,gateway,retain} deployment/drover-on-demand'
 const WAIT_MS = 120_000
 
 interface Trial {
@@ -83,6 +92,11 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     await assert.rejects(upgrade('config.gateway.maxLag=soon'), /maxLag must be/)
     assert.equal(await versions(), before)
   },
+
+  // These come last, because once metrics-server runs, the autoscaler would undo `scaleOnDemand`.
+  cold: coldCalls,
+  warm: warmCalls,
+  gateways: cheapReads,
 }
 
 /** Installs the chart and runs these steps, as far as they can run. Returns whether all have passed. */
@@ -121,8 +135,10 @@ async function install({ key }: Chain): Promise<void> {
   for (const role of ['master', 'replica', 'onDemand', 'gateway', 'snapshots'])
     values[role] = { ...values[role], resources: { requests: { cpu: '50m', memory: '128Mi' } } }
   values.onDemand.resources.requests['ephemeral-storage'] = 0
-  // The requests must fit on two cores, so the autoscaler aims above them, at 120m.
-  values.onDemand.autoscaling.targetCPUUtilizationPercentage = 240
+  // The requests must fit on two cores, so the autoscalers aim above them, at 120m.
+  for (const role of ['onDemand', 'gateway'])
+    values[role].autoscaling = { ...values[role].autoscaling, targetCPUUtilizationPercentage: 240 }
+  values.onDemand.autoscaling.maxReplicas = 8
   values.gateway.count = 2
   writeFileSync('values.yaml', renderYaml(values))
   writeFileSync('policy.yaml', policy)
@@ -135,27 +151,6 @@ async function install({ key }: Chain): Promise<void> {
     await sh(`kubectl exec ${pod} -- drover doctor`)
 }
 
-async function healthy(): Promise<void> {
-  await until(printed('drover status'), /^Healthy/)
-}
-
-function printed(words: string): string {
-  const step = GUIDE.steps.find(({ command }) => command.includes(words))
-  return step?.command ?? assert.fail(`the guide prints no command with "${words}"`)
-}
-
-/** Changes some values, keeps those of earlier steps, and waits for the rollout. */
-async function upgrade(changes: string): Promise<void> {
-  await sh(`${commandOf(GUIDE, 'apply a change')} --reset-then-reuse-values --set ${changes}`)
-  await settle()
-}
-
-/** Waits until each workload has only ready pods of its newest revision. */
-async function settle(): Promise<void> {
-  await until(`for one in ${WORKLOADS}; do kubectl rollout status --timeout=1m $one; done`)
-  await until('kubectl get pods -o jsonpath={..deletionTimestamp}', /^$/)
-}
-
 /** Sets the number of on-demand replicas as an autoscaler would, and waits until each of them serves calls. */
 async function scaleOnDemand(count: number): Promise<void> {
   await sh(`kubectl scale deployment drover-on-demand --replicas ${count}`)
@@ -164,19 +159,6 @@ async function scaleOnDemand(count: number): Promise<void> {
   assert.equal(pods.length, count)
   for (const pod of pods)
     await until(metricsOf(pod), /^drover_replica_calls_total\{.*method="eth_call".*\} [1-9]/m)
-}
-
-async function podsOf(role: string): Promise<string[]> {
-  const selector = `app.kubernetes.io/component=${role}`
-  return (await sh(`kubectl get pods -l ${selector} -o jsonpath={.items[*].metadata.name}`)).split(' ')
-}
-
-function metricsOf(pod: string): string {
-  return `kubectl get --raw /api/v1/namespaces/default/pods/${pod}:8555/proxy/metrics`
-}
-
-async function metricOf(pod: string, name: string): Promise<number> {
-  return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(await until(metricsOf(pod)))?.[1])
 }
 
 function evictionOf(name: string): string {

@@ -34,7 +34,7 @@ export function missingForContainers(): string | undefined {
   const isSeparate = (name: string) => new RegExp(`^\\d+:(name=)?${name}:`, 'm').test(ownCgroups())
   if (!CONTROLLERS.every(isSeparate)) return 'it needs cgroup v1, with a hierarchy for each controller'
   if (spawnSync('dpkg', ['--version']).status !== 0) return 'it needs Debian'
-  return needs('kubernetes', 'network-tools', 'geth', 'kafka', 'etcd', 's3').skip
+  return needs('kubernetes', 'metrics-server', 'network-tools', 'geth', 'kafka', 'etcd', 's3').skip
 }
 
 /** Runs `trial-process.ts` with these arguments in `dir`, and returns whether it has passed. */

@@ -28,6 +28,7 @@ export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const OP_REVM = join(root, '.peers', 'bin', 'op-revm-oracle')
 export const CORETH = join(root, '.peers', 'coreth', 'coreth')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
+export const METRICS_SERVER = join(root, '.peers', 'bin', 'metrics-server')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
@@ -109,6 +110,7 @@ const PEERS = {
   coreth: { flag: '--coreth', isInstalled: exists(CORETH) },
   s3: { flag: '--s3', isInstalled: exists(VERSITYGW) },
   kubernetes: { flag: '--kubernetes', isInstalled: exists(KUBERNETES, '.done') },
+  'metrics-server': { flag: '--kubernetes', isInstalled: exists(METRICS_SERVER) },
   libraries: { flag: '--libraries', isInstalled: exists(LIBRARIES, '.done') },
   programs: { flag: '--programs', isInstalled: exists(PROGRAMS, '.done') },
   anvil: { remedy: 'anvil has no package for this platform', isInstalled: () => anvilPath() !== undefined },
