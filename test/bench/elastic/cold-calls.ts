@@ -8,7 +8,7 @@ import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import { openBed } from '#test/bench/workload/bed.ts'
 import { sendAll, sendEvenly, type Server } from '#test/bench/workload/cpu.ts'
-import { Deployment, type Member, pidOf, until } from '#test/bench/workload/deployment.ts'
+import { Deployment, type Member, metricOf, pidOf, until } from '#test/bench/workload/deployment.ts'
 import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
 import { bodyOf, drawRequests } from '#test/bench/workload/requests.ts'
 import { ratioOf, takeTurns } from '#test/bench/workload/rounds.ts'
@@ -18,7 +18,10 @@ import type { Plan } from './first-call.ts'
 import { callOf, KEY_PATTERNS, type KeyPattern } from './key-patterns.ts'
 
 const CONNECTIONS = 4
+/** Calls arrive at a fixed rate, because a server needs far less CPU time for a call if the next one is waiting. */
+const TURN_MS = 1_200
 const WARM_UP_ROUNDS = 3
+const PEER_REQUESTS = 'drover_replica_state_peer_requests_total'
 const CALLS_PER_TURN = { short: 600, long: 40 }
 
 interface ColdCalls {
@@ -36,8 +39,6 @@ interface Load {
   /** Both measure the same process. The first is the baseline. */
   readonly servers: readonly [Server, Server]
   draw(): string[]
-  /** Set if the calls are sent at a fixed rate. geth needs far less CPU time for a call if the next one is waiting. */
-  readonly perSecond?: number
 }
 
 /** @throws if a response differs from geth's, or is an error */
@@ -74,23 +75,33 @@ export async function measureColdCalls({ isQuick, rounds, log }: Plan): Promise<
       what: 'calls and estimates of the mix',
       servers: atPeer,
       // The mix has 10 estimates in 1,000 requests, and a draw of that kind has 60.
-      draw: () => [...drawRequests('calls', 3, from), ...drawRequests('estimateSwap', 0.5, from)],
+      draw: () => [...drawRequests('calls', 1, from), ...drawRequests('estimateSwap', 1 / 6, from)],
     },
-    { what: '10 new slots', servers: atNode, draw: () => drawPattern('10 new slots'), perSecond: 500 },
+    { what: '10 new slots', servers: atNode, draw: () => drawPattern('10 new slots') },
   ]
 
   const us = loads.map((): [number[], number[]] => [[], []])
+  /** In the last round. */
+  const fetches: number[] = []
   for (let round = 0; round < WARM_UP_ROUNDS + rounds; round++) {
     await nextBlock(deployment, [onDemand, empty, alone, both, cold])
     for (const [i, load] of loads.entries()) {
+      const fetchesBefore = await metricOf(onDemand, PEER_REQUESTS)
       const figures = await measureRound(load, { round, node })
+      fetches[i] = (await metricOf(onDemand, PEER_REQUESTS)) - fetchesBefore
       if (round >= WARM_UP_ROUNDS) for (const [side, figure] of figures.entries()) us[i]?.[side]?.push(figure)
     }
   }
 
   const rows = loads.map(({ what, servers }, i) => {
     const [baseline = [], figures = []] = us[i] ?? []
-    return { what, server: servers[1].server, us: Math.round(median(figures)), ...ratioOf(figures, baseline) }
+    return {
+      what,
+      server: servers[1].server,
+      us: Math.round(median(figures)),
+      ...ratioOf(figures, baseline),
+      fetches: fetches[i] ?? 0,
+    }
   })
   const ratios = rows.map(({ ratio }) => ratio)
   const [mixedPeer = Number.NaN, coldNode = Number.NaN] = ratios.splice(KEY_PATTERNS.length)
@@ -99,16 +110,14 @@ export async function measureColdCalls({ isQuick, rounds, log }: Plan): Promise<
 
 /** Returns each server's CPU time for a request, in microseconds. */
 async function measureRound(
-  { what, servers, draw, perSecond }: Load,
+  { what, servers, draw }: Load,
   { round, node }: { readonly round: number; readonly node: Server },
 ): Promise<number[]> {
   // Each server gets calls of its own, because the first would otherwise warm the caches for the second.
   return takeTurns(round, servers, async (server) => {
     const bodies = draw()
     const meter = startCpuMeter(server.pids)
-    const responses = await (perSecond === undefined
-      ? sendAll(server, bodies, CONNECTIONS)
-      : sendEvenly([server], bodies, performance.now() + (1_000 * bodies.length) / perSecond))
+    const responses = await sendEvenly([server], bodies, performance.now() + TURN_MS)
     await untilIdle(server.pids)
     const cpuMs = meter()
 
