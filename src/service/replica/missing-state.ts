@@ -73,7 +73,7 @@ export function startMissingStateFetcher(
   )
   const peerRequests = meter.counter(
     'drover_replica_state_peer_requests_total',
-    'Requests for state keys that this replica has sent to complete replicas.',
+    'Requests to complete replicas: each fetches state keys that this replica lacks.',
   )
   const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
   const fetcher = createStateFetcher({
