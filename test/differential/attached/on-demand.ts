@@ -16,9 +16,10 @@ export async function startOnDemand({ socket, world }: AttachedRig) {
     const peer = await pool.replica('r1', '--state=sync', '--sync-duty-cycle=100', '--serve=none')
     await untilStateSynced(peer)
     const [replica, gateway] = await Promise.all([pool.replica('r2', '--state=on-demand'), pool.gateway([])])
-    let holder = 0
+    let reads = 0
     await waitFor('a key from the peer', READY_MS, async () => {
-      await result(gateway.url, 'eth_getBalance', [world.holder(holder++), 'latest'])
+      // A key is fetched at its second read.
+      await result(gateway.url, 'eth_getBalance', [world.holder(Math.floor(reads++ / 2)), 'latest'])
       return (await fetchedKeys(replica, 'replica')) > 0 || undefined
     })
     const kill = async (): Promise<void> => {

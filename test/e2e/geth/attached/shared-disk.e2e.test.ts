@@ -64,7 +64,9 @@ test('a cluster stops writing before the disk that it shares with geth is full, 
       assert.match(output.replaceAll(/\s+/g, ' '), expected)
       return true
     })
-  let holder = 0
+  let reads = 0
+  /** Each is read twice for each replica, which makes it worth fetching. */
+  const nextHolder = () => rig.world.holder(Math.floor(reads++ / 4))
   /** Builds blocks with transactions, and compares accounts that nobody has read yet with the archive's. */
   const traffic = async (blocks: number): Promise<void> => {
     for (let i = 0; i < blocks; i++) {
@@ -72,7 +74,7 @@ test('a cluster stops writing before the disk that it shares with geth is full, 
       await rig.waitForSync()
       const block = await result(gateway.url, 'eth_blockNumber', [])
       for (let read = 0; read < 10; read++) {
-        const params = [rig.world.holder(holder++), block]
+        const params = [nextHolder(), block]
         const [served, expected] = await Promise.all(
           [gateway.url, rig.twin].map((url) => result(url, 'eth_getBalance', params)),
         )
@@ -121,7 +123,7 @@ test('a cluster stops writing before the disk that it shares with geth is full, 
     disk.empty()
     await untilServed()
     await waitFor('fetched state', WAIT_MS, async () => {
-      await result(r1.url, 'eth_getBalance', [rig.world.holder(holder++), 'latest']).catch(() => {}) // r1 lacks it
+      await result(r1.url, 'eth_getBalance', [nextHolder(), 'latest']).catch(() => {}) // r1 lacks it
       return (await r1.metric(FETCHED)) > 0 || undefined
     })
     await traffic(3)
