@@ -18,8 +18,8 @@ const POLL_MS = 5_000
 const REACTION_MS = 45_000
 const GROWTH_MS_MAX = 300_000
 const COLD_CALLS_PER_SECOND = 80
-/** Two complete and about three on-demand replicas share this load at their target. */
-const WARM_CORES = 0.55
+/** Two complete and a few on-demand replicas share this load at their target. */
+const WARM_CORES = 0.4
 const CALIBRATION_CALLS = 30
 /** Each sends reads back to back, so the gateways are equally busy on a faster machine. */
 const READERS = 2
