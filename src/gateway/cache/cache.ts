@@ -95,8 +95,8 @@ export class ResponseCache {
     const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
-    const { minBlock, untilMs, needs, avoided } = options
-    const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, needs, avoided }
+    const { minBlock, untilMs, ownCalls, needs, avoided } = options
+    const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, ownCalls, needs, avoided }
     return this.#deps.router.route(own.body, forAll).then((routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own

@@ -70,7 +70,7 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
       flights.set(flightKey, flight)
       let reply: Reply<ForwardResponse> | undefined
       try {
-        reply = await ask(call, { untilMs: limits.untilMs, caller: flight })
+        reply = await ask(call, { ...limits, caller: flight })
         if (reply.kind === 'answer' && reply.value !== undefined) store(key, call, reply.value)
         return reply
       } finally {

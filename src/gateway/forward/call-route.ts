@@ -231,11 +231,7 @@ export class CallRoute {
    */
   beside(call: Call, untilMs = this.#context.limits.untilMs): CallRoute {
     const { routed, limits, budget, hold } = this.#context
-    return new CallRoute(
-      call,
-      { routed, limits: { untilMs, caller: limits.caller }, budget, hold },
-      this.#deps,
-    )
+    return new CallRoute(call, { routed, limits: { ...limits, untilMs }, budget, hold }, this.#deps)
   }
 
   /** The trace format may become known only while the call waits for a replica. */

@@ -32,6 +32,19 @@ interface ColdCallContext {
   readonly mayRepeat: boolean
 }
 
+/**
+ * Returns a trace to the on-demand replica that has handed it over, if no complete replica has taken it. A node may
+ * refuse the trace, or respond in another format.
+ */
+export async function traceWithFetchedState(route: CallRoute): Promise<Served | undefined> {
+  const { call, lack } = route
+  const wasHandedOver = lack?.reason === 'missing_state' && !lack.usedClient && !route.hasLostNode
+  if (!wasHandedOver || !call.method.startsWith('debug_trace')) return undefined
+
+  const served = await route.beside({ ...call, requestText: waitingForState(call) }).fromReplicas()
+  return served === undefined || isForwarded(served) ? undefined : served
+}
+
 /** Returns the response that a replica with the state would give, or `response` if that is the same or the best there is. */
 export async function asIfWarm(
   route: CallRoute,

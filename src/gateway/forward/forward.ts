@@ -174,11 +174,21 @@ export class Forwarder {
       isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
+    // A slow node is often a busy one, so a hedge is paid from the other node's budget.
+    const isHedge = (link: Link): boolean =>
+      call.search === undefined &&
+      attempts.some(
+        ({ source, outcome }) => outcome.kind === 'inFlight' && this.#isOtherLiveNode(source, link),
+      )
+    // So is a request that prepares the call, because identical ones share a response while they wait.
+    const isLookup = (request: ForwardRequest): boolean =>
+      request.method !== method && !hasTrait(method, 'fee')
     const askOf =
       (link: Link, node: NodeSource): Ask =>
       async (request, limits) => {
         const sent = skipsHold ? { ...request, reportHeadFrom: undefined } : request
-        const own = await this.#askNode(link, sent, limits)
+        const ownCalls = isHedge(link) || isLookup(request) ? undefined : limits.ownCalls
+        const own = await this.#askNode(link, sent, { ...limits, ownCalls })
         const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
         const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
         return node.lacksHead ? weigh(reply, request, node) : reply
@@ -194,6 +204,10 @@ export class Forwarder {
       (request, limits) =>
         one.request(request, limits, one === ordered.at(-1) ? 'last' : 'earlier')
     return [...nodes, ...ordered.map((upstream) => serverOf(upstream.source, ask(upstream)))]
+  }
+
+  #isOtherLiveNode({ id }: Source, link: Link): boolean {
+    return this.#deps.masters.alive().some((other) => other !== link && other.address === id)
   }
 
   #nodesFor(call: ForwardRequest & ForwardOptions, attempts: readonly Sent<unknown>[]): NodeSource[] {
@@ -269,12 +283,20 @@ export class Forwarder {
     explain?.(`forwarded ${method} to the node of ${link.member.name}`)
     const floor = this.#floorOf(link, call)
     const history = historyOf(call)
-    const body = encodeCall(method, params, { ...call, finalized: history && finalizedFor(link, history) })
+
+    // Every read of state is compared with a dev node's, and a test suite must not wait for a budget.
+    const isOwn = limits.ownCalls?.take(link) === true
+    const cause = isOwn || link.member.isDevNode ? undefined : 'check'
+
+    const finalized = history && finalizedFor(link, history)
+    const body = encodeCall(method, params, { ...call, finalized, cause })
     const { kind, value: response } = await requestMaster(link, body, {
       ...limits,
       mayStream,
       clock: this.#deps.clock,
     })
+    if (isOwn && kind === 'deferred') limits.ownCalls?.refund(link)
+
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}

@@ -191,8 +191,8 @@ export function encodeCall(
   > & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
-    /** Set if no caller has sent the call. */
-    readonly cause?: 'sample'
+    /** Set if the node would not get the call without Drover. */
+    readonly cause?: 'sample' | 'check' | undefined
   } = {},
 ): Uint8Array {
   const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, hasRun, traceFormat } =

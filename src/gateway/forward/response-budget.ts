@@ -69,9 +69,10 @@ export class ResponseBudget {
   }
 
   /** Cancels a call once there is no room for its response, so that no node builds it and no master reads it. */
-  #untilSpent({ untilMs, caller }: CallLimits): CallLimits {
+  #untilSpent(limits: CallLimits): CallLimits {
+    const { caller } = limits
     this.#spent ??= new AbortController()
-    return { untilMs, caller: { ...caller, signal: anySignal(caller.signal, this.#spent.signal) } }
+    return { ...limits, caller: { ...caller, signal: anySignal(caller.signal, this.#spent.signal) } }
   }
 
   isSpent(): boolean {

@@ -20,7 +20,7 @@ export async function readHash(
   const tag = quantityText(number)
   const own = await hashFrom(replica, { head, body: encodeCall('eth_getHeaderByNumber', [tag]) })
   if (own !== undefined) return own
-  const body = encodeCall('eth_getBlockByNumber', [tag, false], { at: toCheck(head.head) })
+  const body = encodeCall('eth_getBlockByNumber', [tag, false], { at: toCheck(head.head), cause: 'check' })
   return (await Promise.all(masters.map((master) => hashFrom(master, { body })))).find(Boolean)
 }
 

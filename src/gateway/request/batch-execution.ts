@@ -21,7 +21,7 @@ import { createFilterCallHandler } from '#gateway/filters/filter-methods.ts'
 import type { FilterService } from '#gateway/filters/filters.ts'
 import { CallRoute, type CallRouteDeps } from '#gateway/forward/call-route.ts'
 import { type Call, type Calls, failure, type Settled, success } from '#gateway/forward/calls.ts'
-import { asIfWarm } from '#gateway/forward/cold-calls.ts'
+import { asIfWarm, traceWithFetchedState } from '#gateway/forward/cold-calls.ts'
 import type { DevNodeOverride } from '#gateway/forward/dev-node-override.ts'
 import type { ForwardOptions } from '#gateway/forward/forward.ts'
 import type { Hold, OpenHold } from '#gateway/forward/hold.ts'
@@ -236,7 +236,8 @@ export class BatchExecution {
       devNodeOverride,
       options: { preconfirmations },
     } = this.#deps
-    const [limits, budget, hold] = [{ untilMs, caller: this.#limits.caller }, this.#budget, this.hold]
+    const { caller, ownCalls } = this.#limits
+    const [limits, budget, hold] = [{ untilMs, caller, ownCalls }, this.#budget, this.hold]
     const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
     return new CallRoute(
       call,
@@ -267,6 +268,7 @@ export class BatchExecution {
     const { logsMax } = sources.settings()
     let served =
       (await route.fromReplicas()) ??
+      (await traceWithFetchedState(route)) ??
       (await compose(route, { ...nodes, transactions, lists, logsMax, preconfirmations })) ??
       this.#noMaster()
     if (isForwarded(served) && !devNodeOverride.isActive(call))

@@ -36,6 +36,7 @@ import {
 } from './batch-execution.ts'
 import { deniedBy, mayDeny, type NodeHead } from '#gateway/forward/node-head.ts'
 import { originOfItem } from '#gateway/forward/origin.ts'
+import { OwnCalls } from '#gateway/forward/own-calls.ts'
 import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from '#gateway/auth/key-limits.ts'
 import type { ResponseCache } from '#gateway/cache/cache.ts'
@@ -253,9 +254,11 @@ function passThrough(
 async function dispatchEach(
   deps: DispatcherDeps,
   calls: Calls,
-  { limits, early }: DispatchOptions,
+  { limits: given, early }: DispatchOptions,
 ): Promise<DispatchResult> {
+  const limits = { ...given, ownCalls: new OwnCalls(calls.items.length) }
   const execution = new BatchExecution(calls, limits, deps)
+
   let unused = early
   const route = async (toReplicas: readonly Call[]): Promise<RouteResult> => {
     const routed = unused

@@ -5,6 +5,7 @@
  * request spills over to a farther holder if that should respond sooner, because of the queue at the near one.
  *
  * A holder without the full state receives the requests that suit it, and others only while the rest are saturated.
+ * It makes up for the heavy requests that it has been spared by taking more of those that suit it.
  * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
@@ -26,6 +27,8 @@ const SERVICE_MS_FIRST = 0.1
 const SERVICE_MS_MIN = 0.001
 /** The factor by which one response moves the estimate of a service time. */
 const SERVICE_STEP = 1.25
+/** The most turns that holders without the full state make up for, so that only recent traffic counts. */
+const SKIPPED_TURNS_MAX = 64
 
 /** One stream to a replica, with this gateway's circuit breaker and load count for it. */
 export interface Holder {
@@ -50,6 +53,8 @@ export class Balancer {
   readonly #byPart = new Map<NeededPart, readonly Holder[]>()
   #addresses: readonly string[] = []
   #turn = 0
+  /** The heavy requests that holders without the full state would have had in an even spread, and have not. */
+  #skippedTurns = 0
   /** True if a holder lacked the full state when the holders were last listed. */
   hasOnDemand = false
 
@@ -107,11 +112,38 @@ export class Balancer {
   #choose(holders: readonly Holder[], needs: Requirements): Holder {
     if (holders.length === 1) return holders[0] as Holder
     this.#turn = (this.#turn + 1) & 0xfffffff
-    const chosen =
-      this.hasOnDemand && !needs.suitsOnDemand
-        ? completeFirst(holders, needs, this.#turn)
-        : soonest(holders, needs.lane, this.#turn)
+    const chosen = this.hasOnDemand
+      ? this.#chooseByState(holders, needs)
+      : soonest(holders, needs.lane, this.#turn)
     return needs.usesTraceCache ? tracingFirst(holders, chosen, this.#turn) : chosen
+  }
+
+  /** Chooses between the holders that have the full state and those that fetch it. */
+  #chooseByState(holders: readonly Holder[], { lane, suitsOnDemand, needsComplete }: Requirements): Holder {
+    const turn = this.#turn
+    const makesUp = lane === 'heavy' && this.#skippedTurns >= 1
+    if (suitsOnDemand && !makesUp) return soonest(holders, lane, turn)
+
+    const { complete, fetching } = Object.groupBy(holders, ({ link }) =>
+      fetchesState(link) ? 'fetching' : 'complete',
+    )
+    if (complete === undefined || fetching === undefined) return soonest(holders, lane, turn)
+
+    const withState = soonest(complete, lane, turn)
+    const onDemand = soonest(fetching, lane, turn)
+    if (suitsOnDemand) {
+      if (delayMs(onDemand, lane) > delayMs(withState, lane) + SAME_ZONE_MS) return withState
+      this.#skippedTurns--
+      return onDemand
+    }
+
+    // Any other request goes to a complete replica, unless that is saturated and another one may help.
+    const excess = loadOf(withState, lane) - loadOf(onDemand, lane)
+    if (!needsComplete && excess > routingLimits.completeExcessLoadMax.value) return onDemand
+
+    const skipped = lane === 'heavy' ? fetching.length / complete.length : 0
+    this.#skippedTurns = Math.min(SKIPPED_TURNS_MAX, this.#skippedTurns + skipped)
+    return withState
   }
 }
 
@@ -131,23 +163,6 @@ function tracingFirst(holders: readonly Holder[], other: Holder, turn: number): 
   )
   const excess = loadOf(chosen, 'heavy') - loadOf(other, 'heavy')
   return excess > routingLimits.tracingExcessLoadMax.value ? other : chosen
-}
-
-/** Picks a holder with the full state, unless it is saturated and another one may help. */
-function completeFirst(
-  holders: readonly Holder[],
-  { lane, needsComplete }: Requirements,
-  turn: number,
-): Holder {
-  const { complete, fetching } = Object.groupBy(holders, ({ link }) =>
-    fetchesState(link) ? 'fetching' : 'complete',
-  )
-  if (complete === undefined || fetching === undefined) return soonest(holders, lane, turn)
-  if (needsComplete) return soonest(complete, lane, turn)
-  const [chosen, other] = [soonest(complete, lane, turn), soonest(fetching, lane, turn)]
-  return loadOf(chosen, lane) - loadOf(other, lane) > routingLimits.completeExcessLoadMax.value
-    ? other
-    : chosen
 }
 
 function createHolder(link: Link): Holder {

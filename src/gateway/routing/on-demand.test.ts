@@ -107,11 +107,37 @@ test('a function that on-demand replicas keep handing over goes to them only as 
 
   await offeredOf(30)
   assert.ok((await offeredOf(100)) <= 15)
-  assert.deepEqual(await stage.servers(QUOTE), ['complete', 'on-demand'])
+  assert.ok((await stage.servers(QUOTE)).includes('on-demand'))
 
   isCold = false
   await offeredOf(200)
   assert.ok((await offeredOf(100)) >= 70)
+})
+
+test('on-demand replicas make up for the heavy reads that they are spared, by taking more of the calls', async () => {
+  await using stage = await open()
+  for (let i = 0; i < 10; i++) {
+    assert.equal((await stage.post(rpc('eth_getLogs', [{}]))).json.result, 'complete')
+    for (let j = 0; j < 3; j++) assert.equal((await stage.post(QUOTE)).json.result, 'on-demand')
+  }
+  assert.deepEqual(await stage.servers(QUOTE), ['complete', 'on-demand'])
+})
+
+test('a trace that is handed over returns to its replica if no complete one is left, and reaches no node', async () => {
+  await using stage = await open()
+  for (const replica of stage.others) {
+    const serve = replica.respond
+    passOn(replica, 'missing_state')
+    const handOver = replica.respond
+    replica.respond = (body, ...rest) =>
+      (fromUtf8(body).includes('waitForState') ? serve : handOver)(body, ...rest)
+  }
+  const trace = rpc('debug_traceCall', [{ to: ADDRESS }, 'latest'])
+  assert.deepEqual(await stage.servers(trace), ['complete'])
+
+  await stage.complete.port.close()
+  await stage.clock.advance(6_000)
+  assert.deepEqual(await stage.servers(trace), ['on-demand'])
 })
 
 test('a replica gets its share of all reads as soon as it has copied the state', async () => {

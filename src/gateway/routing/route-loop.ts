@@ -7,6 +7,7 @@ import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { afterGrace } from '#base/io/pauses.ts'
 import type { Caller } from '#cluster/link/requests.ts'
+import type { OwnCalls } from '#gateway/forward/own-calls.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { gatewayLimits, OVERFLOW_WAIT_MS } from '#gateway/limits.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -26,6 +27,8 @@ const POLL_MS = 250
 export interface CallLimits {
   readonly untilMs: number
   readonly caller: Caller
+  /** The calls of the caller's body. Without it, every request to a node counts as an extra one. */
+  readonly ownCalls?: OwnCalls | undefined
 }
 
 export interface Reply<T> extends Outcome {
@@ -147,7 +150,7 @@ class Run<T> {
 
   send(source: Server<T>): void {
     assert(source.send !== undefined, 'a source that is up has a connection')
-    const { untilMs, caller } = this.#task.limits
+    const { untilMs, caller, ownCalls } = this.#task.limits
     const { callerKey, explain, traceparent, isShared, surcharge } = caller
     const sentMs = this.#deps.clock.nowMs()
     const attempt: Sent<T> = { source, sentMs, endedMs: sentMs, outcome: { kind: 'inFlight' } }
@@ -158,6 +161,7 @@ class Run<T> {
       .send({
         untilMs,
         caller: { signal: cancel.signal, callerKey, explain, traceparent, isShared, surcharge },
+        ownCalls,
       })
       .then(
         (reply) => {

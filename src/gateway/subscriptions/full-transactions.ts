@@ -32,7 +32,7 @@ export function createPendingTransactionFetcher(deps: {
     const lookUp = async ({ hash, by, json }: Announced): Promise<string | null | undefined> => {
       if (json !== undefined) return json
       let hasResponse = false
-      const body = encodeCall('eth_getTransactionByHash', [hash])
+      const body = encodeCall('eth_getTransactionByHash', [hash], { cause: 'check' })
       for (const link of new Set<Link>([by, ...masters.ordered()])) {
         const { value: response } = await requestMaster(link, body, { ...limits, clock })
         hasResponse ||= response !== undefined

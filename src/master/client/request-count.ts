@@ -11,7 +11,7 @@ import type { WebSocketClient } from '#base/io/net/web-socket.ts'
  * - `forwarded`: a caller's call.
  * - `fetch`: state, a proof or code that a replica lacks.
  * - `backfill`: an old block for a replica.
- * - `check`: a read that accompanies one of those, such as whether its block is canonical.
+ * - `check`: a request that accompanies one of those, such as a retry, or whether its block is canonical.
  * - `sample`: a self-check, or a probe or check of portable calls.
  * - `follow`: the master's own polls, probes and fetches of blocks.
  */
@@ -24,26 +24,23 @@ interface Transports {
 
 /** Wraps the transports so that each HTTP request and each message on a socket calls `onRequest`. */
 export function countRequests({ http, webSocket }: Transports, onRequest: () => void): Transports {
-  return {
-    http: {
-      request(url, options) {
-        onRequest()
-        return http.request(url, options)
-      },
-    },
-    webSocket: {
-      async connect(url, options) {
-        const connection = await webSocket.connect(url, options)
-        return {
-          send(text) {
-            onRequest()
-            connection.send(text)
-          },
-          onMessage: (handler, throttle, overflow) => connection.onMessage(handler, throttle, overflow),
-          onLost: (handler) => connection.onLost(handler),
-          close: () => connection.close(),
-        }
-      },
-    },
+  const request: HttpClient['request'] = (url, options) => {
+    onRequest()
+    return http.request(url, options)
   }
+
+  const connect: WebSocketClient['connect'] = async (url, options) => {
+    const connection = await webSocket.connect(url, options)
+    return {
+      send(text) {
+        onRequest()
+        connection.send(text)
+      },
+      onMessage: (handler, throttle, overflow) => connection.onMessage(handler, throttle, overflow),
+      onLost: (handler) => connection.onLost(handler),
+      close: () => connection.close(),
+    }
+  }
+
+  return { http: { request }, webSocket: { connect } }
 }

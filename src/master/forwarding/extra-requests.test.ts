@@ -25,3 +25,21 @@ for (const [kind, { share, perSecond, burst }] of Object.entries(EXTRA_REQUESTS)
     const budget = burst + SECONDS * (perSecond + share * CALLS_PER_SECOND)
     assert.ok(sent <= budget && sent > 0.8 * budget, `${sent} of ${budget}`)
   })
+
+test("a flood of one caller delays another's request by one turn, and takes no token once it is cancelled", async () => {
+  const { burst, perSecond } = EXTRA_REQUESTS.check
+  const clock = createVirtualClock()
+  const extras = new ExtraRequests(clock)
+  const flood = new AbortController()
+  for (let i = 0; i < 2 * burst; i++) void extras.admit('check', { callerKey: 1, signal: flood.signal })
+
+  let admitted = 0
+  void extras.admit('check', { callerKey: 2 }).then(() => admitted++)
+  await clock.advance(3_000 / perSecond + 1)
+  assert.equal(admitted, 1)
+
+  flood.abort()
+  void extras.admit('check', { callerKey: 1 }).then(() => admitted++)
+  await clock.advance(2_000 / perSecond + 1)
+  assert.equal(admitted, 2)
+})

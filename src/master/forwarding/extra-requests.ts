@@ -3,9 +3,12 @@
  * docs/internals/promises.md). It is the master's, so it does not grow with the number of replicas and gateways.
  *
  * Each kind has a token bucket, which refills at a fixed rate and by a share of the callers' own calls. A request
- * waits for its token. Meanwhile, a replica merges further keys into its next proof, and calls share their checks.
+ * waits for its token, and callers take turns. Meanwhile, a replica merges further keys into its next proof, and calls
+ * share their checks.
  */
 import type { Clock } from '#base/io/clock.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
 
 /** The shares add up to the 15 % of P12. docs/reference/forwarding.md lists these figures. */
@@ -16,19 +19,34 @@ export const EXTRA_REQUESTS = {
   fetch: { share: 0, perSecond: 100, burst: 1_024, waitMsMax: 2_000 },
   /** Reads of the node's chain and head around a forwarded call. Concurrent calls share them. */
   chain: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
-  /** Other reads for one forwarded call, such as the diagnosis of an error. Its permit bounds how many wait. */
+  /**
+   * All others: a gateway's retries, hedges, lookups and rebroadcasts (gateway/forward/own-calls.ts), and the master's
+   * own reads for one call, such as the diagnosis of an error. The links and the permits bound how many wait.
+   */
   check: { share: 0, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
 } as const
 export type ExtraKind = keyof typeof EXTRA_REQUESTS
 
+/** On whose behalf a request waits. */
+export interface Waiter {
+  readonly callerKey?: CallerKey
+  readonly signal?: AbortSignal | undefined
+}
+
+interface Budget {
+  readonly tokens: TokenBucket
+  /** Held by the request that gets the next token, so that one which leaves the queue has taken none. */
+  readonly turn: Semaphore
+}
+
 /** Paces the extra requests to one node. */
 export class ExtraRequests {
   readonly #clock: Clock
-  readonly #buckets = {
-    prefetch: new TokenBucket(EXTRA_REQUESTS.prefetch),
-    fetch: new TokenBucket(EXTRA_REQUESTS.fetch),
-    chain: new TokenBucket(EXTRA_REQUESTS.chain),
-    check: new TokenBucket(EXTRA_REQUESTS.check),
+  readonly #budgets: Readonly<Record<ExtraKind, Budget>> = {
+    prefetch: createBudget('prefetch'),
+    fetch: createBudget('fetch'),
+    chain: createBudget('chain'),
+    check: createBudget('check'),
   }
 
   constructor(clock: Clock) {
@@ -37,16 +55,27 @@ export class ExtraRequests {
 
   /** Records a call that the node would also get without Drover. */
   countOwnCall(): void {
-    for (const [kind, bucket] of Object.entries(this.#buckets))
-      bucket.earn(EXTRA_REQUESTS[kind as ExtraKind].share)
+    for (const [kind, { tokens }] of Object.entries(this.#budgets))
+      tokens.earn(EXTRA_REQUESTS[kind as ExtraKind].share)
   }
 
-  /** Waits until a request may be sent. Resolves to false at once if that would take too long. */
-  async admit(kind: ExtraKind): Promise<boolean> {
-    const waitMs = this.#buckets[kind].reserve(1, this.#clock.nowMs(), EXTRA_REQUESTS[kind].waitMsMax)
-    if (waitMs === undefined) return false
+  /** Waits until a request may be sent. Resolves to false if that takes too long, or if the signal ends the wait. */
+  async admit(kind: ExtraKind, { callerKey: caller, signal }: Waiter = {}): Promise<boolean> {
+    const clock = this.#clock
+    const { tokens, turn } = this.#budgets[kind]
+    const { waitMsMax } = EXTRA_REQUESTS[kind]
+    if (turn.held === 0 && tokens.reserve(1, clock.nowMs()) !== undefined) return true
 
-    if (waitMs > 0) await this.#clock.sleep(waitMs)
+    const deadline = Number.isFinite(waitMsMax) ? { clock, untilMs: clock.nowMs() + waitMsMax } : undefined
+    if ((await turn.acquire({ caller, signal, deadline })) !== 'acquired') return false
+
+    const waitMs = tokens.reserve(1, clock.nowMs(), Number.POSITIVE_INFINITY) ?? 0
+    if (waitMs > 0) await clock.sleep(waitMs)
+    turn.release(caller)
     return true
   }
+}
+
+function createBudget(kind: ExtraKind): Budget {
+  return { tokens: new TokenBucket(EXTRA_REQUESTS[kind]), turn: new Semaphore(1) }
 }

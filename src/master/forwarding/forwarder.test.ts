@@ -8,6 +8,7 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
+import { EXTRA_REQUESTS } from './extra-requests.ts'
 import { createForwarder } from './forwarder.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
@@ -379,3 +380,37 @@ test('a refusal of a proof in unknown words counts although the node has also le
   for (let i = 0; i < 8; i++) await forwarder(body, work)
   assert.equal(proofs, 1)
 })
+
+const HASH = block(1).hash
+for (const [name, fields, budget] of [
+  ["a gateway's extra requests", () => ({ cause: 'check' }), 'check'],
+  ['rebroadcasts', (i: number) => ({ transaction: { hash: `${HASH}${i}`, isRebroadcast: true } }), 'check'],
+  ['fetches', () => ({ cause: 'fetch' }), 'fetch'],
+  ['prefetches', () => ({ cause: 'prefetch' }), 'prefetch'],
+] as const)
+  test(`a flood of ${name} reaches the node only within its budget, and self-checks earn nothing`, async () => {
+    const clock = createVirtualClock()
+    let received = 0
+    const forward = createForwarder({
+      client: { request: async () => ({ result: ++received }) },
+      callsMax: CALLS_MAX,
+      clientState: () => 'connected',
+      clock,
+      metrics: createMasterMetrics(createMeterRegistry()),
+    })
+    const { signal } = new AbortController()
+    const send = (more: object) =>
+      forward(utf8(JSON.stringify({ ...call('eth_getBalance', ['0x1', 'pending']), ...more })), {
+        head: undefined,
+        signal,
+        holdPermit() {},
+      })
+
+    const { burst, perSecond } = EXTRA_REQUESTS[budget]
+    for (let i = 0; i < 2 * burst; i++) void send(fields(i))
+    await clock.advance(0)
+    for (let i = 0; i < 100; i++) await send({ cause: 'sample' })
+    await clock.advance(500)
+
+    assert.ok(Math.abs(received - 100 - (burst + perSecond / 2)) <= 1, `${received} requests`)
+  })

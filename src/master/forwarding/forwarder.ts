@@ -48,7 +48,7 @@ import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { createCallAdapter } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
-import { ExtraRequests } from './extra-requests.ts'
+import { type ExtraKind, ExtraRequests } from './extra-requests.ts'
 import { diagnoseError } from './diagnose-error.ts'
 import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
@@ -88,6 +88,21 @@ const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1
 const HEAD_CHECK_PAUSE_MS = 20
 const CHECKED_HEIGHTS_MAX = 256
 
+/** Who pays for a request. Backfill and the self-check have budgets of their own at their senders. */
+const PAYERS = {
+  forwarded: { label: 'forwarded' },
+  prefetch: { label: 'fetch', budget: 'prefetch' },
+  fetch: { label: 'fetch', budget: 'fetch' },
+  check: { label: 'check', budget: 'check' },
+  sample: { label: 'sample' },
+  backfill: { label: 'backfill' },
+} satisfies Record<string, Payer>
+
+interface Payer {
+  readonly label: RequestCause
+  readonly budget?: ExtraKind
+}
+
 interface Body {
   readonly method?: unknown
   readonly params?: unknown
@@ -100,19 +115,18 @@ interface Body {
   readonly blockNumber?: unknown
   /** True for a call of backfill, which yields to all others. */
   readonly bulk?: unknown
-  /** Set if a replica asks for state: `prefetch` or `fetch` (extra-requests.ts). */
-  readonly extra?: unknown
   /** True if the operator has allowed the caller unbounded work. */
   readonly isTrusted?: unknown
   /** True if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
   readonly hasRun?: unknown
   /** The format in which the caller needs trace_*. */
   readonly traceFormat?: unknown
-  /** `fetch` or `sample`, if no caller has sent the call. It only labels a metric. */
+  /** Set if the node would not get the call without Drover. See `PAYERS`. */
   readonly cause?: unknown
 }
 
 interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
+  readonly callerKey: Caller['callerKey']
   readonly throttle: Throttle
   readonly spool: ResponseSpool | undefined
   /** False while only the calls that prepare it have been made. */
@@ -181,6 +195,8 @@ export function createForwarder(
     chain: () => deps.chain?.(),
     connectionId: deps.connectionId,
     async request(method, params, caller) {
+      await extras?.admit('check', { callerKey: caller })
+
       const release = await permits.acquire({ method }, caller, new AbortController().signal)
       try {
         return clientState() === 'connected' ? await client.request(method, params) : undefined
@@ -199,17 +215,24 @@ export function createForwarder(
   const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
     const { method, params, throttle, spool } = call
     const options = {
-      cause: causeOf(call),
+      cause: payerOf(call).label,
       signal,
       throttle,
       overflow: spool?.open,
       drained: spool?.drained,
       cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
     }
-    // A method that the node lacks may be derived from several others.
-    let requests = 0
-    const request: ExecutionClient['request'] = (name, values) =>
-      (requests++ === 0 ? client : checker).request(name, values, options)
+
+    // Only the first request is the call itself. A method that the node lacks may be derived from several others,
+    // and a call is repeated after a reorg.
+    let requests = call.isSent ? 1 : 0
+    const request: ExecutionClient['request'] = async (name, values) => {
+      if (requests++ === 0) return client.request(name, values, options)
+
+      await extras?.admit('check', { callerKey: call.callerKey })
+      return client.request(name, values, { ...options, cause: 'check' })
+    }
+
     const hasProofs = !isDoubtedProof(method)
     const own = await gate.pass(call, (limited) => {
       call.isSent = true
@@ -305,9 +328,10 @@ export function createForwarder(
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
     const { callerKey: key, signal } = caller
-    if (call.extra !== 'prefetch' && call.extra !== 'fetch') extras?.countOwnCall()
-    else if (extras !== undefined && !(await extras.admit(call.extra)))
-      return retryLater('refused', 'the budget for fetching state is used up')
+    const payer = payerOf(call)
+    if (payer === PAYERS.forwarded) extras?.countOwnCall()
+    if (payer.budget !== undefined && (await extras?.admit(payer.budget, caller)) === false)
+      return retryLater('refused', 'the budget for extra requests is used up')
 
     const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
     if (release === undefined)
@@ -382,7 +406,8 @@ export function createForwarder(
         isTrusted: given.isTrusted === true,
         traceFormat,
       })
-      const call = { ...given, ...gated, traceFormat, throttle, spool, isSent: false }
+      const { callerKey } = work
+      const call = { ...given, ...gated, callerKey, traceFormat, throttle, spool, isSent: false }
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read
         ? history.serve(read, work, (caller) => send(call, caller, read))
@@ -419,9 +444,12 @@ function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weigh
   return retryLater(weight > 0 && (!isSent || isUnsent(error)) ? 'deferred' : 'lost', messageOf(error))
 }
 
-function causeOf({ bulk, cause }: Body): RequestCause {
-  if (bulk) return 'backfill'
-  return cause === 'fetch' || cause === 'sample' ? cause : 'forwarded'
+function payerOf({ bulk, transaction, cause }: Body): Payer {
+  if (bulk) return PAYERS.backfill
+  if (transaction?.isRebroadcast) return PAYERS.check
+
+  const isKnown = typeof cause === 'string' && Object.hasOwn(PAYERS, cause)
+  return isKnown ? PAYERS[cause as keyof typeof PAYERS] : PAYERS.forwarded
 }
 
 function isUnsent(error: unknown): boolean {

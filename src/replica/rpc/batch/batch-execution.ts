@@ -517,10 +517,9 @@ export class BatchExecution implements RpcContext {
     return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
 
-  /** Returns whether a gateway has sent the call, and has others to serve it. A node may be unable to serve a trace. */
+  /** Returns whether a gateway has sent the call, and may have others to serve it. It sends `trace_*` only if it has none. */
   #mayHandOver({ method, waitsForState }: Call): boolean {
-    const readsOneState = methodOf(method)?.calls !== undefined || methodOf(method)?.costClass === 'light'
-    return this.#request.head !== undefined && !waitsForState && readsOneState && !method.includes('trace')
+    return this.#request.head !== undefined && !waitsForState && !method.startsWith('trace_')
   }
 
   /** Returns whether a compute thread can find the other keys of a call that goes to a node, without delaying it much. */

@@ -178,7 +178,7 @@ export function createMasterClient(
     await Promise.all(masters.map(measure))
   }
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
-    const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, extra } = caller
+    const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, cause = 'fetch' } = caller
     const heavy = isHeavy({ method, params })
     // Witnesses and prestates consist of long strings, which take less memory than objects.
     const responseBytesMax =
@@ -192,8 +192,7 @@ export function createMasterClient(
         params,
         finalized,
         traceFormat,
-        extra,
-        cause: 'fetch',
+        cause,
       }),
     )
     const { masters } = options

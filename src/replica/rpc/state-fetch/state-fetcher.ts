@@ -29,8 +29,8 @@ export interface FetchOptions extends FetchCaller {
   readonly onUnavailable?: () => void
   /** A node whose trace_* has another format counts as lacking those methods. */
   readonly traceFormat?: TraceFormat | undefined
-  /** The master's budget that pays for the call (master/forwarding/extra-requests.ts). */
-  readonly extra?: 'prefetch' | 'fetch'
+  /** The master's budget that pays for the call (master/forwarding/extra-requests.ts). Default: `fetch`. */
+  readonly cause?: 'prefetch' | 'fetch'
 }
 
 /** Calls a JSON-RPC method on a node. Resolves to undefined if no result is available. */
@@ -136,7 +136,7 @@ export function createStateFetcher({
       waiting.delete(wanted.address)
       running++
       void fetch(wanted, (method, params) =>
-        request(method, params, { callerKey: wanted.callerKey, extra: 'prefetch' }),
+        request(method, params, { callerKey: wanted.callerKey, cause: 'prefetch' }),
       ).finally(() => {
         running--
         next()

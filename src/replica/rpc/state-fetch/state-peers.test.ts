@@ -417,6 +417,13 @@ test("a gateway's call is handed over at its first miss, and its keys are fetche
   assert.deepEqual([await handedOver(call('list', 20)), counts.peer], [0, 21])
 })
 
+test('a trace is handed over like any other call', async () => {
+  const { handedOver, counts } = replica([serve()])
+  const trace: Call = ['debug_traceCall', call('list', 200)[1], 'latest', { tracer: 'callTracer' }]
+  assert.equal(await handedOver(trace), 1)
+  assert.ok(counts.peer < 100, `${counts.peer} rounds`)
+})
+
 test('keys that are each read twice cost the peers no more than the budget', async () => {
   const { handedOver, counts } = replica([serve()])
   for (let i = 0; i < UNPAID_ROUNDS.burst + 50; i++) await handedOver(slotRead(i), slotRead(i))

@@ -71,7 +71,7 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
         const units = 1 + Math.floor(slots / SLOTS_PER_FETCH)
         account.fetches += units
         account.onFetch?.(units)
-        return deps.request(method, params, { ...options, ...account, extra: 'fetch' })
+        return deps.request(method, params, { ...options, ...account })
       }
       await fetches.acquire({ caller: account.callerKey })
       try {

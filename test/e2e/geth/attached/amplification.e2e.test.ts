@@ -6,9 +6,11 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
+import { type Hex, keccak256 } from 'viem'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { callOf, HOT_SLOTS, type KeyPattern } from '#test/bench/elastic/key-patterns.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { type JsonRpcResponse, result } from '#test/support/json-rpc.ts'
 import { postRaw } from '#test/support/post-text.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -86,6 +88,27 @@ test('Drover does not amplify load', needs('geth'), async (t) => {
         rounds > 0 && served + 2 * (rounds - HOT_SLOTS) <= calls,
         `${served} calls, ${rounds} fetches`,
       )
+
+      // All other methods may need the budget of checks, so the master must know each request as own or extra.
+      const sendAccounted = async (): Promise<void> => {
+        const requests = await drawOtherRequests(prng, rig)
+        const before = await requestsByCause(pool.master)
+        const stopRecording = proxy.record()
+        for (const some of requests) await postRaw(gateway.url, textOf(some))
+
+        const received = stopRecording().split('"method"').length - 1
+        const after = await requestsByCause(pool.master)
+        const own = after.own - before.own
+        const sent = requests.flat().length
+        inner.diagnostic(`${sent} other calls became ${received} requests at the node, ${own} of them own`)
+        assert.ok(own > 0 && own <= sent, `${sent} calls, ${own} requests outside the budgets`)
+        assert.ok(received <= after.all - before.all, 'the master has not counted every request')
+      }
+      await sendAccounted()
+
+      // A node that stands in for the replicas gets the most lookups.
+      await Promise.all([complete, onDemand].map(({ process }) => process.kill('SIGKILL')))
+      await sendAccounted()
     })
 })
 
@@ -140,14 +163,54 @@ function drawRequests(prng: Prng, { world }: AttachedRig): Call[][] {
   })
 }
 
+/** Draws traces, logs, fees, lookups and transactions, in single calls and batches. */
+async function drawOtherRequests(prng: Prng, { world, network, twin }: AttachedRig): Promise<Call[][]> {
+  const payer = new Wallet('payer')
+  payer.nonce = Number(await result(twin, 'eth_getTransactionCount', [payer.address, 'latest']))
+  const signed = await Promise.all(Array.from({ length: 20 }, () => payer.sign({ to: payer.address })))
+
+  const block = () => prng.pick(network.chain)
+  const minedHash = () => keccak256(prng.pick(block().payload['transactions'] as Hex[]))
+  const kinds: (() => Call)[] = [
+    () => [
+      'debug_traceCall',
+      [...callOf(prng.pick(PATTERNS), `${prng.between(0, 2 ** 30)}`), { tracer: '4byteTracer' }],
+    ],
+    () => ['debug_traceTransaction', [minedHash(), { tracer: 'callTracer' }]],
+    () => ['eth_getLogs', [{ fromBlock: '0x1', address: world.token }]],
+    () => ['eth_getLogs', [{ blockHash: block().hash }]],
+    () => ['eth_getBalance', [payer.address, { blockHash: block().hash }]],
+    () => ['eth_getBlockByHash', [block().hash, false]],
+    () => ['eth_getTransactionReceipt', [prng.chance(0.5) ? minedHash() : keccak256(prng.pick(signed))]],
+    () => ['eth_getTransactionCount', [payer.address, 'pending']],
+    () => ['eth_sendRawTransaction', [prng.pick(signed)]],
+    () => ['drover_transactionStatus', [keccak256(prng.pick(signed))]],
+    () => ['eth_gasPrice', []],
+  ]
+
+  return Array.from({ length: REQUESTS / 3 }, () =>
+    Array.from({ length: prng.chance(0.5) ? 1 : prng.between(2, BATCH_CALLS_MAX) }, () => prng.pick(kinds)()),
+  )
+}
+
+function textOf(calls: readonly Call[]): string {
+  const batch = calls.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
+  return JSON.stringify(batch.length === 1 ? batch[0] : batch)
+}
+
+/** Returns how many requests a master has sent to its node, and how many of them no budget has paid for. */
+async function requestsByCause(master: PoolMember): Promise<Record<'all' | 'own', number>> {
+  const metric = 'drover_master_client_requests_total'
+  return { all: await sumOf(master, metric), own: await sumOf(master, `${metric}\\{cause="forwarded"\\}`) }
+}
+
 /**
  * Sends a call or a batch, and returns whether it stayed off the node.
  *
  * @throws if a result differs from that of the node's twin. An estimate need only succeed.
  */
 async function send(gateway: PoolMember, calls: readonly Call[], rig: AttachedRig): Promise<boolean> {
-  const batch = calls.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
-  const text = JSON.stringify(batch.length === 1 ? batch[0] : batch)
+  const text = textOf(calls)
   const [ours, theirs] = await Promise.all([postRaw(gateway.url, text), postRaw(rig.twin, text)])
 
   const resultsOf = ({ body }: typeof ours): unknown[] =>
