@@ -495,7 +495,7 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
       },
       'replica/bad-frame': {
         cause:
-          '(logged) a frame failed verification. The replica keeps serving the last decided head below it, until a reorg removes the frame',
+          '(logged) a frame failed verification. The replica stays at the last decided head below it, which only gateways may read, until a reorg removes the frame',
         remedy: "see the message; after upgrading to a release with a fix, delete the store's directory",
       },
       'replica/bad-proof': {

@@ -194,7 +194,7 @@ export const CONDITIONS = {
     message: 'the next record on the feed is damaged',
     resolved: 'the feed is readable again',
     remedy: 'see the log for its place; repair the feed, or start a new generation',
-    ready: 'ready',
+    ready: 'replicaUnready',
     level: 'error',
   },
   'feed/silent': {
@@ -524,6 +524,17 @@ const CODES = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !cod
  * of each response.
  */
 export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/no-rules', 'fork/passed']
+
+/**
+ * Conditions under which a replica has stopped following the feed. Its head may be old or on a removed branch, so it
+ * is not ready, and serves direct callers only finalized blocks.
+ */
+export const HALTING_CONDITIONS: readonly ConditionCode[] = [
+  'replica/bad-frame',
+  'store/disk-low',
+  'feed/damaged',
+  'feed/stale',
+]
 
 /** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
 export function conditionOf(code: string): Condition | undefined {

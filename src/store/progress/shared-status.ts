@@ -10,6 +10,7 @@ import {
   type ConditionCode,
   conditionBits,
   conditionsIn,
+  HALTING_CONDITIONS,
   PUBLIC_CONDITIONS,
   notReadyReason,
 } from '#base/telemetry/condition-table.ts'
@@ -108,6 +109,8 @@ export interface SharedStatus {
   setReady(): void
   /** The replica is not ready yet, or is starting over. Its head may then be old, or on a removed branch. */
   isCatchingUp(): boolean
+  /** The condition under which the replica has stopped following the feed. Cheap enough to read on every request. */
+  haltedBy(): ConditionCode | undefined
   /** Two masters differ about a block, so the state may be wrong. Cheap enough to read on every request. */
   hasSuspectState(): boolean
   /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
@@ -230,6 +233,7 @@ export interface FeedRetention {
 }
 
 const SHOWN_BITS = conditionBits(PUBLIC_CONDITIONS)
+const HALTING_BITS = conditionBits(HALTING_CONDITIONS)
 const CATCHING_UP_BIT = conditionBits(['replica/catching-up'])
 const MASTERS_DIFFER_BIT = conditionBits(['feed/masters-differ'])
 
@@ -257,6 +261,10 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
         load('backfillConditions') |
         load('repairConditions'),
     )
+  const firstCondition = (among: bigint): ConditionCode | undefined => {
+    const bits = load('conditions') & among
+    return bits === 0n ? undefined : conditionsIn(bits)[0]
+  }
   const pinned = (field: keyof typeof FIELDS): number => (get(field) || Number.POSITIVE_INFINITY) - 1
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
@@ -295,12 +303,10 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     isReady: () => get('ready') === 1,
     setReady: () => set('ready', 1),
     isCatchingUp: () => get('ready') === 0 || (load('conditions') & CATCHING_UP_BIT) !== 0n,
+    haltedBy: () => firstCondition(HALTING_BITS),
     hasSuspectState: () => (load('conditions') & MASTERS_DIFFER_BIT) !== 0n,
     conditions,
-    shownCondition() {
-      const bits = load('conditions') & SHOWN_BITS
-      return bits === 0n ? undefined : conditionsIn(bits)[0]
-    },
+    shownCondition: () => firstCondition(SHOWN_BITS),
     forksRevision: () => get('forks'),
     incrementForksRevision: () => set('forks', get('forks') + 1),
     setConditions: (codes) => set('conditions', conditionBits(codes)),

@@ -13,7 +13,6 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { processesOf } from '#test/chaos/processes.ts'
 import { HOLDERS } from '#test/e2e/clients/token-chain.ts'
-import { Wallet } from '#test/e2e/geth/wallet.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { limitFileSize } from '#test/support/small-disk.ts'
@@ -57,13 +56,12 @@ async function failFeedWrites({ chain: { cluster } }: Scene): Promise<void> {
   limitFileSize(feed.pid as number, undefined)
 }
 
-async function fillReplica({ chain: { cluster, geth }, disk }: Scene): Promise<void> {
+async function fillReplica({ chain: { cluster }, disk }: Scene): Promise<void> {
   const { process, url } = cluster.replicas[0] ?? assert.fail('the cluster has no replica')
   disk('r1').fill()
   await waitForLog(process, /the disk is full: block writes are paused/)
   await waitForNewBlocks(cluster.gateway.url, 2)
-  const params = [new Wallet('minter').address, await result(url, 'eth_blockNumber')]
-  assert.equal(await result(url, 'eth_getBalance', params), await result(geth.http, 'eth_getBalance', params))
+  await assert.rejects(result(url, 'eth_blockNumber'), /stopped following the feed \(store\/disk-low\)/)
 }
 
 async function fillMaster({ chain: { cluster }, disk }: Scene): Promise<void> {

@@ -90,6 +90,11 @@ export const RETRY_REASONS = {
     cause: 'The replica is too far behind the feed to serve direct requests.',
     remedy: 'Wait, or send requests to a gateway.',
   },
+  halted: {
+    message: 'not ready: this replica has stopped following the feed',
+    cause: "The replica's head may be old, or on a removed branch. The message names its condition.",
+    remedy: 'Send requests to a gateway, and follow the advice of `drover status`.',
+  },
   reorg: {
     message: 'chain reorg in progress',
     cause: 'The replica is switching to another branch.',

@@ -1,5 +1,5 @@
 /**
- * Decides which requests a replica may serve while it catches up.
+ * Decides which requests a replica may serve while it catches up or has halted.
  *
  * Every call must select, by number or hash, a finalized block that is in the store, so that the rest of the
  * feed cannot change the result. Any other call (a tag, an unknown hash, a transaction by hash) may depend on

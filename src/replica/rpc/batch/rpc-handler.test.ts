@@ -28,7 +28,11 @@ import {
   WAIT_MS_MAX,
 } from './rpc-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import {
+  SHARED_STATUS_BYTES,
+  createSharedStatus,
+  replicaNotReadyReason,
+} from '#store/progress/shared-status.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const ALICE = makeAddress(0xa11ce)
@@ -66,6 +70,7 @@ function replica({
       clock,
       log: silent,
       meter,
+      isOpen: () => true,
       onceChanged(wake) {
         wakes.add(wake)
         return () => wakes.delete(wake)
@@ -483,6 +488,31 @@ test('a replica that starts over, or whose state may be wrong, refuses those rea
   assert.match(error((await items(balance))[0]).message, /^the state of the replicas may be wrong/)
   assert.equal(result((await items(number))[0]), '0x1')
   assert.equal(result((await items(balance, { head }))[0]), '0x1')
+})
+
+test('a replica that has stopped following the feed is not ready, and serves callers only finalized blocks', async () => {
+  const { add, items, write, sharedStatus } = replica()
+  const finalized = refOf(add().block.header)
+  const head = at(add())
+  write((writer) => writer.setFinality({ safe: finalized, finalized, verified: finalized }))
+  const balanceAt = (block: string) => call('eth_getBalance', alice, block)
+
+  for (const code of ['replica/bad-frame', 'store/disk-low', 'feed/damaged', 'feed/stale'] as const) {
+    sharedStatus.setConditions([code])
+    assert.ok(replicaNotReadyReason(sharedStatus, { draining: false, opened: true })?.includes(code), code)
+
+    const message = `not ready: this replica has stopped following the feed (${code}), try again`
+    for (const read of [call('eth_blockNumber'), balanceAt('latest'), balanceAt('0x2')])
+      assert.deepEqual(error((await items(read))[0]), { code: -32005, message })
+    assert.equal(result((await items(balanceAt('0x1')))[0]), '0x1')
+    assert.equal(result((await items(balanceAt('latest'), { head }))[0]), '0x2', "at a gateway's head")
+  }
+
+  // It still follows the feed, or no replica can get a newer head.
+  for (const code of ['replica/behind', 'feed/unreachable', 'feed/silent', 'feed/truncated'] as const) {
+    sharedStatus.setConditions([code])
+    assert.equal(result((await items(balanceAt('latest')))[0]), '0x2', code)
+  }
 })
 
 test('calls that need a node are forwarded with a fallback response', async () => {

@@ -3,8 +3,8 @@
  *
  * A call for a block that is announced but not served yet waits for a limited time. A call that needs a
  * node is marked for forwarding, and unknown data is never reported as absent. A gateway's
- * request is served at exactly the head that it specifies, or not at all. While the replica catches up, only
- * reads of finalized blocks are served.
+ * request is served at exactly the head that it specifies, or not at all. While the replica catches up or has
+ * halted, direct callers can read only finalized blocks.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers } from '#ethereum/chain/part.ts'
@@ -85,8 +85,8 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
       // A gateway names its head, and decides for itself whether the state at it can be trusted.
       const isDirect = request.head === undefined
       if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
-      if (isDirect ? sharedStatus.isCatchingUp() : !sharedStatus.isReady())
-        return handleDuringCatchUp(body, request, { runner, served, deps })
+      const refusal = refusalOfHead(request, sharedStatus)
+      if (refusal !== undefined) return handleFinalizedOnly(body, request, { refusal, runner, served, deps })
 
       const run = () => runner.run(body, request, isDirect)
       const first = runner.awaitProfile(body, request)?.then(run) ?? run()
@@ -96,23 +96,35 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   }
 }
 
-/**
- * Serves finalized reads during catch-up. The response reports no head, because the store's head is stale.
- */
-function handleDuringCatchUp(
+/** Returns why the store's head must not be served. A gateway has chosen its own, which the store may still have. */
+function refusalOfHead({ head }: RequestContext, sharedStatus: SharedStatus): Retry | undefined {
+  if (head !== undefined) return sharedStatus.isReady() ? undefined : catchingUp(sharedStatus)
+
+  const condition = sharedStatus.haltedBy()
+  if (condition !== undefined) return { cause: 'early', error: retryError('halted', condition) }
+  return sharedStatus.isCatchingUp() ? catchingUp(sharedStatus) : undefined
+}
+
+/** Serves finalized reads, and refuses the others. The response reports no head, because the store's head is stale. */
+function handleFinalizedOnly(
   body: Calls,
   request: RequestContext,
   {
+    refusal,
     runner,
     served,
     deps,
-  }: Pick<RpcHandler, 'served'> & { readonly runner: BatchExecutor; readonly deps: RpcHandlerDeps },
+  }: Pick<RpcHandler, 'served'> & {
+    readonly refusal: Retry
+    readonly runner: BatchExecutor
+    readonly deps: RpcHandlerDeps
+  },
 ): RpcResponse | Promise<RpcResponse> {
   const head =
     request.head === undefined && deps.isOpen?.() === true
       ? withView(deps.store, (storeView) => finalizedHeadFor(body, storeView, served(storeView).position))
       : undefined
-  const rejection = failAll(body, catchingUp(deps.sharedStatus))
+  const rejection = failAll(body, refusal)
   if (head === undefined) return rejection
   const { signal, minBlock = 0, callerKey, untilMs } = request
   const pinned = { head, signal, minBlock, callerKey, untilMs }

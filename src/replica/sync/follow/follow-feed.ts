@@ -166,8 +166,8 @@ async function settlesWithin(clock: Clock, nextBatch: Promise<unknown>, ms: numb
 }
 
 /**
- * Runs `work`, retrying while the disk is full. Meanwhile nothing is applied, and the stored blocks are still
- * served. If an `applier` is given, it keeps pruning.
+ * Runs `work`, retrying while the disk is full. Meanwhile nothing is applied, and gateways can still read the
+ * stored blocks. If an `applier` is given, it keeps pruning.
  */
 export async function retryWhileDiskFull<T>(
   work: () => T | Promise<T>,

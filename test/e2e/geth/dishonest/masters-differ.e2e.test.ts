@@ -97,7 +97,11 @@ test(
 
     await net.produce()
     await Promise.all([reaches(plain.url, 3), reaches(url, 3)])
-    assert.equal(await headAt(proving.url), 1, 'a replica with the trie applies no wrong frame')
+    const metrics = await (await fetch(`${proving.url}/metrics`)).text()
+    assert.match(metrics, /^drover_replica_head_block 1$/m, 'a replica with the trie applies no wrong frame')
+    const halted = await rpcCall(proving.url, 'eth_blockNumber', [])
+    assert.match(halted.error?.message ?? '', /stopped following the feed \(replica\/bad-frame\)/)
+    assert.equal((await fetch(`${proving.url}/ready`)).status, 503)
 
     const restarted = [honest, plain.process, gateway]
     await Promise.all(restarted.map((process) => process.stop()))
