@@ -87,6 +87,8 @@ const MEMBERS = messages(
       feed: 'f',
       isDevNode: true,
     })),
+    // A gateway of release 0.3.0 skips this option.
+    clientAge: { ...member, role: 'master', clientAgeMs: 5 },
   },
 )
 

@@ -21,7 +21,7 @@ export type StatusListener = (change?: 'position') => void
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
   readonly address: ListenAt
-  readonly member: Omit<Member, 'recordVersion'>
+  readonly member: Omit<Member, 'recordVersion' | 'clientAgeMs'>
   /** Shared secret of the handshake. May be undefined only if the address is local to this machine. */
   readonly secret: string | undefined
 }
@@ -93,4 +93,6 @@ export interface LinkServerDeps {
   readonly tracer?: Tracer | undefined
   /** Returns true under memory pressure, when new requests are rejected. */
   readonly isShort?: () => boolean
+  /** Returns `Member.clientAgeMs` for a handshake. Only a master has it. */
+  readonly clientAgeMs?: (() => number) | undefined
 }

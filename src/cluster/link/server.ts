@@ -142,8 +142,10 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   }
 }
 
-function serverIdentityOf({ member, secret }: LinkServerOptions, { state }: LinkServerDeps): ServerIdentity {
-  const info = encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to })
+function serverIdentityOf(
+  { member, secret }: LinkServerOptions,
+  { state, clientAgeMs }: LinkServerDeps,
+): ServerIdentity {
   return {
     name: member.name,
     cluster: member.cluster,
@@ -151,6 +153,7 @@ function serverIdentityOf({ member, secret }: LinkServerOptions, { state }: Link
       link: { versions: LINK_VERSIONS, secret },
       ...(state && { state: { versions: STATE_VERSIONS, secret } }),
     },
-    about: () => info,
+    about: () =>
+      encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to, clientAgeMs: clientAgeMs?.() }),
   }
 }

@@ -46,8 +46,10 @@ export interface NodeSource extends Source {
   readonly lacksHead?: boolean
   /** Until when it is worth waiting for, if it has only just fallen behind or silent. */
   readonly catchesUpByMs?: number
-  /** When it last came back after an outage, in which it may have missed or lost transactions. */
+  /** When it last came back to this gateway, before which it may have missed or lost transactions. */
   readonly returnedMs?: number
+  /** Since when it has been available to its master, on which all gateways agree. A master of 0.3.0 does not say. */
+  readonly upSinceMs?: number | undefined
 }
 
 interface Node {
@@ -63,8 +65,10 @@ interface Node {
   had: BlockRef | undefined
   /** When it last failed or lagged while another node was `ready`. Undefined until it has been `ready` itself. */
   failedMs: number | undefined
-  /** When it last stopped being `down`, if it had been `ready` before. */
+  /** When it last stopped being `down`. Without `upSinceMs` it decides the rank, so the first time does not count. */
   readonly returnedMs: number
+  /** Infinity while its master reports that it is down. */
+  upSinceMs: number | undefined
 }
 
 interface Deps {
@@ -116,11 +120,12 @@ export class MasterSelector {
       const last = before.find((one) => one.address === address)
       const client = clientOf(link) ?? last?.client
       const { state, had } = this.#stateOf(link, last, isHeld)
-      if (last?.state === state && last.link === link) return Object.assign(last, { client, had })
+      const upSinceMs = link && upSinceOf({ link, state }, last, nowMs)
+      if (last?.state === state && last.link === link) return Object.assign(last, { client, had, upSinceMs })
       const failedMs = last?.failedMs
-      const hasReturned = last?.state === 'down' && state !== 'down' && failedMs !== undefined
+      const hasReturned = last?.state === 'down' && state !== 'down' && (failedMs ?? upSinceMs) !== undefined
       const returnedMs = hasReturned ? nowMs : (last?.returnedMs ?? -Infinity)
-      const times = { sinceMs: nowMs, unreadySinceMs: nowMs, failedMs, returnedMs }
+      const times = { sinceMs: nowMs, unreadySinceMs: nowMs, failedMs, returnedMs, upSinceMs }
       const now = { address, link, state, client, had, ...times }
       if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
       if (last && last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
@@ -223,9 +228,9 @@ export class MasterSelector {
    */
   sources(order = this.ordered(), head?: BlockRef): NodeSource[] {
     const sources = this.#inOrder(order).map((node): NodeSource => {
-      const { address: id, link, state, unreadySinceMs, client, returnedMs } = node
+      const { address: id, link, state, unreadySinceMs, client, returnedMs, upSinceMs } = node
       const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
-      const source = { id, tier: 'node', link, client, catchesUpByMs, returnedMs } as const
+      const source = { id, tier: 'node', link, client, catchesUpByMs, returnedMs, upSinceMs } as const
       if (state !== 'behind' || client === undefined) return { ...source, state, sinceMs: node.sinceMs }
       if (link?.member.isDevNode || (head && hasHead(client, head)))
         return { ...source, state: 'ready', sinceMs: node.sinceMs }
@@ -297,6 +302,20 @@ export class MasterSelector {
       link && links.includes(link) ? links.indexOf(link) : links.length
     return this.#nodes.toSorted((a, b) => placeOf(a) - placeOf(b))
   }
+}
+
+/** Dates a node's return by the handshake of its master's link, and from then on by the statuses on that link. */
+function upSinceOf(
+  { link, state }: { readonly link: Link; readonly state: Node['state'] },
+  last: Node | undefined,
+  nowMs: number,
+): number | undefined {
+  const { clientAgeMs } = link.member
+  if (clientAgeMs === undefined || link.lastStatus() === undefined) return undefined
+  if (state === 'down') return Infinity
+
+  const knownMs = last?.link === link ? last.upSinceMs : undefined
+  return Math.min(knownMs ?? nowMs - clientAgeMs, nowMs)
 }
 
 /** A pause of this process does not count towards an outage, which may have ended in the meantime. */

@@ -34,6 +34,8 @@ interface HarnessOptions {
   readonly masters?: readonly StubHandler[]
   /** Returns the node subscriptions of the master with this index. */
   readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
+  /** Returns what the master with this index reports as the age of its node's connection. Default: it reports none. */
+  readonly clientAgeAt?: ((index: number, clock: Clock) => () => number) | undefined
   /** Set if the masters follow dev nodes. */
   readonly isDevNode?: boolean
   readonly preconfirmations?: boolean
@@ -105,6 +107,7 @@ export async function openHarness(config: HarnessOptions) {
         await startStubMaster(`m${i}:1`, {
           ...deps,
           subscribe: config.subscribeAt?.(i, clock),
+          clientAgeMs: config.clientAgeAt?.(i, clock),
           isDevNode: config.isDevNode ?? false,
         }),
         { respond: response },

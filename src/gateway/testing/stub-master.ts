@@ -47,6 +47,7 @@ export async function startStubMaster(
     readonly pending?: PendingSource
     readonly subscribe?: Subscribe | undefined
     readonly isDevNode?: boolean
+    readonly clientAgeMs?: (() => number) | undefined
   },
 ): Promise<StubMaster> {
   const listeners = new Set<() => void>()

@@ -77,7 +77,7 @@ async function rig(nodes: readonly Node[], sends: SendOptions = {}, delayMs = (_
   return {
     ...stage,
     chain,
-    restartMasters: () => stage.masters.forEach(startMaster),
+    clearMasterRecords: () => stage.masters.forEach(startMaster),
     call: (body: object) => stage.post(body).then(outcomeOf),
     start: (body: object) => stage.begin(body).then(outcomeOf),
   }
@@ -174,7 +174,7 @@ test('a transaction that the node has dropped stays dropped and frees its nonce,
     await stage.call(SEND)
     node.place = 'nowhere'
     await stage.grow(4_000)
-    stage.restartMasters()
+    stage.clearMasterRecords()
     for (let i = 0; i < 2; i++) await stage.grow(4_000)
     assert.deepEqual([await stage.call(query), node.sends], [expected, 1])
     assert.deepEqual([await stage.call(SEND), await stage.call(NONCE)], [HASH, '0x1'])

@@ -111,7 +111,11 @@ export function createSubmit(deps: SubmitDeps): Submit {
 interface Delivery {
   /** When it last responded to it, even with a rejection. */
   readonly atMs: number
-  readonly wasAccepted: boolean
+  /**
+   * The handshake of the link over which it was accepted. An acceptance over an earlier link proves nothing, because
+   * the master may have restarted since, and its node with it.
+   */
+  readonly acceptedBy: Link['member'] | undefined
 }
 
 interface SubmissionDeps extends SubmitDeps {
@@ -190,9 +194,10 @@ class Submission {
     const isOut = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
       lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
     const placeOf = (node: NodeSource): number => {
-      if (isOut(node)) return 2
-      const hasJustReturned = clock.nowMs() < (node.returnedMs ?? -Infinity) + RETURN_MS
-      return Number(hasJustReturned || overdue.get(batch)?.has(node.id) === true)
+      if (isOut(node)) return 3
+      if (overdue.get(batch)?.has(node.id)) return 2
+      const hasJustReturned = clock.nowMs() < (node.upSinceMs ?? node.returnedMs ?? -Infinity) + RETURN_MS
+      return Number(hasJustReturned)
     }
     const from = transaction?.senderNonce?.from ?? ''
     const ranked = rankFor(from, masters.sources(undefined, masters.head)).toSorted(
@@ -349,7 +354,7 @@ class Submission {
     const { method, params, transaction, reportHeadFrom } = call
     const { name } = link.member
     const deliveries = () => delivered.get(transaction?.hash ?? '') ?? new Map<string, Delivery>()
-    const wasAccepted = (): boolean => deliveries().get(name)?.wasAccepted === true
+    const wasAccepted = (): boolean => deliveries().get(name)?.acceptedBy === link.member
 
     const body = encodeCall(method, params, {
       reportHeadFrom,
@@ -359,14 +364,12 @@ class Submission {
     const { value } = reply
     if (value === undefined) return reply
 
-    const delivery = {
-      atMs: clock.nowMs(),
-      wasAccepted: wasAccepted() || value.kind === 'result' || isKnown(value),
-    }
+    const isAccepted = wasAccepted() || value.kind === 'result' || isKnown(value)
+    const delivery = { atMs: clock.nowMs(), acceptedBy: isAccepted ? link.member : undefined }
     respondedMs.set(link, delivery.atMs)
 
     // Do not record a caller's transaction that no node has taken, or a flood of them would evict the pending ones.
-    const isPending = delivery.wasAccepted || transaction?.isRebroadcast || deliveries().size > 0
+    const isPending = isAccepted || transaction?.isRebroadcast || deliveries().size > 0
     if (transaction !== undefined && isPending)
       delivered.set(transaction.hash, deliveries().set(name, delivery))
     return reply

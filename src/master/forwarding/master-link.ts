@@ -23,6 +23,7 @@ import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
+import { trackClientAge } from './client-age.ts'
 import { createForwarder } from './forwarder.ts'
 import { ForwardPermits } from './forward-permits.ts'
 import { PortableCalls } from './portable/portable-calls.ts'
@@ -77,6 +78,8 @@ export function startMasterLink(
     if (!client.connected()) return 'unreachable'
     return client.isSilent() ? 'silent' : 'connected'
   }
+  const clientAgeMs = trackClientAge(() => ['connected', 'silent'].includes(clientState()), deps.clock)
+  scope.defer(statusSource.onChange(() => void clientAgeMs()))
   const permits = new ForwardPermits(options.forwardedCallsMax)
   const portable = new PortableCalls({
     ...deps,
@@ -89,6 +92,7 @@ export function startMasterLink(
   })
   scope.defer(statusSource.onChange(() => portable.probeHead()))
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
+    clientAgeMs() // so that it counts from the status in which linked gateways see the node return
     const now = statusSource.now()
     return (
       now && {
@@ -157,6 +161,7 @@ export function startMasterLink(
         ),
         state: serveClientEnode(client, deps.log),
         status,
+        clientAgeMs,
         onChange: statusSource.onChange,
       },
     )

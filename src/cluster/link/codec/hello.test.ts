@@ -18,6 +18,7 @@ const member = fc.record(
     recordVersion: u32,
     feed: text,
     isDevNode: fc.constant(true),
+    clientAgeMs: fc.maxSafeNat(),
   },
   {
     noNullPrototype: true,

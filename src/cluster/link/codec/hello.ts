@@ -37,6 +37,8 @@ export interface Member {
   readonly feed?: string | undefined
   /** Set by the master of a dev node, whose state can change without a block. Replicas do not see such changes. */
   readonly isDevNode?: boolean | undefined
+  /** For how long a master's node had been available at the handshake, or 0. Release 0.3.0 does not send it. */
+  readonly clientAgeMs?: number | undefined
 }
 
 const OPTIONS_MAX = 16
@@ -51,6 +53,7 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   if (member.keepsTrie) options.push(['trie', 'true'])
   if (member.isOnDemand) options.push(['state', 'on-demand'])
   if (member.feed !== undefined) options.push(['feed', member.feed])
+  if (member.clientAgeMs !== undefined) options.push(['client-age', String(member.clientAgeMs)])
   const chainId = BigInt(member.chainId)
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
   out.u32(Number(BigInt.asUintN(32, chainId))).u32(Number(chainId >> 32n))
@@ -82,11 +85,13 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-function parseOptions({ holds: value, trie, state, feed, client }: Readonly<Record<string, string>>) {
+function parseOptions(options: Readonly<Record<string, string>>) {
+  const { holds: value, trie, state, feed, client, 'client-age': age = '' } = options
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
   return {
     ...(client === 'development' && { isDevNode: true }),
+    ...(/^\d+$/.test(age) && { clientAgeMs: Number(age) }),
     ...(holds && { holds }),
     ...(feed !== undefined && { feed }),
     ...(state === 'on-demand' && { isOnDemand: true }),

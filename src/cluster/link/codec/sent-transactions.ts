@@ -18,7 +18,7 @@ export interface SentTransaction {
   readonly senderNonce: SenderNonce | undefined
   /** Set if no caller has sent it this time. A node that has had it since it connected does not get it again. */
   readonly isRebroadcast?: true
-  /** Set if this master's node has had it. A master that has restarted since has no record of that. */
+  /** Set if this master's node has accepted it since the link opened. The master may have evicted its record of that. */
   readonly wasDelivered?: boolean
 }
 
