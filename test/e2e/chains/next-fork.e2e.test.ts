@@ -21,6 +21,11 @@ const FORK_TIME = Math.floor(Date.now() / 1_000) + 21.5 * 86_400
 const user = new Wallet('next fork')
 /** A transfer to oneself costs 21,000 gas before Amsterdam, and 12,000 under it. */
 const TO_SELF = [{ from: user.address, to: user.address }, 'latest']
+/** The refusals while the probe of block 8 is on its way, and if it has failed. */
+const UNPROBED = [
+  'the node has not confirmed this call yet, try again',
+  'there are no trusted rules for block 8, so only a node that has this method can serve it, through a gateway (block has not been probed)',
+]
 
 test(
   'a cluster reports an unknown fork, follows it without rules, and resumes calls after an in-place upgrade',
@@ -80,10 +85,10 @@ test(
     await produce(FORK_TIME + 60)
     await serves(8, 'fork/passed')
     // The replica serves it as a portable estimate once the node has been probed, and refuses it until then.
-    assert.match(
-      JSON.stringify(await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)),
-      /"result":"0x2ee0"|no trusted rules|portable/,
-    )
+    const estimate = await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)
+    t.diagnostic(JSON.stringify(estimate))
+    if (estimate.error === undefined) assert.equal(Number(estimate.result), 12_000)
+    else assert.ok(UNPROBED.includes(estimate.error.message), estimate.error.message)
     assert.equal(
       Number(await waitFor('a node', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
       12_000,
