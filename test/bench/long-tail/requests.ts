@@ -29,6 +29,9 @@ export interface Request extends Pick<Draw, 'kind'> {
   readonly method: 'eth_call' | 'eth_estimateGas'
   readonly call: Call
   readonly overrides?: object
+  readonly blockOverrides?: object
+  /** Set if it is not made at the block of the other requests. */
+  readonly tag?: 'pending'
 }
 
 /** Encodes a drawn request. */
@@ -41,8 +44,10 @@ export function requestOf(draw: Draw, bytecode: Bytecode): Request {
 }
 
 /** Returns the body of a request at a block, which is a tag or a hash. */
-export function bodyAt({ method, call, overrides }: Request, block: string): string {
-  return bodyOf(overrides ? [method, call, block, overrides] : [method, call, block])
+export function bodyAt({ method, call, overrides, blockOverrides, tag }: Request, block: string): string {
+  const body = [method, call, tag ?? block] as const
+  if (blockOverrides) return bodyOf([...body, overrides ?? {}, blockOverrides])
+  return bodyOf(overrides ? [...body, overrides] : [...body])
 }
 
 /** Returns a call that transfers a token. */

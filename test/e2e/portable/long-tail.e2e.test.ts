@@ -14,7 +14,7 @@ import {
   untilReady,
 } from '#test/bench/long-tail/bed.ts'
 import { SIZES } from '#test/bench/long-tail/model.ts'
-import { bodyAt } from '#test/bench/long-tail/requests.ts'
+import { bodyAt, type Request } from '#test/bench/long-tail/requests.ts'
 import { compareWithNode, localShare, sendTraffic, sharesByKind } from '#test/bench/long-tail/traffic.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -61,17 +61,40 @@ for (const portableCalls of ['on', 'off'])
     const masterFlags = portableCalls === 'off' ? ['--portable-calls', 'off'] : []
     const bed = await attach(node, { replicas: 2, rules: 'hidden', masterFlags }, stack)
 
-    const { share, staying, cores } = await forecastFor(bed, model)
-    const requests = model.draw(REQUESTS_PER_SECOND * FORECAST.seconds)
-    const actual = localShare(await sendTraffic(bed, requests, FORECAST.seconds))
+    await checkForecast(t, bed, model)
+    if (portableCalls === 'off') return
 
-    const text = `forecast ${share}, actual ${actual}: ${JSON.stringify({ staying, cores })}`
-    t.diagnostic(text)
-    assert.ok(Math.abs(share - actual) <= FORECAST.errorMax, text)
-    assert.ok(cores.kind === 'measured' && cores.gateways > 0 && cores.replicas > 0, text)
+    const share = await checkForecast(t, bed, withNodeCalls(model))
+    assert.ok(share >= 0.4 && share <= 0.7, `${share} is not an intermediate share`)
   })
 
-/** Replays requests of the model against a cluster that has had no traffic. */
+/** Compares the forecast with what the cluster then does with other requests of the model. Returns the actual share. */
+async function checkForecast(t: TestContext, bed: Bed, model: Model): Promise<number> {
+  const { share, staying, cores } = await forecastFor(bed, model)
+  const requests = model.draw(REQUESTS_PER_SECOND * FORECAST.seconds)
+  const actual = localShare(await sendTraffic(bed, requests, FORECAST.seconds))
+
+  const text = `forecast ${share}, actual ${actual}: ${JSON.stringify({ staying, cores })}`
+  t.diagnostic(text)
+  assert.ok(Math.abs(share - actual) <= FORECAST.errorMax, text)
+  assert.ok(cores.kind === 'measured' && cores.gateways > 0 && cores.replicas > 0, text)
+  return actual
+}
+
+/**
+ * Changes 45 % of the requests so that they need the node. The replay sends those with block overrides, and has to
+ * judge those at `pending` without sending them.
+ */
+function withNodeCalls(model: Model): Model {
+  const change = (request: Request, i: number): Request => {
+    if (i % 20 < 6) return { ...request, blockOverrides: { time: '0xffffffff' } }
+    if (i % 20 < 9) return { ...request, tag: 'pending' }
+    return request
+  }
+  return { ...model, draw: (count) => model.draw(count).map(change) }
+}
+
+/** Replays requests of the model that the cluster has not had yet. */
 async function forecastFor({ node, cluster }: Bed, model: Model): Promise<Forecast> {
   const file = join(cluster.dir, 'requests.jsonl')
   const bodies = model.draw(FORECAST.requests).map((request) => bodyAt(request, 'latest'))
