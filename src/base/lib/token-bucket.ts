@@ -17,9 +17,16 @@ export class TokenBucket {
     this.#tokens = rate.burst
   }
 
-  /** Adds tokens, up to the burst. */
+  /** Adds tokens, up to the burst. A negative number takes them, even into debt. */
   earn(tokens: number): void {
     this.#tokens = Math.min(this.#rate.burst, this.#tokens + tokens)
+  }
+
+  /** Refills the bucket, and returns its tokens. */
+  tokensAt(nowMs: number): number {
+    this.earn((this.#rate.perSecond * (nowMs - (this.#filledMs ?? nowMs))) / 1_000)
+    this.#filledMs = nowMs
+    return this.#tokens
   }
 
   /**
@@ -28,11 +35,7 @@ export class TokenBucket {
    * @returns undefined, without taking any, if that is longer than `waitMsMax`
    */
   reserve(tokens: number, nowMs: number, waitMsMax = 0): number | undefined {
-    const { perSecond } = this.#rate
-    this.earn((perSecond * (nowMs - (this.#filledMs ?? nowMs))) / 1_000)
-    this.#filledMs = nowMs
-
-    const waitMs = Math.max(0, (1_000 * (tokens - this.#tokens)) / perSecond)
+    const waitMs = Math.max(0, (1_000 * (tokens - this.tokensAt(nowMs))) / this.#rate.perSecond)
     if (waitMs > waitMsMax) return undefined
     this.#tokens -= tokens
     return waitMs

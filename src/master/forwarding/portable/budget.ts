@@ -5,6 +5,7 @@
 import { LRUCache } from 'lru-cache'
 import type { Clock } from '#base/io/clock.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import { TokenBucket } from '#base/lib/token-bucket.ts'
 
 /**
  * `costly` is for probes of older blocks and for checks with much gas, whose debt would otherwise keep the cheap ones
@@ -29,8 +30,7 @@ interface Limits {
 }
 
 interface Bucket {
-  units: number
-  filledMs: number
+  readonly units: TokenBucket
   inFlight: number
 }
 
@@ -61,12 +61,12 @@ export class Budget {
     if (!buckets.every((bucket) => bucket !== undefined)) return undefined
 
     for (const bucket of buckets) {
-      bucket.units -= units
+      bucket.units.earn(-units)
       bucket.inFlight++
     }
     return (furtherUnits = 0) => {
       for (const bucket of buckets) {
-        bucket.units -= furtherUnits
+        bucket.units.earn(-furtherUnits)
         bucket.inFlight--
       }
     }
@@ -77,24 +77,23 @@ export class Budget {
     const limits = SHARES[share]
     const bucket = this.#open(this.#shares, share, limits)
     if (bucket === undefined) return false
-    return (
-      bucket.units > (BURST_SECONDS * limits.unitsPerSecond) / 2 && bucket.inFlight + 1 < limits.inFlightMax
-    )
+
+    const units = bucket.units.tokensAt(this.#clock.nowMs())
+    return units > (BURST_SECONDS * limits.unitsPerSecond) / 2 && bucket.inFlight + 1 < limits.inFlightMax
   }
 
-  /** Refills a bucket, and returns it if it has room. */
+  /** Returns a bucket if it has room. */
   #open(
     buckets: { get(key: string): Bucket | undefined; set(key: string, bucket: Bucket): unknown },
     key: string,
     { unitsPerSecond, inFlightMax }: Limits,
   ): Bucket | undefined {
-    const nowMs = this.#clock.nowMs()
-    const burst = BURST_SECONDS * unitsPerSecond
-    const bucket = buckets.get(key) ?? { units: burst, filledMs: nowMs, inFlight: 0 }
+    const rate = { perSecond: unitsPerSecond, burst: BURST_SECONDS * unitsPerSecond }
+    const bucket = buckets.get(key) ?? { units: new TokenBucket(rate), inFlight: 0 }
     buckets.set(key, bucket)
 
-    bucket.units = Math.min(burst, bucket.units + (unitsPerSecond * (nowMs - bucket.filledMs)) / 1_000)
-    bucket.filledMs = nowMs
-    return bucket.units > 0 && bucket.inFlight < inFlightMax ? bucket : undefined
+    return bucket.units.tokensAt(this.#clock.nowMs()) > 0 && bucket.inFlight < inFlightMax
+      ? bucket
+      : undefined
   }
 }
