@@ -424,6 +424,12 @@ test('a trace is handed over like any other call', async () => {
   assert.ok(counts.peer < 100, `${counts.peer} rounds`)
 })
 
+test('trace_* is not handed over, but fetches at its first miss', async () => {
+  const { handedOver, counts } = replica([serve()])
+  assert.equal(await handedOver(['trace_call', call('list', 20)[1], ['trace'], 'latest']), 0)
+  assert.ok(counts.peer > 20, `${counts.peer} rounds`)
+})
+
 test('keys that are each read twice cost the peers no more than the budget', async () => {
   const { handedOver, counts } = replica([serve()])
   for (let i = 0; i < UNPAID_ROUNDS.burst + 50; i++) await handedOver(slotRead(i), slotRead(i))
