@@ -30,7 +30,7 @@ export async function runCompose(images: string): Promise<boolean> {
     await healthy()
     await sh(commandOf(GUIDE, 'rebuild a store'))
     await healthy()
-    await until(`${commands.at(-1)} --members`, /full state +node1-replica/)
+    await until(`${commands.at(-1)} --members`, /state sync from +node1-replica/)
 
     const callers = await startCallers(`http://${ADDRESS}:8545`, chain)
     await sh(`sed -i '/^master:/a\\  clientTimeout: 11s' /etc/drover/drover.yaml`)

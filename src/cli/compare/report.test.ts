@@ -90,7 +90,7 @@ test('renderRun leads with the verdict, accounts for every call, and forecasts',
          80 not sent: a filter (eth_getFilterChanges)
          60 not sent: a write (eth_sendRawTransaction)
 
-Forecast: 80.0 % of these calls leave the node. The rest stay:
+Forecast: 80.0 % of these calls need no node. The rest stay on it:
    10.0 % ${FORWARD_REASONS.old_state} (eth_call)
     5.0 % ${FORWARD_REASONS.fetched} (eth_getBalance)
     3.0 % ${FORWARD_REASONS.transaction} (eth_sendRawTransaction)

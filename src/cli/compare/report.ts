@@ -97,7 +97,7 @@ function failureParagraphs(findings: readonly Finding[], rowsMax: number): strin
 function forecastLines({ share, staying, cores }: Forecast, calls: number, rowsMax: number): string[] {
   const rows = limitReasons(staying, rowsMax)
   return [
-    `Forecast: ${percentText(share)} of these calls leave the node.${rows.length > 0 ? ' The rest stay:' : ''}`,
+    `Forecast: ${percentText(share)} of these calls need no node.${rows.length > 0 ? ' The rest stay on it:' : ''}`,
     ...rows.map((row) => `  ${percentText(row.count / calls).padStart(7)} ${reasonText(row)}`),
     coresText(cores),
   ]

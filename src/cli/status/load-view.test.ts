@@ -82,7 +82,7 @@ test('renderLoad shows what each node gets beside what callers send, and who cau
   ])
   assert.match(
     render(members, { isPublic: true }).slice(4).join('\n'),
-    /^ {2}The contracts, .* admin port\.$/,
+    /^ {2}The contracts, .* --admin-port\.$/,
   )
 })
 

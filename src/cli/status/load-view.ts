@@ -13,7 +13,7 @@ export function renderLoad({ load, reads }: ClusterStatus, rowsMax: number): rea
 
   const isForwarding = (reads?.forwarded.length ?? 0) > 0
   const hint =
-    "The contracts, functions and keys that load the node are listed through --join or a gateway's admin port."
+    "The contracts, functions and keys that load the node are listed through --join with --secret-file, or a gateway's --admin-port."
   const details = [
     ...nodeLines(load),
     ...(load.consumers === null && isForwarding ? [hint] : consumerLines(load)),

@@ -23,7 +23,7 @@ export function reportText({
   const summary = [
     ['replicas', load ? `${bounded(load.count)}, serving ${bounded(load.sum)} req/s` : ''],
     ['replica heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
-    ['full state', holders.join(', ') || 'none'],
+    ['state sync from', holders.join(', ') || 'none'],
     ['snapshots', snapshots.map(offerText).join(', ') || 'none'],
     ['top methods (10 s)', ranked(trending.methods)],
     ['top contracts (10 s)', ranked(trending.contracts)],

@@ -15,7 +15,7 @@
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { clientOf } from '#gateway/routing/members.ts'
-import type { Outcome, Source } from '#gateway/routing/plan.ts'
+import { isUp, type Outcome, type Source } from '#gateway/routing/plan.ts'
 import {
   answerOf,
   type CallLimits,
@@ -174,21 +174,12 @@ export class Forwarder {
       isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
-    // A slow node is often a busy one, so a hedge is paid from the other node's budget.
-    const isHedge = (link: Link): boolean =>
-      call.search === undefined &&
-      attempts.some(
-        ({ source, outcome }) => outcome.kind === 'inFlight' && this.#isOtherLiveNode(source, link),
-      )
-    // So is a request that prepares the call, because identical ones share a response while they wait.
-    const isLookup = (request: ForwardRequest): boolean =>
-      request.method !== method && !hasTrait(method, 'fee')
     const askOf =
       (link: Link, node: NodeSource): Ask =>
       async (request, limits) => {
         const sent = skipsHold ? { ...request, reportHeadFrom: undefined } : request
-        const ownCalls = isHedge(link) || isLookup(request) ? undefined : limits.ownCalls
-        const own = await this.#askNode(link, sent, { ...limits, ownCalls })
+        const cause = this.#extraCauseOf(request, call, attempts)
+        const own = await this.#askNode(link, { ...sent, cause }, limits)
         const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
         const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
         return node.lacksHead ? weigh(reply, request, node) : reply
@@ -206,8 +197,21 @@ export class Forwarder {
     return [...nodes, ...ordered.map((upstream) => serverOf(upstream.source, ask(upstream)))]
   }
 
-  #isOtherLiveNode({ id }: Source, link: Link): boolean {
-    return this.#deps.masters.alive().some((other) => other !== link && other.address === id)
+  /** Returns the cause of a request that is an extra one, however few its body has sent (routing/own-calls.ts). */
+  #extraCauseOf(
+    request: ForwardRequest,
+    call: ForwardRequest & ForwardOptions,
+    attempts: readonly Sent<unknown>[],
+  ): ForwardRequest['cause'] {
+    // Let a lookup wait for the budget in place of the call, because identical lookups share a response meanwhile.
+    if (request.method !== call.method && !hasTrait(call.method, 'fee')) return 'check'
+
+    // A slow node is often a busy one. Once it is known to be away, the other one takes its calls without a budget.
+    const working = attempts.filter(({ outcome }) => outcome.kind === 'inFlight')
+    if (call.search !== undefined || working.length < 2) return undefined
+    const nodes = this.#deps.masters.sources().filter(isUp)
+    const isAtNode = ({ source }: Sent<unknown>): boolean => nodes.some(({ id }) => id === source.id)
+    return working.filter(isAtNode).length > 1 ? 'hedge' : undefined
   }
 
   #nodesFor(call: ForwardRequest & ForwardOptions, attempts: readonly Sent<unknown>[]): NodeSource[] {
@@ -283,19 +287,13 @@ export class Forwarder {
     explain?.(`forwarded ${method} to the node of ${link.member.name}`)
     const floor = this.#floorOf(link, call)
     const history = historyOf(call)
-
-    // Every read of state is compared with a dev node's, and a test suite must not wait for a budget.
-    const isOwn = limits.ownCalls?.take(link) === true
-    const cause = isOwn || link.member.isDevNode ? undefined : 'check'
-
     const finalized = history && finalizedFor(link, history)
-    const body = encodeCall(method, params, { ...call, finalized, cause })
+    const body = encodeCall(method, params, { ...call, finalized, cause: causeAt(link, call, limits) })
     const { kind, value: response } = await requestMaster(link, body, {
       ...limits,
       mayStream,
       clock: this.#deps.clock,
     })
-    if (isOwn && kind === 'deferred') limits.ownCalls?.refund(link)
 
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
@@ -330,6 +328,13 @@ export class Forwarder {
       value: this.#deps.clock.nowMs() < untilMs ? HEAVY_CALL_LOST : gatewayError(TIMED_OUT),
     }
   }
+}
+
+/** Counts a request to a node. Returns its cause if the node's master must pay for it from a budget. */
+function causeAt(link: Link, { cause }: ForwardRequest, { ownCalls }: CallLimits): ForwardRequest['cause'] {
+  // Every read of state is compared with a dev node's, and a test suite must not wait for a budget.
+  if (link.member.isDevNode) return undefined
+  return cause ?? (ownCalls?.take(link) ? undefined : 'check')
 }
 
 /** Returns true if a node has responded from below `floor` on its own chain. A response from another branch is held. */

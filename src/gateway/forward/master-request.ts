@@ -52,6 +52,8 @@ export interface ForwardRequest {
   readonly traceFormat?: TraceFormat | undefined
   /** Set if the gateway need not read the result, so that a large one may be streamed. */
   readonly mayStream?: boolean | undefined
+  /** Set if the node would not get the request without Drover. A hedge does not wait for the master's budget. */
+  readonly cause?: 'sample' | 'check' | 'hedge' | undefined
 }
 
 /** Sends one call to one node or upstream. */
@@ -187,12 +189,10 @@ export function encodeCall(
   params: unknown,
   forMaster: Pick<
     ForwardRequest,
-    'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'hasRun' | 'traceFormat'
+    'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'hasRun' | 'traceFormat' | 'cause'
   > & {
     readonly finalized?: number | undefined
     readonly transaction?: SentTransaction | undefined
-    /** Set if the node would not get the call without Drover. */
-    readonly cause?: 'sample' | 'check' | undefined
   } = {},
 ): Uint8Array {
   const { at, reportHeadFrom, finalized, blockNumber, transaction, isTrusted, hasRun, traceFormat } =

@@ -36,7 +36,7 @@ import {
 } from './batch-execution.ts'
 import { deniedBy, mayDeny, type NodeHead } from '#gateway/forward/node-head.ts'
 import { originOfItem } from '#gateway/forward/origin.ts'
-import { OwnCalls } from '#gateway/forward/own-calls.ts'
+import { OwnCalls } from '#gateway/routing/own-calls.ts'
 import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from '#gateway/auth/key-limits.ts'
 import type { ResponseCache } from '#gateway/cache/cache.ts'

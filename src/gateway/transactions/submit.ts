@@ -358,6 +358,7 @@ class Submission {
 
     const body = encodeCall(method, params, {
       reportHeadFrom,
+      cause: this.#lost.has(name) ? 'check' : undefined,
       transaction: transaction && { ...transaction, wasDelivered: wasAccepted() },
     })
     const reply = await requestMaster(link, body, { ...this.#limits, untilMs, clock, isTransaction: true })

@@ -20,7 +20,7 @@ export const EXTRA_REQUESTS = {
   /** Reads of the node's chain and head around a forwarded call. Concurrent calls share them. */
   chain: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
   /**
-   * All others: a gateway's retries, hedges, lookups and rebroadcasts (gateway/forward/own-calls.ts), and the master's
+   * All others: a gateway's retries, hedges, lookups and rebroadcasts (gateway/routing/own-calls.ts), and the master's
    * own reads for one call, such as the diagnosis of an error. The links and the permits bound how many wait.
    */
   check: { share: 0, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
@@ -59,13 +59,19 @@ export class ExtraRequests {
       tokens.earn(EXTRA_REQUESTS[kind as ExtraKind].share)
   }
 
+  /** Returns whether a request may be sent now, ahead of none that is waiting. */
+  tryAdmit(kind: ExtraKind): boolean {
+    const { tokens, turn } = this.#budgets[kind]
+    return turn.held === 0 && tokens.reserve(1, this.#clock.nowMs()) !== undefined
+  }
+
   /** Waits until a request may be sent. Resolves to false if that takes too long, or if the signal ends the wait. */
   async admit(kind: ExtraKind, { callerKey: caller, signal }: Waiter = {}): Promise<boolean> {
+    if (this.tryAdmit(kind)) return true
+
     const clock = this.#clock
     const { tokens, turn } = this.#budgets[kind]
     const { waitMsMax } = EXTRA_REQUESTS[kind]
-    if (turn.held === 0 && tokens.reserve(1, clock.nowMs()) !== undefined) return true
-
     const deadline = Number.isFinite(waitMsMax) ? { clock, untilMs: clock.nowMs() + waitMsMax } : undefined
     if ((await turn.acquire({ caller, signal, deadline })) !== 'acquired') return false
 

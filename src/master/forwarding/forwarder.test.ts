@@ -385,6 +385,7 @@ const HASH = block(1).hash
 for (const [name, fields, budget] of [
   ["a gateway's extra requests", () => ({ cause: 'check' }), 'check'],
   ['rebroadcasts', (i: number) => ({ transaction: { hash: `${HASH}${i}`, isRebroadcast: true } }), 'check'],
+  ['hedges', () => ({ cause: 'hedge' }), 'check'],
   ['fetches', () => ({ cause: 'fetch' }), 'fetch'],
   ['prefetches', () => ({ cause: 'prefetch' }), 'prefetch'],
 ] as const)
@@ -412,5 +413,7 @@ for (const [name, fields, budget] of [
     for (let i = 0; i < 100; i++) await send({ cause: 'sample' })
     await clock.advance(500)
 
-    assert.ok(Math.abs(received - 100 - (burst + perSecond / 2)) <= 1, `${received} requests`)
+    // Hedges do not wait for later tokens.
+    const expected = burst + (name === 'hedges' ? 0 : perSecond / 2)
+    assert.ok(Math.abs(received - 100 - expected) <= 1, `${received} requests`)
   })

@@ -48,7 +48,7 @@ import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { createCallAdapter } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
-import { type ExtraKind, ExtraRequests } from './extra-requests.ts'
+import { type ExtraKind, ExtraRequests, type Waiter } from './extra-requests.ts'
 import { diagnoseError } from './diagnose-error.ts'
 import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
@@ -94,6 +94,7 @@ const PAYERS = {
   prefetch: { label: 'fetch', budget: 'prefetch' },
   fetch: { label: 'fetch', budget: 'fetch' },
   check: { label: 'check', budget: 'check' },
+  hedge: { label: 'check', budget: 'check' },
   sample: { label: 'sample' },
   backfill: { label: 'backfill' },
 } satisfies Record<string, Payer>
@@ -166,15 +167,20 @@ export function createForwarder(
       }) ?? deps.client.request(method, params),
   }
   const extras = deps.clock && new ExtraRequests(deps.clock)
-  const paidFrom = (kind: 'chain' | 'check'): typeof client => ({
+  const paidFrom = (kind: 'chain' | 'check', waiter?: Waiter): typeof client => ({
     async request(...call) {
-      await extras?.admit(kind)
+      if ((await extras?.admit(kind, waiter)) === false)
+        throw new Fault('master/call-unsent', 'the call was cancelled')
       return client.request(...call)
     },
   })
-  const checker = paidFrom('check')
+  const checkerFor = ({ callerKey }: Call, signal: AbortSignal) => paidFrom('check', { callerKey, signal })
   const isOnChain = createChainCheck(paidFrom('chain'))
-  const gate = new NodeGate({ ...deps, client: checker, responseBytesMax: deps.spools?.responseBytesMax })
+  const gate = new NodeGate({
+    ...deps,
+    client: paidFrom('check'),
+    responseBytesMax: deps.spools?.responseBytesMax,
+  })
   const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
   const { permits = new ForwardPermits(deps.callsMax) } = deps
   /** The proofs requested since the node last refused one, while its profile has none. */
@@ -226,12 +232,11 @@ export function createForwarder(
     // Only the first request is the call itself. A method that the node lacks may be derived from several others,
     // and a call is repeated after a reorg.
     let requests = call.isSent ? 1 : 0
-    const request: ExecutionClient['request'] = async (name, values) => {
-      if (requests++ === 0) return client.request(name, values, options)
-
-      await extras?.admit('check', { callerKey: call.callerKey })
-      return client.request(name, values, { ...options, cause: 'check' })
-    }
+    const checker = checkerFor(call, signal)
+    const request: ExecutionClient['request'] = (name, values) =>
+      requests++ === 0
+        ? client.request(name, values, options)
+        : checker.request(name, values, { ...options, cause: 'check' })
 
     const hasProofs = !isDoubtedProof(method)
     const own = await gate.pass(call, (limited) => {
@@ -273,7 +278,7 @@ export function createForwarder(
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
       return retryLater('refused', error.message)
     if (error === undefined || classifyError(error) === 'alreadyKnown') call.delivery?.onAccepted()
-    const request = onceEach(checker)
+    const request = onceEach(checkerFor(call, signal))
     // The lookup would otherwise follow in `mayRevealBlock`.
     const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
     if (read !== undefined) await history?.locate(read, outcome, find)
@@ -330,8 +335,12 @@ export function createForwarder(
     const { callerKey: key, signal } = caller
     const payer = payerOf(call)
     if (payer === PAYERS.forwarded) extras?.countOwnCall()
-    if (payer.budget !== undefined && (await extras?.admit(payer.budget, caller)) === false)
-      return retryLater('refused', 'the budget for extra requests is used up')
+    // Defer a hedge instead of queueing it, so that the gateway sends it as its own call once the other node is away.
+    const isHedge = payer === PAYERS.hedge
+    const isAdmitted =
+      payer.budget && (isHedge ? extras?.tryAdmit(payer.budget) : await extras?.admit(payer.budget, caller))
+    if (isAdmitted === false)
+      return retryLater(isHedge ? 'deferred' : 'refused', 'the budget for extra requests is used up')
 
     const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
     if (release === undefined)

@@ -154,7 +154,7 @@ async function replayCold(rig: AttachedRig, { gateway, dir }: Cluster): Promise<
   assert.equal(code, 1, output)
   assert.match(output, /^Failed\. Nothing was compared/)
   assert.match(output, /^ +50 forwarded/m)
-  assert.match(output, /^Forecast: 0\.0 % of these calls leave the node/m)
+  assert.match(output, /^Forecast: 0\.0 % of these calls need no node/m)
 }
 
 /** Changes the last field of every result. Each method and tracer must get a finding of its own, with that field. */

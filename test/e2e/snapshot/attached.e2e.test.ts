@@ -48,9 +48,11 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   const r1 = await pool.replica('r1', '--state=sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
   const snapshotFlags = ['--snapshots', path('snapshots'), '--feed', pool.feed]
+  /** The output of the last `snapshot create`. */
+  let created = ''
   const create = async (id: string, ...more: string[]): Promise<void> => {
     rig.network.begin()
-    await drover(
+    created = await drover(
       'snapshot',
       'create',
       '--datadir',
@@ -267,6 +269,8 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       }
       const [newest, checked] = await list()
       assert.deepEqual([newest?.isChecked, checked?.isChecked], [false, true])
+      assert.match(created, /only its new layer and blocks were read back/)
+      assert.match(await drover('snapshot', 'list', ...snapshotFlags), /share one base/)
       assert.match(
         await drover('snapshot', 'verify', '--snapshots', path('snapshots')),
         /match the state root/,

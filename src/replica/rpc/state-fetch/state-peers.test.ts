@@ -408,6 +408,9 @@ test('a peer that has restarted is dialled again without a call to the node', as
   assert.deepEqual([await send(call('list', 3)), counts.node], [await replica().send(call('list', 3)), 0])
 })
 
+/** How long a stalled replica delays a request at the gateway. */
+const STALL_MS = 400
+
 const slotRead = (i: number): Call => ['eth_getStorageAt', toHex(addressOf('list')), toHex(word(i)), 'latest']
 
 test("a gateway's call is handed over at its first miss, and its keys are fetched when it comes again", async () => {
@@ -451,7 +454,7 @@ test("the last peer's silence delays a gateway's call only for the request's tim
   const { handedOver, counts, timers } = replica([() => new Promise(() => {})])
   const batch = handedOver(slotRead(1), slotRead(1))
   while (counts.peer === 0) await nextTurn()
-  await timers.advance(replicaRpcLimits.requestFetchTimeMaxMs.value)
+  await timers.advance(STALL_MS)
   assert.equal(await batch, 2)
 })
 
@@ -459,7 +462,7 @@ test('a frozen peer delays a call only briefly if there is another', async () =>
   const { send, counts, timers } = replica([() => new Promise(() => {}), serve()])
   const first = send(call('sum', 9))
   while (counts.peer === 0) await nextTurn()
-  await timers.advance(PEER_TIMEOUT_MS.other)
+  await timers.advance(STALL_MS)
   assert.equal(await first, await replica().send(call('sum', 9)))
 })
 

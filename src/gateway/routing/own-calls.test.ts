@@ -65,18 +65,15 @@ for (const [name, body, expected] of [
     assert.deepEqual(received, expected)
   })
 
-for (const [retry, expected] of [
-  ['deferred', 'eth_getBalance'],
-  ['left', 'eth_getBalance (check)'],
-] as const)
-  test(`the retry after a master has reported '${retry}' is ${expected}`, async () => {
+for (const retry of ['deferred', 'left'] as const)
+  test(`the retry after a master has reported '${retry}' is an extra request`, async () => {
     await using stage = await openWithoutReplica(1)
     const received: string[] = recordAt(stage.masters[0] as StubMaster, () =>
       received.length === 1 ? { retry } : { result: '0x1' },
     )
 
     await stage.post(rpc('eth_getBalance', [ADDRESS, 'latest']))
-    assert.deepEqual(received, ['eth_getBalance', expected])
+    assert.deepEqual(received, ['eth_getBalance', 'eth_getBalance (check)'])
   })
 
 test('a hedge is an extra request at the other node', async () => {
@@ -85,5 +82,25 @@ test('a hedge is an extra request at the other node', async () => {
   const received = stage.masters.map((master) => recordAt(master, slowly))
 
   await stage.post(rpc('eth_getBalance', [ADDRESS, 'pending']))
-  assert.deepEqual(received.flat().toSorted(), ['eth_getBalance', 'eth_getBalance (check)'])
+  assert.deepEqual(received.flat().toSorted(), ['eth_getBalance', 'eth_getBalance (hedge)'])
+})
+
+test('a hedge that has no token becomes the own call once the first node has stalled', async () => {
+  await using stage = await openWithoutReplica(2)
+  let first: StubMaster | undefined
+  const received = stage.masters.map((master) => {
+    const own: string[] = recordAt(master, () => {
+      first ??= master
+      if (master === first) return new Promise(() => {})
+      return own.at(-1)?.endsWith('(hedge)') ? { retry: 'deferred' } : { result: '0x1' }
+    })
+    return own
+  })
+  stage.clock.after(1_000, () => {
+    if (first !== undefined) first.client = { ...first.client, state: 'silent' }
+    first?.changed()
+  })
+
+  assert.equal((await stage.post(rpc('eth_getBalance', [ADDRESS, 'pending']))).json.result, '0x1')
+  assert.ok(received.flat().includes('eth_getBalance (hedge)'))
 })

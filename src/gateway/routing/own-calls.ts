@@ -26,9 +26,4 @@ export class OwnCalls {
     this.#sent.set(master, sent + 1)
     return true
   }
-
-  /** Takes back a request that the master has not passed on to its node. */
-  refund(master: Link): void {
-    this.#sent?.set(master, (this.#sent.get(master) ?? 1) - 1)
-  }
 }
