@@ -1,6 +1,6 @@
 /**
  * The steps of the Kubernetes trial that put the chart's autoscalers under load, with a real metrics-server.
- * Each pod's target is 120m of CPU, and the loads are sized for that.
+ * The loads are sized for a target of 150m of CPU for an on-demand replica, and 120m for a gateway.
  */
 import assert from 'node:assert/strict'
 import { randomInt } from 'node:crypto'
@@ -17,10 +17,13 @@ const POLL_MS = 5_000
 /** Covers metrics-server's resolution and the autoscaler's period, with which a change of load is noticed. */
 const REACTION_MS = 45_000
 const GROWTH_MS_MAX = 300_000
-const COLD_CALLS_PER_SECOND = 80
-/** Two complete and a few on-demand replicas share this load at their target. */
-const WARM_CORES = 0.4
-const CALIBRATION_CALLS = 30
+const COLD_CALLS_PER_SECOND = 120
+/**
+ * Two complete and two to four on-demand replicas share this load. It cannot be much lower, because the first pod gets a third.
+ * Each pod also spends 35m to 75m of its target on following the chain, depending on how busy the machine is.
+ */
+const WARM_CORES = 0.5
+const CALIBRATION_CALLS = 100
 /** Each sends reads back to back, so the gateways are equally busy on a faster machine. */
 const READERS = 2
 
@@ -148,11 +151,16 @@ async function countsUntilStable(role: Role, first: number, stableMs: number): P
 }
 
 async function shrinksTo(role: Role, least: number, downMs: number): Promise<void> {
-  for (let count = await countOf(role); count > least; ) {
+  let count = await countOf(role)
+  const counts = [count]
+  while (count > least) {
     const next = await nextCount(role, count, downMs + 2 * REACTION_MS)
     assert.ok(next < count, `without load, ${count} pods became ${next}`)
     count = next
+    counts.push(count)
   }
+  console.log(`     without load: ${counts.join(' → ')} pods`)
+
   await settle()
   await healthy()
 }

@@ -108,6 +108,7 @@ export async function runKubernetes(images: string, steps: readonly string[]): P
   const trial = { callers: await startCallers(`http://${address}:8545`, chain), s3 }
   const results: boolean[] = []
   for (const name of steps) {
+    const { requests } = trial.callers.counts
     let hasFinished = false
     const step = async () => {
       await STEPS[name]?.(trial)
@@ -116,6 +117,7 @@ export async function runKubernetes(images: string, steps: readonly string[]): P
       return [...(await trial.callers.check()), ...crashes]
     }
     results.push(await runStep(`kubernetes/${name}`, step))
+    console.log(`     ${trial.callers.counts.requests - requests} requests`)
     if (!hasFinished) break
   }
   const { requests, resumed } = trial.callers.counts
@@ -135,9 +137,9 @@ async function install({ key }: Chain): Promise<void> {
   for (const role of ['master', 'replica', 'onDemand', 'gateway', 'snapshots'])
     values[role] = { ...values[role], resources: { requests: { cpu: '50m', memory: '128Mi' } } }
   values.onDemand.resources.requests['ephemeral-storage'] = 0
-  // The requests must fit on two cores, so the autoscalers aim above them, at 120m.
-  for (const role of ['onDemand', 'gateway'])
-    values[role].autoscaling = { ...values[role].autoscaling, targetCPUUtilizationPercentage: 240 }
+  // The requests must fit on two cores, so the autoscalers aim above them, near the least that the chart allows.
+  values.onDemand.autoscaling.targetCPUUtilizationPercentage = 300
+  values.gateway.autoscaling = { targetCPUUtilizationPercentage: 240 }
   values.onDemand.autoscaling.maxReplicas = 8
   values.gateway.count = 2
   writeFileSync('values.yaml', renderYaml(values))

@@ -148,7 +148,7 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
       render(...required, `--set=${role}.autoscaling.enabled=true,${change}`)
     for (const role of ['replica', 'onDemand', 'gateway']) {
       const cpu = `${role}.resources.requests.cpu`
-      await renderScaled(role, `${cpu}=0.2`)
+      await renderScaled(role, `${cpu}=0.25`)
       for (const [change, refusal] of [
         [`${role}.autoscaling.minReplicas=30`, /above maxReplicas/],
         [`${cpu}=50m`, /aims at 30m .* never be removed/],
@@ -160,6 +160,11 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
       ] as const)
         await assert.rejects(renderScaled(role, change), refusal, change)
     }
+
+    // Two idle pods become one only below half of the target.
+    const small = 'onDemand.resources.requests.cpu=200m'
+    await assert.rejects(renderScaled('onDemand', small), /aims at 120m .* at least 150m/)
+    await renderScaled('onDemand', `${small},onDemand.autoscaling.minReplicas=2`)
 
     const twoCores = 'gateway.resources.requests.cpu=2'
     await assert.rejects(renderScaled('gateway', twoCores), /one core at most/)

@@ -51,9 +51,10 @@ the `key` of a role in the values, and its values.
 {{- $request := include "drover.millicores" (dig "requests" "cpu" 0 $resources) | int | default $limit }}
 {{- $target := div (mul $request $scaling.targetCPUUtilizationPercentage) 100 }}
 {{- $aim := printf "%s.autoscaling aims at %dm of CPU for each pod" .key $target }}
-{{- /* An idle pod uses about 40m, and two pods become one only below half of the target. */}}
-{{- if lt $target 100 }}
-  {{- fail (printf "%s, so idle pods would never be removed: raise %s.resources.requests.cpu until that is at least 100m" $aim .key) }}
+{{- /* An idle pod uses 40m, and up to 75m on a busy machine. The last extra pod leaves only if the others can also absorb that. */}}
+{{- $least := add 75 (div 75 $scaling.minReplicas) | max 100 }}
+{{- if lt $target $least }}
+  {{- fail (printf "%s, so idle pods would never be removed: raise %s.resources.requests.cpu until that is at least %dm" $aim .key $least) }}
 {{- end }}
 {{- /* Kubernetes adds a pod only from 110 % of the target on. */}}
 {{- $threshold := div (mul $target 110) 100 }}
