@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
+import { addon, NEEDS_ADDON, withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
+import { withSuperblocks } from '#test/support/superblocks.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles, readBlock, readCodes } from '#test/conformance/runner/recorded-block.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
@@ -20,13 +22,19 @@ import { isActive } from '#ethereum/chain/fork/rules.ts'
 test(
   'executing recorded mainnet blocks from Frontier to Osaka reproduces their headers',
   needs('mainnet-blocks'),
-  () => {
-    const dir = testData('mainnet-blocks')
-    const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
-      assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
-    )
-    assert.ok(passed >= 56)
-  },
+  executeAll,
+)
+
+test(
+  'recorded mainnet blocks have the same results with superblocks forced on (native)',
+  { ...NEEDS_ADDON, ...needs('mainnet-blocks') },
+  () => withNewInstances(addon, () => withSuperblocks('always', executeAll)),
+)
+
+test(
+  'recorded mainnet blocks have the same results with superblocks forced on (WebAssembly)',
+  needs('mainnet-blocks'),
+  () => withNewInstances(undefined, () => withSuperblocks('always', executeAll)),
 )
 
 test(
@@ -54,3 +62,11 @@ test(
     assert.ok(proven > 0)
   },
 )
+
+function executeAll(): void {
+  const dir = testData('mainnet-blocks')
+  const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
+    assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
+  )
+  assert.ok(passed >= 56)
+}

@@ -1,5 +1,5 @@
-//! 256-bit arithmetic for the fast path. WebAssembly has no 128-bit product or quotient, so revm's integers call a
-//! library function for each pair of limbs. There these functions use only 64-bit operations.
+//! 256-bit arithmetic for the fast path and superblocks. WebAssembly has no 128-bit product or quotient, so revm's
+//! integers call a library function for each pair of limbs. There these functions use only 64-bit operations.
 use core::mem::transmute;
 use revm::primitives::U256;
 
@@ -9,6 +9,21 @@ const IS_NATIVE: bool = cfg!(not(target_family = "wasm"));
 /// A word in base 2^32, least significant digit first.
 type Digits = [u32; 8];
 const DIGIT_MAX: u64 = u32::MAX as u64;
+
+#[inline(always)]
+pub fn small(value: impl Into<u64>) -> U256 {
+    U256::from_limbs([value.into(), 0, 0, 0])
+}
+
+/// Converts a word to `usize`, saturating at `usize::MAX`.
+#[inline(always)]
+pub fn saturating_usize(word: &U256) -> usize {
+    let [low, a, b, c] = *word.as_limbs();
+    match usize::try_from(low) {
+        Ok(low) if a | b | c == 0 => low,
+        _ => usize::MAX,
+    }
+}
 
 /// Avoids `==`, which compiles to a call of memcmp.
 #[inline(always)]

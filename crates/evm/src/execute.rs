@@ -165,6 +165,7 @@ pub extern "C-unwind" fn block_begin() -> i32 {
             environment.clone(),
         )
     });
+    evm.ctx.chain.is_block_session = true;
     let builds_access_list = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
     evm.ctx.journaled_state.db_mut().bal_state.bal_builder = builds_access_list.then(Bal::new);
     Status::Success as i32

@@ -243,22 +243,7 @@ fn address_of_input(interpreter: &Interpreter) -> *const [u8] {
 }
 
 #[inline(always)]
-fn small(value: impl Into<u64>) -> U256 {
-    U256::from_limbs([value.into(), 0, 0, 0])
-}
-
-/// Converts a word to `usize`, saturating at `usize::MAX`.
-#[inline(always)]
-fn saturating_usize(word: &U256) -> usize {
-    let [low, a, b, c] = *word.as_limbs();
-    match usize::try_from(low) {
-        Ok(low) if a | b | c == 0 => low,
-        _ => usize::MAX,
-    }
-}
-
-#[inline(always)]
-fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
+pub fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
     memory.get_mut(saturating_usize(offset)..)?.first_chunk_mut()
 }
 

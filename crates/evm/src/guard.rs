@@ -29,7 +29,8 @@ const RECORDED_BYTES_MAX: usize = 256 << 10;
 const CALLEE_BYTES: usize = 64;
 /// Token lists use these for ether or for no token, so Multicalls often call them. No fork will put a precompile there.
 /// `src/ethereum/evm/portable/request.ts` has the same list.
-const PLACEHOLDERS: [Address; 3] = [Address::ZERO, Address::repeat_byte(0xee), address!("000000000000000000000000000000000000dead")];
+const PLACEHOLDERS: [Address; 3] =
+    [Address::ZERO, Address::repeat_byte(0xee), address!("000000000000000000000000000000000000dead")];
 
 // What a run has done, in the order of `USAGE_FLAGS` in `src/ethereum/revm/usage.ts`.
 const READS_GAS: u8 = 1;
@@ -48,7 +49,7 @@ type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 #[derive(Clone, Copy, PartialEq)]
 pub struct Opcodes {
     bits: [u8; 32],
-    /// True if all opcodes of fast_path.rs are confirmed, because it does not consult the instruction table.
+    /// True if all opcodes are confirmed that fast_path.rs and superblocks run without consulting the instruction table.
     pub allow_fast_path: bool,
 }
 

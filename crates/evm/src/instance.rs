@@ -8,6 +8,7 @@ use crate::{
     execute::{Evm, SuspendedCall},
     host::{CodeCache, HostDb},
     instructions::FUEL_PER_POLL,
+    superblocks::Mode,
 };
 use revm::database::State;
 use std::{cell::UnsafeCell, collections::BTreeMap};
@@ -36,6 +37,7 @@ pub struct Instance {
     pub(crate) input: Field<Vec<u8>>,
     pub(crate) output: Field<Vec<u8>>,
     pub(crate) codes: Field<CodeCache>,
+    pub(crate) superblocks: Field<Mode>,
     pub(crate) environment: Field<Option<Environment>>,
     pub(crate) call: Field<Option<Evm<HostDb>>>,
     pub(crate) block: Field<Option<Evm<State<HostDb>>>>,
@@ -64,6 +66,7 @@ impl Instance {
             input: Field::new(Vec::new()),
             output: Field::new(Vec::new()),
             codes: Field::new(CodeCache::EMPTY),
+            superblocks: Field::new(Mode::Hot),
             environment: Field::new(None),
             call: Field::new(None),
             block: Field::new(None),

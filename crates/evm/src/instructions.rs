@@ -98,11 +98,17 @@ pub fn consume_fuel(gas_left: u64) -> u64 {
     *fuel
 }
 
+/// Consumes fuel for work that gas does not measure.
+#[inline(always)]
+pub fn charge_fuel(cost: u64) {
+    *instance().fuel.get() = instance().fuel.get().saturating_sub(cost);
+}
+
 /// Checks the fuel before a call or a creation, so that the gas which it passes on does not count as spent. The
 /// instruction itself consumes `cost`.
 #[inline(always)]
 fn before_frame<DB: Database>(cost: u64, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    *instance().fuel.get() = instance().fuel.get().saturating_sub(cost);
+    charge_fuel(cost);
     match consume_fuel(op.interpreter.gas.remaining()) {
         0 => poll_host(op.host),
         _ => Ok(()),
@@ -124,7 +130,7 @@ fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResul
 /// Checks the fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend. A request
 /// for an empty frame is the one way to leave it without ending the current frame.
 #[inline(always)]
-fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
+pub fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
     match consume_fuel(op.interpreter.gas.remaining()) {
         0 => poll_or_suspend(op.interpreter, op.host),
         _ => Ok(()),
@@ -159,7 +165,7 @@ macro_rules! slow {
     ($instruction:path $(, $fuel:expr)?) => {
         Instruction::new(|mut op: OpContext<'_, DB>| {
             $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
-            $(*instance().fuel.get() = instance().fuel.get().saturating_sub($fuel);)?
+            $(charge_fuel($fuel);)?
             checkpoint(&mut op)?;
             enter_fast_path(op)
         })

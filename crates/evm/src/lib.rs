@@ -23,6 +23,7 @@ mod precompiles;
 mod rules;
 mod short_keccak;
 mod struct_logger;
+mod superblocks;
 mod touched;
 mod tracer;
 mod vm_trace;
@@ -32,8 +33,10 @@ mod wasm;
 pub use host::{is_invalid_input, INVALID_INPUT};
 use instance::instance;
 
-/// Sets the size limit of the bytecode cache. Returns the bytes that were in use before the call.
+/// Sets the size limit of the bytecode cache, and which code runs as superblocks (`superblocks::Mode`). Returns the bytes
+/// that were in use before the call.
 #[cfg_attr(target_family = "wasm", no_mangle)]
-pub extern "C-unwind" fn code_cache(bytes_max: usize) -> usize {
+pub extern "C-unwind" fn code_cache(bytes_max: usize, superblocks: u32) -> usize {
+    *instance().superblocks.get() = superblocks.into();
     instance().codes.get().limit(bytes_max)
 }

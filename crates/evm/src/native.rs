@@ -78,7 +78,7 @@ impl Instance {
         instance().input.get()[..length].copy_from_slice(input);
         let done = |()| 0.0;
         match export {
-            0 => code_cache(a as usize) as f64,
+            0 => code_cache(a as usize, b as u32) as f64,
             1 => set_env(length).into(),
             2 => call(length, a as u32, b, c as u32) as f64,
             3 => call_resume(a as u32) as f64,

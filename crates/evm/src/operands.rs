@@ -1,6 +1,10 @@
 //! Recovers the operands of a failed instruction. Some of geth's error messages depend on them, but revm has already
 //! popped them from the stack when it halts.
-use crate::{execute::Evm, instance::instance};
+use crate::{
+    execute::Evm,
+    instance::instance,
+    superblocks::{self, Frame},
+};
 use revm::{
     context::{
         result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
@@ -16,14 +20,22 @@ use revm::{
 /// instruction had started to execute.
 pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<EthFrame>, ContextError<DB::Error>> {
     let frame = evm.frame_stack.get();
-    let (interpreter, instructions, costs) =
-        (&mut frame.interpreter, evm.instruction.instruction_table(), evm.instruction.gas_table());
+    let interpreter = &mut frame.interpreter;
+    let table = &evm.instruction;
     *instance().is_plain_out_of_gas.get() = false;
-    let stop = loop {
-        if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
-            break stop;
+
+    let stop = match superblocks::program_of(interpreter, &evm.ctx) {
+        Some(program) => superblocks::run(&mut program.borrow_mut(), Frame { interpreter, table, context: &mut evm.ctx }),
+        None => {
+            let (instructions, costs) = (table.instruction_table(), table.gas_table());
+            loop {
+                if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
+                    break stop;
+                }
+            }
         }
     };
+
     // If the static cost was not covered, the remaining gas has wrapped around. The halt below resets it to 0.
     *instance().is_plain_out_of_gas.get() |= interpreter.gas.remaining() > interpreter.gas.limit();
     if interpreter.bytecode.action().is_none() {

@@ -35,7 +35,7 @@ import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
 /** Enough for most inputs; the writer grows for larger ones. */
 const INPUT_BYTES = 1_024
-/** Limit of the analysed bytecode that an instance caches. */
+/** Limit of the analysed bytecode and the superblocks that an instance caches. */
 export const CODE_CACHE_BYTES = 64 * 1024 * 1024
 
 /**

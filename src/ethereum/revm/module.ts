@@ -15,7 +15,8 @@ import { KeccakInstance } from './keccak-instance.ts'
  * unless it is a length.
  */
 export interface EvmExports {
-  code_cache(limitBytes: number): number
+  /** Only tests pass `superblocks`, to force them on or off. */
+  code_cache(limitBytes: number, superblocks?: number): number
   set_env(length: number): number
   /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
   call(length: number, kinds: number, stepsBytesMax: number, id: number): number

@@ -68,7 +68,7 @@ export class NativeInstance implements EvmInstance {
     this.#bytesMax = bytesMax
     this.#handle = addon.evmCreate(bytesMax)
     this.exports = {
-      code_cache: (limitBytes) => this.#enter(0, limitBytes),
+      code_cache: (limitBytes, superblocks) => this.#enter(0, limitBytes, superblocks),
       set_env: () => this.#enter(1),
       call: (_, kinds, stepsBytesMax, id) => this.#enter(2, kinds, stepsBytesMax, id),
       call_resume: (id) => this.#enter(3, id),

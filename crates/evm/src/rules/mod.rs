@@ -70,6 +70,8 @@ pub struct Chain {
     /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
     /// stack still holds a frame from an earlier execution.
     pub has_frame: bool,
+    /// A block session may prove a block, so it runs without superblocks.
+    pub is_block_session: bool,
     pub usage: Usage,
     carried_state: bor::CarriedState,
 }

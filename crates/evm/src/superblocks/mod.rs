@@ -1,0 +1,109 @@
+//! Runs the hot code of calls as superblocks: paths with one entry and several exits (Hwu et al., 1993).
+//!
+//! The translator follows the likely path from an entry and simulates the stack, so that PUSH, DUP, SWAP, POP and jumps
+//! to constants disappear. These include the returns of Solidity's internal functions. What remains is a list of operations
+//! on registers, for which gas and stack are checked once. No machine code is generated.
+//!
+//! * program.rs holds the superblocks of a contract, and decides when to translate.
+//! * translate.rs turns bytecode into a path, and registers.rs turns the path into a superblock.
+//! * superblock.rs runs a superblock, which consists of the operations in operation.rs.
+//!
+//! **An operation never fails.** A superblock is entered only if the gas and the stack suffice for its whole path. It
+//! computes only simple instructions itself (`Opcodes::new` in guard.rs lists them), and only if they succeed. For any other,
+//! it restores the interpreter's stack, gas and program counter, and lets the instruction table run it. Halts, forks, the
+//! guard and suspension are therefore those of the plain interpreter.
+//!
+//! Block sessions and traced runs use no superblocks. `src/ethereum/evm/superblocks.test.ts` compares runs with and without.
+mod operation;
+mod program;
+mod registers;
+mod superblock;
+mod translate;
+
+pub use program::Program;
+
+use crate::{
+    instance::instance,
+    instructions::{checkpoint, Ctx},
+};
+use core::{cell::RefCell, mem::replace};
+use revm::{
+    handler::instructions::EthInstructions,
+    interpreter::{interpreter::EthInterpreter, InstructionContext, InstructionResult, Interpreter},
+    Database,
+};
+use std::rc::Rc;
+
+/// Which code runs as superblocks, in the order of `SUPERBLOCK_MODES` in `test/support/superblocks.ts`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// The code that calls run often.
+    Hot,
+    /// For tests: all code at first sight, also in block sessions.
+    Always,
+    /// For tests: none.
+    Never,
+}
+
+impl From<u32> for Mode {
+    fn from(number: u32) -> Self {
+        match number {
+            1 => Self::Always,
+            2 => Self::Never,
+            _ => Self::Hot,
+        }
+    }
+}
+
+/// The running frame, with all that its instructions need.
+pub struct Frame<'a, DB: Database> {
+    pub interpreter: &'a mut Interpreter,
+    pub table: &'a EthInstructions<EthInterpreter, Ctx<DB>>,
+    pub context: &'a mut Ctx<DB>,
+}
+
+impl<DB: Database> Frame<'_, DB> {
+    /// Runs the next instruction from the instruction table.
+    #[inline(always)]
+    fn step(&mut self) -> Result<(), InstructionResult> {
+        self.interpreter.step(self.table.instruction_table(), self.table.gas_table(), self.context)
+    }
+
+    /// Polls the host if the fuel has run out. The interpreter's state must be exact, because the host may suspend it.
+    #[inline(always)]
+    fn check_fuel(&mut self) -> Result<(), InstructionResult> {
+        checkpoint(&mut InstructionContext { interpreter: self.interpreter, host: self.context })
+    }
+}
+
+/// Returns the program of a frame's code, or `None` if the frame must run on the plain interpreter.
+pub fn program_of<DB: Database>(interpreter: &Interpreter, context: &Ctx<DB>) -> Option<Rc<RefCell<Program>>> {
+    let code = &interpreter.bytecode;
+    let is_confirmed = context.chain.rules.confirmed.is_none_or(|opcodes| opcodes.allow_fast_path);
+    if !code.is_legacy() || !is_confirmed {
+        return None;
+    }
+
+    let cached = || instance().codes.get().program(code, context.cfg.spec);
+    match *instance().superblocks.get() {
+        Mode::Hot if context.chain.is_block_session => None,
+        Mode::Hot => cached(),
+        Mode::Always => cached().or_else(|| Some(Rc::new(RefCell::new(Program::new(code))))),
+        Mode::Never => None,
+    }
+}
+
+/// Runs a frame until it makes a call, ends or is suspended. Returns what its last instruction returned.
+pub fn run<DB: Database>(program: &mut Program, mut frame: Frame<'_, DB>) -> InstructionResult {
+    // Keep the table's instructions from continuing in the fast path, because a superblock expects exactly one to run.
+    let was_enabled = replace(instance().fast_path_enabled.get(), false);
+
+    let stop = loop {
+        if let Err(stop) = program.advance(&mut frame).and_then(|()| frame.check_fuel()) {
+            break stop;
+        }
+    };
+
+    *instance().fast_path_enabled.get() = was_enabled;
+    stop
+}

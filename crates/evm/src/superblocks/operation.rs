@@ -1,0 +1,115 @@
+//! The operations of a superblock. The kind of an operation is the opcode of the instruction that it computes, or one of the
+//! constants here, which no opcode uses.
+use crate::arithmetic::*;
+use core::ops::Range;
+use revm::{
+    bytecode::opcode::*,
+    interpreter::instructions::i256::{i256_div, i256_mod},
+    primitives::U256,
+};
+
+/// Reads a word of the interpreter's stack.
+pub const LOAD: u8 = 0x21;
+/// Runs an instruction from the instruction table.
+pub const STEP: u8 = 0x22;
+/// Leaves the superblock.
+pub const EXIT: u8 = 0x23;
+/// Each of these tests its operands, and leaves the superblock if the result equals `Operation::exits_if`.
+pub const TEST_ZERO: u8 = 0x24;
+pub const TEST_LESS: u8 = 0x25;
+pub const TEST_EQUAL: u8 = 0x26;
+
+/// An index into the registers of a program, which hold constants and intermediate results.
+pub type Register = u16;
+
+/// A position on the interpreter's stack, relative to its height at the superblock's entry. The top word is then at -1.
+pub type Slot = i16;
+
+/// Each kind uses only some of the fields.
+#[derive(Default)]
+pub struct Operation {
+    pub kind: u8,
+    pub exits_if: bool,
+    pub result: Register,
+    /// In the order in which the instruction pops them.
+    pub operands: [Register; 3],
+    /// For a `LOAD`, the depth of its word at the superblock's entry, which is 1 for the top. Otherwise an index into the exits.
+    pub index: u16,
+    /// The writes of its exit. They are not found through the exit, so that both cache misses can overlap.
+    pub writes: Range<u16>,
+}
+
+impl Operation {
+    /// Computes an arithmetic or bitwise instruction on constants, with the code that would compute it in a superblock.
+    pub fn fold(opcode: u8, mut operands: [U256; 3]) -> U256 {
+        Self { kind: opcode, result: 0, operands: [0, 1, 2], ..Self::default() }.compute(&mut operands);
+        operands[0]
+    }
+
+    /// Computes an arithmetic or bitwise instruction. The translator has replaced GT and SGT, and EXP has dynamic gas.
+    #[inline(always)]
+    pub fn compute(&self, registers: &mut [U256]) {
+        match self.kind {
+            ADD => self.apply(registers, |[a, b]| a.wrapping_add(b)),
+            MUL => self.apply(registers, |[a, b]| multiply(&a, &b)),
+            SUB => self.apply(registers, |[a, b]| a.wrapping_sub(b)),
+            DIV => self.apply(registers, |[a, b]| divide(&a, &b)),
+            SDIV => self.apply(registers, |[a, b]| i256_div(a, b)),
+            MOD => self.apply(registers, |[a, b]| remainder(&a, &b)),
+            SMOD => self.apply(registers, |[a, b]| i256_mod(a, b)),
+            ADDMOD => self.apply(registers, |[a, b, modulus]| a.add_mod(b, modulus)),
+            MULMOD => self.apply(registers, |[a, b, modulus]| multiply_modulo(&a, &b, &modulus)),
+            SIGNEXTEND => self.apply(registers, |[index, word]| sign_extend(&word, saturating_usize(&index))),
+            LT => self.apply(registers, |[a, b]| small(is_less(&a, &b))),
+            SLT => self.apply(registers, |[a, b]| small(is_less_signed(&a, &b))),
+            EQ => self.apply(registers, |[a, b]| small(is_zero(&(a ^ b)))),
+            ISZERO => self.apply(registers, |[a]| small(is_zero(&a))),
+            AND => self.apply(registers, |[a, b]| a & b),
+            OR => self.apply(registers, |[a, b]| a | b),
+            XOR => self.apply(registers, |[a, b]| a ^ b),
+            NOT => self.apply(registers, |[a]| !a),
+            BYTE => self.apply(registers, |[index, word]| byte_at(&word, saturating_usize(&index))),
+            SHL => self.apply(registers, |[bits, word]| shift_left(&word, saturating_usize(&bits))),
+            SHR => self.apply(registers, |[bits, word]| shift_right(&word, saturating_usize(&bits), 0)),
+            SAR => self.apply(registers, |[bits, word]| shift_right(&word, saturating_usize(&bits), sign_of(&word))),
+            _ => unreachable!("the translator emits no other operation"),
+        }
+    }
+
+    #[inline(always)]
+    fn apply<const N: usize>(&self, registers: &mut [U256], function: impl FnOnce([U256; N]) -> U256) {
+        let mut operands = [U256::ZERO; N];
+        for (index, operand) in operands.iter_mut().enumerate() {
+            *operand = self.operand(index, registers);
+        }
+        self.set_result(registers, function(operands));
+    }
+
+    #[inline(always)]
+    pub fn operand(&self, index: usize, registers: &[U256]) -> U256 {
+        read_limbs(&registers[usize::from(self.operands[index])])
+    }
+
+    #[inline(always)]
+    pub fn set_result(&self, registers: &mut [U256], word: U256) {
+        registers[usize::from(self.result)] = word;
+    }
+}
+
+/// Copies a word limb by limb. The compiler would use vector loads, which stall if the limbs have just been stored singly.
+#[inline(always)]
+pub fn read_limbs(word: &U256) -> U256 {
+    // SAFETY: the pointer comes from a reference, so it is aligned and valid for a read.
+    let read = |limb: &u64| unsafe { core::ptr::read_volatile(limb) };
+
+    let [a, b, c, d] = word.as_limbs();
+    U256::from_limbs([read(a), read(b), read(c), read(d)])
+}
+
+/// Returns the byte at `index`, counted from the most significant one.
+fn byte_at(word: &U256, index: usize) -> U256 {
+    match 31usize.checked_sub(index) {
+        Some(from_least) => small(word.byte(from_least)),
+        None => U256::ZERO,
+    }
+}

@@ -1,0 +1,120 @@
+//! The superblocks of one contract in one fork, and the limits on translating more.
+//!
+//! Translation consumes the fuel of the running call, so its timeout and its time slices apply. A program must also have
+//! earned that fuel before, as gas that the fast path has spent on its code. Hostile code therefore gets no more than one
+//! unit of translation for each unit of gas, and code that rarely runs gets none.
+use super::{
+    registers::Registers,
+    superblock::Superblock,
+    translate::{translate, TRANSLATION_FUEL},
+    Frame, Mode,
+};
+use crate::{
+    fast_path::run_fast_path,
+    instance::instance,
+    instructions::{charge_fuel, consume_fuel},
+};
+use revm::{
+    bytecode::Bytecode,
+    interpreter::{interpreter_types::Jumps, InstructionResult},
+    primitives::HashMap,
+    Database,
+};
+
+/// An instruction becomes the entry of a superblock once `Program::advance` has begun at it this often.
+const HOT_VISITS: u8 = 8;
+/// A program of this size gets no more superblocks, so that one contract cannot fill the code cache.
+const BYTES_MAX: usize = 1 << 20;
+
+pub struct Program {
+    code: Bytecode,
+    /// Both are keyed by the position in the code.
+    superblocks: HashMap<usize, Superblock>,
+    visits: HashMap<usize, u8>,
+    registers: Registers,
+    /// The fuel that translation may still consume.
+    credit: u64,
+    /// What the superblocks have allocated, and what has been reserved in the code cache for the whole program.
+    superblock_bytes: usize,
+    reserved_bytes: usize,
+}
+
+impl Program {
+    pub fn new(code: &Bytecode) -> Self {
+        Self {
+            code: code.clone(),
+            superblocks: HashMap::default(),
+            visits: HashMap::default(),
+            registers: Registers::default(),
+            credit: 0,
+            superblock_bytes: 0,
+            reserved_bytes: 0,
+        }
+    }
+
+    /// Runs or translates the superblock at the frame's next instruction, or else interprets at least one instruction.
+    #[inline(always)]
+    pub(super) fn advance<DB: Database>(&mut self, frame: &mut Frame<'_, DB>) -> Result<(), InstructionResult> {
+        let pc = frame.interpreter.bytecode.pc();
+        if let Some(superblock) = self.superblocks.get(&pc) {
+            if superblock.fits(frame.interpreter) {
+                return superblock.run(&mut self.registers.words, frame);
+            }
+        } else if self.visit(pc) {
+            self.add_superblock(pc, frame);
+            return Ok(());
+        }
+
+        let gas = frame.interpreter.gas.remaining();
+        run_fast_path(frame.interpreter, consume_fuel(gas));
+        self.credit = self.credit.saturating_add(gas - frame.interpreter.gas.remaining());
+        frame.step()
+    }
+
+    /// Counts a visit of an instruction without a superblock. Returns true if it gets one now.
+    #[inline(always)]
+    fn visit(&mut self, pc: usize) -> bool {
+        if self.reserved_bytes >= BYTES_MAX {
+            return false;
+        }
+        if *instance().superblocks.get() == Mode::Always {
+            return true;
+        }
+        if self.credit < TRANSLATION_FUEL {
+            return false;
+        }
+
+        let visits = self.visits.entry(pc).or_default();
+        *visits += 1;
+        let is_hot = *visits == HOT_VISITS;
+        self.reserve_growth();
+        is_hot
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn add_superblock<DB: Database>(&mut self, pc: usize, frame: &Frame<'_, DB>) {
+        let path = translate(&self.code, pc, &frame.context.cfg, frame.table.gas_table());
+        charge_fuel(path.fuel);
+        self.credit = self.credit.saturating_sub(path.fuel);
+
+        let superblock = self.registers.allocate(&path);
+        self.superblock_bytes += superblock.heap_bytes();
+        self.superblocks.insert(pc, superblock);
+        self.reserve_growth();
+    }
+
+    /// Counts new memory against the code cache's limit. If that clears the cache, the program lives until its frame stops.
+    fn reserve_growth(&mut self) {
+        let tables = table_bytes(&self.superblocks) + table_bytes(&self.visits) + table_bytes(&self.registers.constants);
+        let bytes = self.superblock_bytes + self.registers.list_bytes() + tables;
+
+        instance().codes.get().reserve(bytes - self.reserved_bytes);
+        self.reserved_bytes = bytes;
+    }
+}
+
+/// A hash table keeps an eighth of its buckets free, and has a control byte for each.
+fn table_bytes<K, V>(table: &HashMap<K, V>) -> usize {
+    table.capacity() * 8 / 7 * (size_of::<(K, V)>() + 1)
+}

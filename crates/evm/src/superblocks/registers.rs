@@ -1,0 +1,128 @@
+//! Turns a path into a superblock, by removing the nodes that nothing needs and allocating registers for the others.
+//!
+//! One pass from the last node to the first does both. A result gets its register at its last use, and frees it at the node
+//! that computes it.
+use super::{
+    operation::{Operation, Register},
+    superblock::{Exit, Superblock},
+    translate::{Path, Snapshot, Value},
+};
+use revm::primitives::{HashMap, U256};
+
+/// The registers of a program. Its superblocks share them, so that they stay in the processor's cache. That is safe
+/// because a superblock ends at any call, and leaves no result in a register.
+#[derive(Default)]
+pub struct Registers {
+    pub words: Vec<U256>,
+    /// The registers that hold constants, and are never written.
+    pub constants: HashMap<U256, Register>,
+    /// The others.
+    temporaries: Vec<Register>,
+}
+
+impl Registers {
+    /// Builds the superblock of a path, and adds the registers that it lacks.
+    pub fn allocate(&mut self, path: &Path) -> Superblock {
+        let free = self.temporaries.iter().rev().copied().collect();
+        let mut allocator = Allocator { registers: self, results: vec![None; path.nodes.len()], free };
+        let discarded = allocator.temporary();
+
+        let mut operations = Vec::new();
+        let mut exits = Vec::new();
+        let mut writes = Vec::new();
+
+        for (index, node) in path.nodes.iter().enumerate().rev() {
+            let result = allocator.results[index];
+            if result.is_none() && node.exit.is_none() {
+                continue;
+            }
+
+            // An operand may share the register of the result, because an operation writes that last.
+            allocator.free.extend(result);
+
+            let mut operation = Operation {
+                kind: node.kind,
+                exits_if: node.exits_if,
+                result: result.unwrap_or(discarded),
+                index: narrow(node.depth),
+                ..Operation::default()
+            };
+            for (register, value) in operation.operands.iter_mut().zip(&node.operands) {
+                *register = allocator.register_of(*value);
+            }
+
+            if let Some(snapshot) = &node.exit {
+                operation.index = narrow(exits.len());
+                exits.push(exit_of(snapshot, path));
+
+                let start = writes.len();
+                writes.extend(snapshot.writes.iter().map(|(slot, value)| (*slot, allocator.register_of(*value))));
+                operation.writes = narrow(start)..narrow(writes.len());
+            }
+            operations.push(operation);
+        }
+        operations.reverse();
+
+        Superblock {
+            gas: narrow(path.gas),
+            stack_depth: narrow(path.stack_depth),
+            stack_growth: narrow(path.stack_growth),
+            operations: operations.into(),
+            exits: exits.into(),
+            writes: writes.into(),
+        }
+    }
+
+    pub fn list_bytes(&self) -> usize {
+        self.words.capacity() * size_of::<U256>() + self.temporaries.capacity() * size_of::<Register>()
+    }
+}
+
+struct Allocator<'a> {
+    registers: &'a mut Registers,
+    /// For each node, the register of its result, if a later node needs it.
+    results: Vec<Option<Register>>,
+    free: Vec<Register>,
+}
+
+impl Allocator<'_> {
+    fn register_of(&mut self, value: Value) -> Register {
+        match value {
+            Value::Constant(word) => {
+                let Registers { words, constants, .. } = self.registers;
+                *constants.entry(word).or_insert_with(|| add_register(words, word))
+            }
+            Value::Node(index) => {
+                let register = self.results[index].unwrap_or_else(|| self.temporary());
+                self.results[index] = Some(register);
+                register
+            }
+        }
+    }
+
+    fn temporary(&mut self) -> Register {
+        self.free.pop().unwrap_or_else(|| {
+            let register = add_register(&mut self.registers.words, U256::ZERO);
+            self.registers.temporaries.push(register);
+            register
+        })
+    }
+}
+
+fn add_register(words: &mut Vec<U256>, word: U256) -> Register {
+    words.push(word);
+    narrow(words.len() - 1)
+}
+
+fn exit_of(snapshot: &Snapshot, path: &Path) -> Exit {
+    Exit {
+        pc: narrow(snapshot.pc),
+        unspent_gas: narrow(path.gas - snapshot.spent_gas),
+        own_gas: snapshot.own_gas,
+        height: snapshot.height,
+    }
+}
+
+fn narrow<T: TryFrom<N>, N>(number: N) -> T {
+    T::try_from(number).ok().expect("the limits on paths and programs keep this number small")
+}

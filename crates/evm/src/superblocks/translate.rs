@@ -1,0 +1,395 @@
+//! Translates bytecode into a path of nodes in static single assignment form, by running it on a simulated stack.
+//!
+//! The path follows jumps to constants, and one side of each conditional jump. It ends at a loop, at a limit, or with an
+//! instruction after which the next one is unknown.
+use super::operation::*;
+use crate::failed_instruction::is_of_later_fork;
+use revm::{
+    bytecode::{opcode::*, Bytecode, JumpTable},
+    context::CfgEnv,
+    interpreter::GasTable,
+    primitives::U256,
+};
+
+/// A path ends once its translation has consumed this much fuel, which bounds its time and its size.
+pub const TRANSLATION_FUEL: u64 = 20_000;
+/// From here on, a path ends at the next JUMPDEST, where other paths may end too.
+const LONG_PATH_FUEL: u64 = 15_000;
+/// The fuel for each path, for each of its instructions, and for each word that an exit writes.
+const PATH_FUEL: u64 = 100;
+const INSTRUCTION_FUEL: u64 = 20;
+const WRITE_FUEL: u64 = 2;
+
+// These bound the work for one instruction.
+const STACK_WORDS_MAX: usize = 96;
+const REUSED_NODES_MAX: usize = 64;
+const LOOKAHEAD_INSTRUCTIONS_MAX: usize = 48;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Value {
+    Constant(U256),
+    /// The result of the node with this index.
+    Node(usize),
+}
+
+/// An `Operation` whose values have no registers yet.
+#[derive(Default)]
+pub struct Node {
+    pub kind: u8,
+    pub exits_if: bool,
+    pub operands: Vec<Value>,
+    /// For a `LOAD`, the depth of its word.
+    pub depth: usize,
+    /// A node without one has no effect but its result.
+    pub exit: Option<Snapshot>,
+}
+
+/// The simulated state before an instruction, which becomes an `Exit`.
+pub struct Snapshot {
+    pub pc: usize,
+    /// The part of `Path::gas` that is for the earlier instructions, and the part for this one.
+    pub spent_gas: u64,
+    pub own_gas: u16,
+    pub height: Slot,
+    pub writes: Vec<(Slot, Value)>,
+}
+
+/// Apart from `fuel`, the fields correspond to those of `Superblock`.
+#[derive(Default)]
+pub struct Path {
+    pub nodes: Vec<Node>,
+    pub gas: u64,
+    pub stack_depth: usize,
+    pub stack_growth: usize,
+    /// What the translation has consumed.
+    pub fuel: u64,
+}
+
+/// Translates the path that begins at `start`. It has at least one instruction.
+pub fn translate(code: &Bytecode, start: usize, cfg: &CfgEnv, costs: &GasTable) -> Path {
+    let mut translator = Translator {
+        code: code.bytes_slice(),
+        targets: code.legacy_jump_table().expect("only legacy code has a program"),
+        cfg,
+        costs,
+        pc: start,
+        stack: Vec::new(),
+        visited: Vec::new(),
+        path: Path { fuel: PATH_FUEL, ..Path::default() },
+    };
+
+    while let Some(next) = translator.instruction() {
+        translator.pc = next;
+        if next == start || translator.must_end() {
+            translator.end_with(EXIT);
+            break;
+        }
+    }
+    translator.path
+}
+
+/// A word of the simulated stack.
+#[derive(Clone, Copy)]
+struct Word {
+    value: Value,
+    /// True if the interpreter's stack is certain to hold the value in the same slot.
+    is_written: bool,
+}
+
+struct Translator<'a> {
+    code: &'a [u8],
+    targets: &'a JumpTable,
+    cfg: &'a CfgEnv,
+    costs: &'a GasTable,
+    pc: usize,
+    /// The top of the stack, from the deepest word that the path has reached.
+    stack: Vec<Word>,
+    /// Each JUMPDEST so far, with the sum of the return addresses that were on the stack.
+    visited: Vec<(usize, usize)>,
+    path: Path,
+}
+
+impl Translator<'_> {
+    /// Translates the instruction at `pc`. Returns the position of the next one, or `None` if the path has ended.
+    fn instruction(&mut self) -> Option<usize> {
+        self.path.fuel += INSTRUCTION_FUEL;
+
+        let opcode = self.code[self.pc];
+        let Some(info) = OPCODE_INFO[usize::from(opcode)] else { return self.end_with(STEP) };
+        if info.is_terminating() || is_of_later_fork(opcode, self.cfg.spec) {
+            return self.end_with(STEP);
+        }
+
+        let inputs = usize::from(info.inputs());
+        let has_result = info.outputs() > 0;
+        let next = self.pc + 1 + usize::from(info.immediate_size());
+        self.reach(inputs);
+
+        match opcode {
+            JUMP => return self.jump(),
+            JUMPI => return self.conditional_jump(),
+            CALL | CALLCODE | DELEGATECALL | STATICCALL | CREATE | CREATE2 => return self.end_with(STEP),
+            JUMPDEST => (),
+            POP => drop(self.pop(1)),
+            PUSH0..=PUSH32 => self.push(Value::Constant(U256::from_be_slice(&self.code[self.pc + 1..next]))),
+            // An immediate may decide how the stack is used (EIP-8024).
+            _ if info.immediate_size() > 0 => return self.end_with(STEP),
+            DUP1..=DUP16 => self.push(self.peek(inputs - 1)),
+            SWAP1..=SWAP16 => self.swap(inputs - 1),
+            ADD..=MULMOD | SIGNEXTEND | LT..=SAR => {
+                let operands = self.pop(inputs);
+                let result = self.simplify(opcode, &operands);
+                self.push(result);
+            }
+            // These do not change within a path, because it ends at any call.
+            CALLVALUE | CALLDATASIZE | RETURNDATASIZE => {
+                let result = self.add_pure(opcode, &[]);
+                self.push(result);
+            }
+            CALLDATALOAD | MLOAD | MSTORE | KECCAK256 => self.access(opcode, inputs, has_result),
+            EXP if self.fold_power() => (),
+            _ => {
+                self.step(inputs, has_result);
+                return Some(next);
+            }
+        }
+
+        self.charge(opcode);
+        Some(next)
+    }
+
+    /// Returns true if the path has reached a limit or a loop.
+    fn must_end(&mut self) -> bool {
+        if self.path.fuel >= TRANSLATION_FUEL || self.stack.len() >= STACK_WORDS_MAX {
+            return true;
+        }
+        if self.code[self.pc] != JUMPDEST {
+            return false;
+        }
+
+        // Follow a function that is called from several places each time. It then has other return addresses.
+        let return_addresses = self.stack.iter().filter_map(|word| self.target_of(word.value));
+        let place = (self.pc, return_addresses.sum());
+        let is_loop = self.visited.contains(&place);
+        self.visited.push(place);
+
+        is_loop || self.path.fuel >= LONG_PATH_FUEL
+    }
+
+    /// Ends the path before the instruction at `pc` with an `EXIT`, or after it with a `STEP`.
+    fn end_with(&mut self, kind: u8) -> Option<usize> {
+        let exit = Some(self.snapshot(self.pc, 0));
+        self.add(Node { kind, exit, ..Node::default() });
+        None
+    }
+
+    fn jump(&mut self) -> Option<usize> {
+        let Some(target) = self.target_of(self.peek(0)) else { return self.end_with(STEP) };
+
+        self.pop(1);
+        self.charge(JUMP);
+        Some(target)
+    }
+
+    fn conditional_jump(&mut self) -> Option<usize> {
+        let Some(target) = self.target_of(self.peek(0)) else { return self.end_with(STEP) };
+        let next = self.pc + 1;
+
+        let condition = self.pop(2)[1];
+        self.charge(JUMPI);
+
+        match condition {
+            Value::Constant(word) if word.is_zero() => Some(next),
+            Value::Constant(_) => Some(target),
+            _ if self.leads_to_revert(next) => {
+                self.add_test(condition, Condition::Zero, next);
+                Some(target)
+            }
+            _ => {
+                self.add_test(condition, Condition::NonZero, target);
+                Some(next)
+            }
+        }
+    }
+
+    /// Returns the value as a position in the code, if it is a constant and a valid target of a jump.
+    fn target_of(&self, value: Value) -> Option<usize> {
+        usize::try_from(value.constant()?).ok().filter(|target| self.targets.is_valid(*target))
+    }
+
+    /// Guesses whether the code at `pc` only reports an error. A wrong guess costs only speed.
+    fn leads_to_revert(&self, mut pc: usize) -> bool {
+        for _ in 0..LOOKAHEAD_INSTRUCTIONS_MAX {
+            match *self.code.get(pc..).unwrap_or_default() {
+                [REVERT | INVALID, ..] => return true,
+                // Solidity pushes the selector of `Error(string)` in one of these two ways.
+                [PUSH3, 0x46, 0x1b, 0xcd, ..] | [PUSH32, 0x08, 0xc3, 0x79, 0xa0, ..] => return true,
+                [] | [JUMP | JUMPI | RETURN | STOP, ..] => return false,
+                [PUSH2, high, low, JUMP, ..] => pc = u16::from_be_bytes([high, low]).into(),
+                [opcode @ PUSH1..=PUSH32, ..] => pc += 1 + usize::from(opcode - PUSH0),
+                _ => pc += 1,
+            }
+        }
+        false
+    }
+
+    /// Adds an exit to `pc`, which is taken if `value` meets the condition. Includes the comparison that produced the value.
+    fn add_test(&mut self, value: Value, condition: Condition, pc: usize) {
+        let producer = match value {
+            Value::Node(index) => Some(&self.path.nodes[index]),
+            Value::Constant(_) => None,
+        };
+
+        let (kind, operands, exits_if) = match producer {
+            Some(Node { kind: ISZERO, operands, .. }) => return self.add_test(operands[0], condition.opposite(), pc),
+            Some(Node { kind: LT, operands, .. }) => (TEST_LESS, operands.clone(), condition == Condition::NonZero),
+            Some(Node { kind: EQ, operands, .. }) => (TEST_EQUAL, operands.clone(), condition == Condition::NonZero),
+            _ => (TEST_ZERO, vec![value], condition == Condition::Zero),
+        };
+
+        let exit = Some(self.snapshot(pc, 0));
+        self.add(Node { kind, exits_if, operands, exit, ..Node::default() });
+    }
+
+    /// Returns the result of an arithmetic or bitwise instruction, with the cheapest node that computes it, or with none.
+    fn simplify(&mut self, opcode: u8, operands: &[Value]) -> Value {
+        // A missing operand counts as a constant.
+        let constants = [0, 1, 2].map(|index| operands.get(index).map_or(Some(U256::ZERO), |value| value.constant()));
+        let log2 = |word: U256| Value::Constant(U256::from(word.trailing_zeros()));
+
+        match (opcode, constants) {
+            (GT, _) => self.simplify(LT, &[operands[1], operands[0]]),
+            (SGT, _) => self.simplify(SLT, &[operands[1], operands[0]]),
+            (_, [Some(a), Some(b), Some(c)]) => Value::Constant(Operation::fold(opcode, [a, b, c])),
+            (ADD | OR | SHL | SHR, [Some(a), ..]) if a.is_zero() => operands[1],
+            (ADD | OR | SUB, [_, Some(b), _]) if b.is_zero() => operands[0],
+            (MUL, [Some(a), ..]) if a.is_power_of_two() => self.simplify(SHL, &[log2(a), operands[1]]),
+            (MUL, [_, Some(b), _]) if b.is_power_of_two() => self.simplify(SHL, &[log2(b), operands[0]]),
+            (DIV, [_, Some(b), _]) if b.is_power_of_two() => self.simplify(SHR, &[log2(b), operands[0]]),
+            _ => self.add_pure(opcode, operands),
+        }
+    }
+
+    /// Computes an EXP of two constants, with which old versions of Solidity build masks. Returns false for any other.
+    fn fold_power(&mut self) -> bool {
+        let (Value::Constant(base), Value::Constant(exponent)) = (self.peek(0), self.peek(1)) else { return false };
+
+        let gas = self.cfg.gas_params.exp_cost(exponent);
+        self.path.gas += gas;
+        self.path.fuel += gas;
+
+        self.pop(2);
+        self.push(Value::Constant(base.pow(exponent)));
+        true
+    }
+
+    /// Adds an access to the memory or the call's data. It needs an exit, because the table runs it in unusual cases.
+    fn access(&mut self, opcode: u8, inputs: usize, has_result: bool) {
+        let exit = Some(self.snapshot(self.pc, self.costs[usize::from(opcode)]));
+        let operands = self.pop(inputs);
+
+        let result = self.add(Node { kind: opcode, operands, exit, ..Node::default() });
+        if has_result {
+            self.push(result);
+        }
+    }
+
+    /// Adds an instruction that the table always runs, and charges for. The interpreter's stack is complete afterwards.
+    fn step(&mut self, inputs: usize, has_result: bool) {
+        let exit = Some(self.snapshot(self.pc, 0));
+        self.pop(inputs);
+
+        let result = self.add(Node { kind: STEP, exit, ..Node::default() });
+        if has_result {
+            self.push(result);
+        }
+
+        for word in &mut self.stack {
+            word.is_written = true;
+        }
+    }
+
+    /// Adds a node without effects, unless a recent one computes the same.
+    fn add_pure(&mut self, kind: u8, operands: &[Value]) -> Value {
+        let mut recent = self.path.nodes.iter().enumerate().rev().take(REUSED_NODES_MAX);
+        match recent.find(|(_, node)| node.kind == kind && node.operands == operands) {
+            Some((index, _)) => Value::Node(index),
+            None => self.add(Node { kind, operands: operands.to_vec(), ..Node::default() }),
+        }
+    }
+
+    fn add(&mut self, node: Node) -> Value {
+        self.path.nodes.push(node);
+        Value::Node(self.path.nodes.len() - 1)
+    }
+
+    fn charge(&mut self, opcode: u8) {
+        self.path.gas += u64::from(self.costs[usize::from(opcode)]);
+    }
+
+    fn snapshot(&mut self, pc: usize, own_gas: u16) -> Snapshot {
+        let bottom = -(self.path.stack_depth as Slot);
+        let unwritten = (bottom..).zip(&self.stack).filter(|(_, word)| !word.is_written);
+        let writes: Vec<_> = unwritten.map(|(slot, word)| (slot, word.value)).collect();
+        self.path.fuel += WRITE_FUEL * writes.len() as u64;
+
+        Snapshot { pc, spent_gas: self.path.gas, own_gas, height: bottom + self.stack.len() as Slot, writes }
+    }
+
+    /// Extends the simulated stack downwards to `words`. Each word is loaded at once, before any exit can overwrite its slot.
+    fn reach(&mut self, words: usize) {
+        while self.stack.len() < words {
+            self.path.stack_depth += 1;
+            let value = self.add(Node { kind: LOAD, depth: self.path.stack_depth, ..Node::default() });
+            self.stack.insert(0, Word { value, is_written: true });
+        }
+    }
+
+    /// Returns the value that has `depth` words above it.
+    fn peek(&self, depth: usize) -> Value {
+        self.stack[self.stack.len() - 1 - depth].value
+    }
+
+    /// Removes the top values, and returns them topmost first.
+    fn pop(&mut self, count: usize) -> Vec<Value> {
+        self.stack.drain(self.stack.len() - count..).rev().map(|word| word.value).collect()
+    }
+
+    fn push(&mut self, value: Value) {
+        self.stack.push(Word { value, is_written: false });
+
+        let growth = self.stack.len().saturating_sub(self.path.stack_depth);
+        self.path.stack_growth = self.path.stack_growth.max(growth);
+    }
+
+    fn swap(&mut self, depth: usize) {
+        let top = self.stack.len() - 1;
+        self.stack.swap(top, top - depth);
+        self.stack[top].is_written = false;
+        self.stack[top - depth].is_written = false;
+    }
+}
+
+impl Value {
+    fn constant(self) -> Option<U256> {
+        match self {
+            Self::Constant(word) => Some(word),
+            Self::Node(_) => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Zero,
+    NonZero,
+}
+
+impl Condition {
+    fn opposite(self) -> Self {
+        match self {
+            Self::Zero => Self::NonZero,
+            Self::NonZero => Self::Zero,
+        }
+    }
+}
