@@ -58,7 +58,9 @@ import {
 import { getParts } from './parts.ts'
 import { plainSlots } from './preimages.ts'
 import type { MaintenanceTask, LogContext, StoreView } from './store-view.ts'
-import { StateCache } from './state-cache.ts'
+import { CACHED_SLOTS_MAX, nativeReader, type ReaderSettings, type ReaderView } from './native-reader.ts'
+import { toReaderView } from './reader-view.ts'
+import { StoreState } from './store-state.ts'
 import type { Store } from './store.ts'
 import {
   readBlockFrame,
@@ -90,6 +92,8 @@ export interface StoreOptions extends BaseSources {
   /** The number of blocks that backfill stores, which decides whether a reset retains the old ones. Default: 0. */
   readonly blockHistory?: number
   readonly policy?: MergePolicy
+  /** The size of the thread's cache of state. */
+  readonly cachedSlotsMax?: number | undefined
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
@@ -102,7 +106,15 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
  */
 export function openStore(
   kv: KeyValue,
-  { compress, trie = false, holds, blockHistory = 0, policy = MERGE_POLICY, ...sources }: StoreOptions,
+  {
+    compress,
+    trie = false,
+    holds,
+    blockHistory = 0,
+    policy = MERGE_POLICY,
+    cachedSlotsMax = CACHED_SLOTS_MAX,
+    ...sources
+  }: StoreOptions,
 ): Store {
   const layers = { ...sources, verifiedCodes: new Set<string>() }
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
@@ -113,7 +125,7 @@ export function openStore(
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new DiffLayerCache()
-  const stateCache = new StateCache(kv.pageCache ?? alwaysWarm())
+  const shared = { layers, pageCache: kv.pageCache ?? alwaysWarm(), reader: { cachedSlotsMax } }
   const syncedAt = () => sources.copy && reading(sources.copy, readSyncMarker)?.readAt.number
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
@@ -162,7 +174,7 @@ export function openStore(
     finishRestart: () => finishRestart(kv, compress),
     view() {
       const tx = kv.read()
-      return bindView(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
+      return bindView(tx, statusOf(tx), writeContext(tx), shared)
     },
     commit(change, space) {
       try {
@@ -221,11 +233,17 @@ function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefine
   )
 }
 
+interface SharedByViews {
+  readonly layers: BaseSources
+  readonly pageCache: PageCache
+  readonly reader: ReaderSettings
+}
+
 function bindView(
   tx: ReadTx,
   status: Readonly<Status>,
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
-  { layers, stateCache }: { readonly layers: BaseSources; readonly stateCache: StateCache },
+  { layers, pageCache, reader }: SharedByViews,
 ): StoreView {
   const { head } = status.heads
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
@@ -245,7 +263,6 @@ function bindView(
     const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks !== 0
     return isParent ? readHeader(tx, chainFrom)?.parentHash : undefined
   }
-  const { pageCache } = stateCache
   let blocks: DiffLayers | undefined
   // These two are opened with blocking reads, of pages that are new or that every view reads.
   const diffLayers = (): DiffLayers => (blocks ??= pageCache.run(undefined, () => cache.at(tx, status)))
@@ -267,9 +284,17 @@ function bindView(
     number >= (trieFrom() ?? Number.POSITIVE_INFINITY)
       ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
       : undefined
-  const revision = once(() =>
-    stateCache.revisionOf(status, hasPartialState ? baseLayers().syncMarker : undefined),
-  )
+  // The reader selects a state between two steps of the EVM, where it cannot report a cold page.
+  let forReader: { readonly view: ReaderView | undefined } | undefined
+  const openForReader = (): ReaderView | undefined =>
+    toReaderView(tx, status, {
+      store: reader,
+      diffLayers,
+      baseLayers: hasPartialState ? baseLayers : undefined,
+      hashAt: (number) =>
+        number === head.number ? head.hash : pageCache.run(undefined, () => hashAt(number)),
+    })
+  const readerView = () => (forReader ??= { view: pageCache.run(undefined, openForReader) }).view
   const positionOf = (number: number): StatePosition => {
     assert(
       number >= status.historyFrom && number <= head.number,
@@ -292,7 +317,8 @@ function bindView(
     hasPartialState,
     holds,
     machine: () => readMachine(tx),
-    stateAt: (number) => stateCache.view(flatState(tx, positionOf(number), baseLayers), number, revision),
+    stateAt: (number) =>
+      new StoreState(flatState(tx, positionOf(number), baseLayers), { number, pageCache, readerView }),
     isInGap: (number) => isInGap(tx, status, number),
     provenance: (number) => readProvenance(tx, number),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
@@ -382,6 +408,9 @@ function bindView(
     compress,
     side: (key) => getParts(tx, 'side', sidePrefix(key)),
     release() {
+      if (forReader?.view !== undefined) nativeReader.release(forReader.view)
+      forReader = { view: undefined }
+
       logRow.free()
       below?.release()
       tx.release()

@@ -13,7 +13,7 @@ use crate::{
     instructions::{aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
-    rules::{run_transaction, system_calls, Chain, Progress, Run},
+    rules::{run_transaction, system_calls, Chain, FeeMode, Progress, Run},
     touched::sorted,
     tracer::{TraceOptions, Tracer, GETH_OPERATIONS, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS},
 };
@@ -22,7 +22,7 @@ use core::mem::take;
 use revm::{
     context::{
         result::{EVMError, ExecutionResult},
-        Context, FrameStack, JournalInner,
+        Context, FrameStack, JournalInner, TxEnv,
     },
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
     database::{AccountStatus, State, TransitionAccount},
@@ -96,11 +96,23 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
 /// Returns 0 if the call has ended. If the host has suspended it, keeps it under `id` and returns the bytes that it holds.
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
-    let (slot, options) = (instance().call.get(), TraceOptions { kinds, steps_bytes_max });
+    match read_transaction(input(length)) {
+        Ok((transaction, fee_mode)) => start_call(transaction, fee_mode, TraceOptions { kinds, steps_bytes_max }, id),
+        Err(_) => {
+            write_failure(output(), Status::Malformed, "malformed transaction");
+            0
+        }
+    }
+}
+
+/// Like `call`, for a transaction that has been decoded.
+pub fn start_call(transaction: TxEnv, fee_mode: FeeMode, options: TraceOptions, id: u32) -> usize {
+    let slot = instance().call.get();
     if slot.is_none() {
         *slot = instance().environment.get().clone().map(|environment| build(HostDb { spec: environment.cfg.spec }, environment));
     }
-    let Some(progress) = load(slot, length).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
+
+    let Some(progress) = load(slot, transaction, fee_mode).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
     slot.take().map_or(0, |evm| suspend(id, SuspendedCall { evm, progress, options }))
 }
 
@@ -184,7 +196,11 @@ pub extern "C-unwind" fn block_access_index(index: u32) -> i32 {
 /// parameters are those of `call`.
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    let Some(evm) = load(instance().block.get(), length) else { return };
+    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
+        return write_failure(output(), Status::Malformed, "malformed transaction");
+    };
+
+    let Some(evm) = load(instance().block.get(), transaction, fee_mode) else { return };
     let suspended = run(evm, None, TraceOptions { kinds, steps_bytes_max }, |evm| {
         keep_storage(evm);
         evm.commit_inner();
@@ -204,16 +220,13 @@ fn keep_storage(evm: &mut Evm<State<HostDb>>) {
     }
 }
 
-/// Gives the transaction in the input buffer to the EVM. If it cannot, writes the failure to the output buffer.
-fn load<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize) -> Option<&mut Evm<DB>> {
+/// Gives a transaction to the EVM. If there is none, writes the failure to the output buffer.
+fn load<DB: Database>(evm: &mut Option<Evm<DB>>, transaction: TxEnv, fee_mode: FeeMode) -> Option<&mut Evm<DB>> {
     let Some(evm) = evm else {
         write_failure(output(), Status::Unready, "no environment is set, or no block session is open");
         return None;
     };
-    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
-        write_failure(output(), Status::Malformed, "malformed transaction");
-        return None;
-    };
+
     // If a code read fails and the fee payment then fails too, revm leaves the first error here, and it would fail this
     // execution (findings/revm-error-outlives-its-run.sh).
     evm.ctx.error = Ok(());

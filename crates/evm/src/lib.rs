@@ -16,12 +16,16 @@ mod host;
 mod instance;
 mod instructions;
 #[cfg(not(target_family = "wasm"))]
+pub mod json_call;
+#[cfg(not(target_family = "wasm"))]
 pub mod native;
 mod opcode_usage;
 mod operands;
 mod precompiles;
 mod rules;
 mod short_keccak;
+#[cfg(not(target_family = "wasm"))]
+pub mod state;
 mod struct_logger;
 mod superblocks;
 mod touched;

@@ -7,8 +7,10 @@ pub use crate::instance::Instance;
 use crate::{
     code_cache,
     execute::*,
-    host::{HostError, RESULT_BYTES},
+    host::{has_code, HostError, RESULT_BYTES},
     instance::in_buf,
+    json_call::call_json,
+    state::with_reader,
 };
 use revm::{
     interpreter::CallInputs,
@@ -19,6 +21,8 @@ use std::{cell::Cell, ptr::null, slice};
 
 /// The window begins with the number of the import and its arguments, as u32.
 const KEY: usize = 32;
+/// The id under which the host has selected the run's state in the reader (state/mod.rs), or 0, as u32.
+const SELECTION: usize = 28;
 const OUT: usize = 96;
 pub const WINDOW_BYTES: usize = OUT + RESULT_BYTES;
 
@@ -93,6 +97,7 @@ impl Instance {
             12 => block_set_code(length).into(),
             13 => block_finish().into(),
             14 => done(block_abandon()),
+            15 => call_json(length, a as u64, b as u32, c as u32) as f64,
             _ => panic!("there is no export {export}"),
         }
     }
@@ -131,12 +136,32 @@ pub(crate) mod imports {
         status
     }
 
+    #[inline(always)]
+    fn selection() -> u32 {
+        // SAFETY: the window is longer than this, and the host does not run now.
+        unsafe { host().window().add(SELECTION).cast::<u32>().read_unaligned() }
+    }
+
     pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
-        read(prepare(Import::Account, [], &[bytes(address, 20)]), out, 72)
+        // The host must see a contract whose code it will be asked for, because it fetches missing code by address.
+        let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
+        match account.filter(|account| account[72] == 0 || has_code(&B256::from_slice(&account[40..72]))) {
+            Some(account) => {
+                out.copy_from_nonoverlapping(account.as_ptr(), 72);
+                account[72].into()
+            }
+            None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, 72),
+        }
     }
 
     pub unsafe fn storage(address: *const u8, slot: *const u8, out: *mut u8) -> i32 {
-        read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32)
+        match with_reader(|reader| reader.slot(selection(), &*address.cast(), &*slot.cast())) {
+            Some(value) => {
+                out.copy_from_nonoverlapping(value.as_ptr(), 32);
+                1
+            }
+            None => read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32),
+        }
     }
 
     pub unsafe fn block_hash(low: u32, high: u32, out: *mut u8) -> i32 {

@@ -1,5 +1,5 @@
 //! A Node addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
-//! keccak-256 and a few system calls. Only EVM instances have state, so all threads share the addon.
+//! keccak-256 and a few system calls. Only EVM instances and each thread's reader have state, so all threads share the addon.
 #![feature(alloc_error_hook)]
 
 mod allocator;
@@ -7,12 +7,13 @@ mod crypto;
 pub mod evm;
 pub mod process;
 pub mod sockets;
+pub mod state;
 
-use drover_evm::{is_invalid_input, INVALID_INPUT};
-use napi::bindgen_prelude::Uint8ArraySlice;
+use drover_evm::{is_invalid_input, json_call, INVALID_INPUT};
+use napi::bindgen_prelude::{Uint32ArraySlice, Uint8ArraySlice};
 use napi_derive::napi;
 use revm_precompile::{
-    primitives::{hardfork::SpecId, U256},
+    primitives::{hardfork::SpecId, hex::encode_to_slice, U256},
     u64_to_address,
     utilities::right_pad_with_offset,
     PrecompileSpecId, Precompiles,
@@ -47,6 +48,23 @@ pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8
 #[napi]
 pub fn keccak(data: &[u8], mut out: Uint8ArraySlice) {
     write(revm_precompile::primitives::keccak256(data).as_slice(), &mut out);
+}
+
+/// Finds the `eth_call` requests of a body, and describes them in `out`. Returns 0 if it has any other request.
+#[napi]
+pub fn scan_calls(body: &[u8], mut out: Uint32ArraySlice) -> u32 {
+    // SAFETY: JavaScript does not run during the call, and the host's array for the result holds no body.
+    json_call::scan(body, unsafe { out.as_mut() }).unwrap_or(0) as u32
+}
+
+/// Writes `data` as a JSON string in hex, which takes twice its length and 4 bytes. Does nothing if `out` has another length.
+#[napi]
+pub fn write_hex_string(data: &[u8], mut out: Uint8ArraySlice) {
+    // SAFETY: JavaScript does not run during the call, and the host allocates `out` for this result alone.
+    let [b0, b1, b2, digits @ .., last] = (unsafe { out.as_mut() }) else { return };
+    if encode_to_slice(data, digits).is_ok() {
+        [*b0, *b1, *b2, *last] = *b"\"0x\"";
+    }
 }
 
 fn write(bytes: &[u8], out: &mut Uint8ArraySlice) -> u32 {

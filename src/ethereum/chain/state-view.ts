@@ -41,6 +41,11 @@ export interface StateView {
    * back (8,191 by EIP-2935).
    */
   blockHash(number: number, out: Uint8Array): Lookup
+  /**
+   * Lets the EVM read accounts and slots natively, as `HostState.select` says. A wrapper may pass this on only if it
+   * neither changes nor records the values that the store has.
+   */
+  select?(): number
 }
 
 /** Reads like a {@link StateView}, but takes the hashes of addresses and slots. */
@@ -58,6 +63,7 @@ export function withBlockHashes(view: StateView, hashes: ReadonlyMap<number, Uin
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
     code: (hash) => view.code(hash),
+    select: () => view.select?.() ?? 0,
     blockHash(number, out) {
       const hash = hashes.get(number)
       if (hash === undefined) return view.blockHash(number, out)

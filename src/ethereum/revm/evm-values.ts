@@ -11,6 +11,11 @@ export interface HostState {
   slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
   code(codeHash: Uint8Array): Uint8Array | undefined
   blockHash(number: number, out: Uint8Array): number
+  /**
+   * Selects this state in the thread's native reader (store/native-reader.ts), and returns its id or else 0. The EVM then
+   * calls `account` and `slot` only for the keys that the reader declines, and for contracts whose code it lacks.
+   */
+  select?(): number
 }
 
 /** revm's SpecId, in its numbering. */

@@ -19,6 +19,7 @@ import {
   encodeEnvironment,
   encodeSystemCalls,
   encodeTransaction,
+  outputOfSuccess,
 } from './evm-codec.ts'
 import { FlatWriter } from './flat-bytes.ts'
 import type {
@@ -28,9 +29,11 @@ import type {
   EvmOutcome,
   EvmTransaction,
   HostState,
+  MissingKey,
   SystemCall,
 } from './evm-values.ts'
 import { createHost } from './host-imports.ts'
+import { flagsOf, type JsonCallLimits, type JsonOutcome } from './json-call.ts'
 import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
 /** Enough for most inputs; the writer grows for larger ones. */
@@ -44,8 +47,8 @@ export const CODE_CACHE_BYTES = 64 * 1024 * 1024
  */
 export interface Evm {
   /**
-   * Binds state and block for the runs that follow. `pace` is called at each read of state and about every
-   * 100,000 gas. If it throws, the run ends and the exception is rethrown.
+   * Binds state and block for the runs that follow. `pace` is called at each read that the host answers, and about
+   * every 100,000 gas. If it throws, the run ends and the exception is rethrown.
    */
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
   /** Runs one transaction and discards its changes. */
@@ -59,6 +62,12 @@ export interface Evm {
     isSliceOver: () => boolean,
     watcher?: RunWatcher,
   ): Steps<EvmOutcome>
+  /**
+   * Like `bind` and `callInSteps`, for the text of an `eth_call` request that `scanCalls` has found.
+   *
+   * @param host is read whenever the run continues, so its fields may be replaced while it is suspended
+   */
+  callJson(request: Uint8Array, limits: JsonCallLimits, host: RunHost): Steps<JsonOutcome>
   /** Begins a block session and drops any open one. The session keeps all changes until `finish`. */
   begin(): void
   /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
@@ -89,6 +98,14 @@ export interface Evm {
   drop(): void
   /** The memory of the instance that V8 does not count. */
   nativeBytes(): number
+}
+
+/** What a resumable run uses of its host. */
+export interface RunHost {
+  readonly state: HostState | undefined
+  readonly pace: Pace
+  readonly isSliceOver: (() => boolean) | undefined
+  readonly watcher?: RunWatcher | undefined
 }
 
 type ChangeResult = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
@@ -150,8 +167,25 @@ export function createEvm(): Evm {
         wasm.outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax, 0)),
       )
     },
-    callInSteps: (transaction, isSliceOver, watcher) =>
-      wasm.callInSteps(() => encodeTransaction(writer, transaction), isSliceOver, watcher),
+    callInSteps(transaction, isSliceOver, watcher) {
+      const { state, pace } = wasm.host
+      const start = (instance: EvmInstance, id: number): number => {
+        const input = encodeTransaction(writer, transaction)
+        instance.input(input)
+        return instance.exports.call(input.length, watcher ? eventMaskOf(watcher) : 0, 0, id)
+      }
+      return wasm.inSteps({ state, pace, isSliceOver, watcher }, start, decodeOutcome)
+    },
+    callJson(request, limits, host) {
+      wasm.setEnvironment(limits.environment, writer)
+      const start = (instance: EvmInstance, id: number): number => {
+        assert(instance.exports.call_json !== undefined, 'only the native build runs a call from its JSON')
+        instance.input(request)
+        return instance.exports.call_json(limits.gasMax, flagsOf(limits), id)
+      }
+      const isGuarded = limits.environment.confirmedOpcodes !== undefined
+      return wasm.inSteps(host, start, isGuarded ? decodeJsonOutcome : decodeOutputOrOutcome)
+    },
     begin() {
       expectDone(wasm.enter(({ exports }) => exports.block_begin()))
       session = true
@@ -237,27 +271,32 @@ class GuardedInstance {
     return decodeOutcome(output, this.host.missing)
   }
 
-  *callInSteps(
-    encode: () => Uint8Array,
-    isSliceOver: () => boolean,
-    watcher?: RunWatcher,
-  ): Steps<EvmOutcome> {
+  /**
+   * Runs a call that may be suspended.
+   *
+   * @param start calls the export under the given id, and returns its result
+   */
+  *inSteps<T>(
+    run: RunHost,
+    start: (instance: EvmInstance, id: number) => number,
+    decode: (output: Uint8Array, missing: readonly MissingKey[]) => T,
+  ): Steps<T> {
     const { host } = this
-    const { state, pace } = host
     let id = 1
     while (this.#suspended.has(id)) id++
+
     const instance = this.#getInstance()
     let heldBytes = 0
     const step = (): void => {
-      if (heldBytes > 0) return void (heldBytes = instance.exports.call_resume(id))
-      const input = encode()
-      instance.input(input)
-      heldBytes = instance.exports.call(input.length, watcher ? eventMaskOf(watcher) : 0, 0, id)
+      heldBytes = heldBytes > 0 ? instance.exports.call_resume(id) : start(instance, id)
     }
+
     try {
       for (;;) {
-        host.watcher = watcher
-        host.isSliceOver = isSliceOver
+        host.state = run.state
+        host.pace = run.pace
+        host.watcher = run.watcher
+        host.isSliceOver = run.isSliceOver
         try {
           this.enter(step)
         } finally {
@@ -265,13 +304,12 @@ class GuardedInstance {
           host.isSliceOver = undefined
         }
         this.#rethrow()
-        if (heldBytes === 0) return decodeOutcome(instance.outputView(), host.missing)
+        if (heldBytes === 0) return decode(instance.outputView(), host.missing)
+
         this.#suspended.add(id)
         yield heldBytes
         if (this.#instance !== instance)
           throw new Fault('wasm/trap', 'EVM trapped in another call while this one was suspended')
-        host.state = state
-        host.pace = pace
       }
     } finally {
       if (heldBytes > 0 && this.#instance === instance) instance.exports.call_abandon(id)
@@ -357,6 +395,15 @@ class GuardedInstance {
     this.#free()
     return new Fault('wasm/trap', `EVM trapped: ${message}`, {}, { cause })
   }
+}
+
+function decodeJsonOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
+  return bytes.length === 0 ? { kind: 'declined' } : decodeOutcome(bytes, missing)
+}
+
+function decodeOutputOrOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
+  const output = missing.length === 0 ? outputOfSuccess(bytes) : undefined
+  return output === undefined ? decodeJsonOutcome(bytes, missing) : { kind: 'output', output }
 }
 
 function send(wasm: EvmInstance, environment: Uint8Array): void {

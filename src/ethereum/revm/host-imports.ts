@@ -104,6 +104,13 @@ export function createHost(getInstance: () => EvmInstance): Host {
         }
         return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
       },
+      select() {
+        try {
+          return host.state?.select?.() ?? 0
+        } catch {
+          return 0 // the first read then meets the same error
+        }
+      },
       tick() {
         try {
           host.pace()

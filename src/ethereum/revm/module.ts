@@ -20,6 +20,8 @@ export interface EvmExports {
   set_env(length: number): number
   /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
   call(length: number, kinds: number, stepsBytesMax: number, id: number): number
+  /** Only in the native build. Like `call`, for the text of a request (json-call.ts). */
+  call_json?(gasMax: number, flags: number, id: number): number
   call_resume(id: number): number
   call_abandon(id: number): void
   block_begin(): number
@@ -67,6 +69,8 @@ export interface WasmImports {
   ): number
   tick(): number
   record(events: number, length: number): number
+  /** Not an import. The native build calls it whenever a run begins or continues. See `HostState.select`. */
+  select?(): number
 }
 
 /** An instance of either build of the EVM. It throws after a trap, and must then be freed. */
@@ -195,6 +199,25 @@ export interface NativeCode {
   keccak?(data: Uint8Array, out: Uint8Array): void
   /** Creates an instance of the native build of the EVM. */
   newEvm?(imports: WasmImports): EvmInstance
+  readonly state?: StateAddon
+  readonly json?: JsonAddon
+}
+
+/** This thread's native reader of state. `crates/native/src/state.rs` describes the functions. */
+export interface StateAddon {
+  stateReset(slotsMax: number, mergedTo: number): void
+  stateAddLayer(keys: Uint8Array, values: Uint8Array, clearsStorage: boolean): boolean
+  stateDropLayers(mergedTo: number): void
+  stateSelect(id: number, number: number, hasPartialState: boolean, addresses: Float64Array): void
+  stateRead(id: number, isSlot: boolean, buffer: Uint8Array): boolean
+  stateRemember(id: number, isSlot: boolean, buffer: Uint8Array): void
+}
+
+/** The functions for calls that run from their JSON (json-call.ts). */
+export interface JsonAddon {
+  scanCalls(body: Uint8Array, out: Uint32Array): number
+  /** `out` must have 4 bytes more than twice as many as `data`. */
+  writeHexString(data: Uint8Array, out: Uint8Array): void
 }
 
 let native: NativeCode | undefined
@@ -204,6 +227,7 @@ export function installNativeCode(code: NativeCode | undefined): void {
   native = code
 }
 
+/** Returns the native code of this thread, or undefined if it has only WebAssembly. */
 export function nativeCode(): NativeCode | undefined {
   return native
 }

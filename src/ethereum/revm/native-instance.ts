@@ -35,6 +35,8 @@ export interface EvmAddon {
 const MEMORY_BYTES_MAX = 2 ** 32
 const [KEY, SECOND_KEY, OUT] = [32, 64, 96]
 const RESULT_BYTES = 1_028
+/** The index among the window's numbers of the id under which the run's state is selected. */
+const SELECTION = 7
 /** The pointer to the bytes that the instance lends during an import. */
 const LENT = OUT + RESULT_BYTES
 /** Fits most outputs and chunks of trace events. Longer ones get a buffer of their own. */
@@ -70,19 +72,20 @@ export class NativeInstance implements EvmInstance {
     this.exports = {
       code_cache: (limitBytes, superblocks) => this.#enter(0, limitBytes, superblocks),
       set_env: () => this.#enter(1),
-      call: (_, kinds, stepsBytesMax, id) => this.#enter(2, kinds, stepsBytesMax, id),
-      call_resume: (id) => this.#enter(3, id),
+      call: (_, kinds, stepsBytesMax, id) => this.#run(2, kinds, stepsBytesMax, id),
+      call_resume: (id) => this.#run(3, id),
       call_abandon: (id) => this.#enter(4, id),
       block_begin: () => this.#enter(5),
       block_access_index: (index) => this.#enter(6, index),
-      block_tx: (_, kinds, stepsBytesMax) => this.#enter(7, kinds, stepsBytesMax),
-      block_system_call: () => this.#enter(8),
-      block_credit: () => this.#enter(9),
-      block_account: () => this.#enter(10),
-      block_slot: () => this.#enter(11),
-      block_set_code: () => this.#enter(12),
+      block_tx: (_, kinds, stepsBytesMax) => this.#run(7, kinds, stepsBytesMax),
+      block_system_call: () => this.#run(8),
+      block_credit: () => this.#run(9),
+      block_account: () => this.#run(10),
+      block_slot: () => this.#run(11),
+      block_set_code: () => this.#run(12),
       block_finish: () => this.#enter(13),
       block_abandon: () => this.#enter(14),
+      call_json: (gasMax, flags, id) => this.#run(15, gasMax, flags, id),
     }
   }
 
@@ -121,6 +124,16 @@ export class NativeInstance implements EvmInstance {
     return bytes
   }
 
+  /** Calls an export that may read state. */
+  #run(index: number, a = 0, b = 0, c = 0): number {
+    this.#select()
+    return this.#enter(index, a, b, c)
+  }
+
+  #select(): void {
+    this.#numbers[SELECTION] = this.#imports.select?.() ?? 0
+  }
+
   #enter(index: number, a = 0, b = 0, c = 0): number {
     const input = this.#input
     this.#input = NOTHING
@@ -130,8 +143,15 @@ export class NativeInstance implements EvmInstance {
     throw new Error(this.panicText)
   }
 
-  /** Calls the import that the window describes. */
+  /** Answers an import, which may have renewed the view of the state, or selected another state. */
   readonly #answer = (): number | Uint8Array => {
+    const result = this.#callImport()
+    this.#select()
+    return result
+  }
+
+  /** Calls the import that the window describes. */
+  #callImport(): number | Uint8Array {
     const imports = this.#imports
     const n = this.#numbers
     switch (n[0]) {

@@ -149,7 +149,7 @@ export const replicaOptions = {
     default: '64MiB',
     min: 0,
     group: 'JSON-RPC',
-    help: "Size of each RPC thread's cache of encoded blocks, receipts and logs, and of the replica's cache of traces; 0 disables them",
+    help: "Size of each RPC thread's cache of encoded blocks, receipts and logs, and of the replica's cache of traces; 0 disables them, and the caches of state",
     over: 'the least recently used entries are evicted',
   },
   ...vhostOptions,

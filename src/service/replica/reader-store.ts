@@ -20,7 +20,9 @@ import { openSyncedStateReader } from './synced-state.ts'
  * @param hasBase whether the replica fetches missing state from masters into a base store
  */
 export function storeOpener(
-  options: Pick<ReplicaOptions, 'dataPath'> & Pick<RepositoryOptions, 'snapshots'>,
+  options: Pick<ReplicaOptions, 'dataPath'> &
+    Partial<Pick<ReplicaOptions, 'cacheBytes'>> &
+    Pick<RepositoryOptions, 'snapshots'>,
   { hasBase }: { readonly hasBase: boolean },
   scope: Scope,
 ): () => ReturnType<typeof openStore> {
@@ -29,6 +31,7 @@ export function storeOpener(
     const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
     scope.defer(() => kv.close())
     const base = hasBase ? openBaseReader(options, scope.defer) : undefined
-    return openStore(kv, { compress: createZstd(), copy, chunks, base })
+    const cachedSlotsMax = options.cacheBytes === 0 ? 0 : undefined
+    return openStore(kv, { compress: createZstd(), copy, chunks, base, cachedSlotsMax })
   }
 }

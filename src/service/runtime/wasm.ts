@@ -4,7 +4,13 @@
  * only the speed differs (decisions 18 and 59 in docs/decisions).
  */
 import { readFileSync } from 'node:fs'
-import { installWasm, installNativeCode, type NativeCode } from '#ethereum/revm/module.ts'
+import {
+  installWasm,
+  installNativeCode,
+  type JsonAddon,
+  type NativeCode,
+  type StateAddon,
+} from '#ethereum/revm/module.ts'
 import { type EvmAddon, NativeInstance } from '#ethereum/revm/native-instance.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { ECRECOVER } from '#ethereum/revm/recover.ts'
@@ -17,7 +23,14 @@ import { loadNative, warnOfFallback } from '#base/io/node/process/native-modules
 
 const CRATES = '../../../crates'
 
-type Addon = NativeCode & EvmAddon & Allocator & DescriptorTable & DescriptorDuplicator & BatchSender
+type Addon = NativeCode &
+  EvmAddon &
+  StateAddon &
+  JsonAddon &
+  Allocator &
+  DescriptorTable &
+  DescriptorDuplicator &
+  BatchSender
 
 let loaded: Addon | undefined
 
@@ -36,7 +49,12 @@ export function installCommittedWasm(): void {
  */
 export function loadAddon(): Addon | undefined {
   const addon = loadNative<Addon>('evm')
-  return (loaded ??= addon && { ...addon, newEvm: (imports) => new NativeInstance(addon, imports) })
+  return (loaded ??= addon && {
+    ...addon,
+    state: addon,
+    json: addon,
+    newEvm: (imports) => new NativeInstance(addon, imports),
+  })
 }
 
 interface Secp256k1 {

@@ -106,6 +106,12 @@ export class BaseLayers implements BaseReader {
     return { from, to: found.to ?? END_KEY, entries }
   }
 
+  /** Returns the synced state if it has the value of every key that `value` may be asked for. */
+  get completeCopy(): ReadTx | undefined {
+    const isComplete = this.syncMarker !== undefined && isEnd(this.syncMarker.next)
+    return isComplete && this.#repair.verdict === 'trusted' ? this.#copy : undefined
+  }
+
   release(): void {
     this.#copy?.release()
     this.#base?.release()

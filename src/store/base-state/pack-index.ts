@@ -12,7 +12,7 @@ import { getU32, u32 } from '#store/codec/bytes.ts'
 import { HASH_BYTES } from './entries.ts'
 import { sharedBytes } from '#store/chunks/page.ts'
 
-const INDEX = 'hashes'
+export const INDEX = 'hashes'
 const PACKS_MAX = 32
 const SEPARATOR_BYTES_MAX = 2 + 2 * HASH_BYTES
 

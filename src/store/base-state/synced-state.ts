@@ -30,7 +30,7 @@ import {
 import { indexPacks, type PackKeys, packNumber } from './pack-index.ts'
 import { findInPack, pack, unpack } from './packs.ts'
 
-const PACKS = 'storage'
+export const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 const packKey = new Uint8Array(4)
 

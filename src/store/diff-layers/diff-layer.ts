@@ -112,6 +112,11 @@ export class DiffLayer {
     return low
   }
 
+  /** Returns the list of keys and the list of values, as they are stored. */
+  lists(): [keys: Uint8Array, values: Uint8Array] {
+    return [this.#keys, this.#values.subarray(SIZES_BYTES)]
+  }
+
   key(i: number): Uint8Array {
     const at = this.#keyAt[i] as number
     return this.#keys.subarray(at, at + taggedBytes(this.#keys, at))

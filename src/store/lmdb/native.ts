@@ -28,6 +28,8 @@ export interface Native {
   getBufferAddress(bytes: Uint8Array): number
   readonly Cursor: new (db: object, transaction: number) => Cursor
   readonly globalBuffer: Uint8Array
+  /** Only in our build (vendor/lmdb/row-reader.h). */
+  readonly readRowAddress?: number
 }
 
 /** lmdb's table object, with fields that its type declarations omit. */

@@ -12,7 +12,7 @@ import { bigintTo, fromHex, fromUtf8, joinParts, toHex, utf8 } from '#base/lib/b
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch.ts'
 import { type RpcHandlerDeps, createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'

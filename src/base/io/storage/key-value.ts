@@ -62,8 +62,13 @@ export interface ReadTx {
    * undefined.
    */
   next(table: Table): Row | undefined
+  /** Present if native code can read the tables. The result is valid until `release`. */
+  readonly addressOf?: ((table: Table) => TableAddress) | undefined
   release(): void
 }
+
+/** What native code needs to read one table in one transaction (crates/native/src/state.rs). */
+export type TableAddress = readonly [readRow: number, transaction: number, table: number]
 
 export interface Row {
   readonly key: Uint8Array
@@ -71,7 +76,7 @@ export interface Row {
 }
 
 /** Reads see this transaction's own writes. `seek` and `next` must not be interleaved with writes to the same table. */
-export interface WriteTx extends Omit<ReadTx, 'release'> {
+export interface WriteTx extends Omit<ReadTx, 'release' | 'addressOf'> {
   put(table: Table, key: Uint8Array, value: Uint8Array): void
   /**
    * Writes the row unless the key exists, and returns whether it did. Takes one search instead of two, for

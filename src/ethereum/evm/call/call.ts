@@ -118,7 +118,11 @@ export function* runMessage(
 }
 
 /** Converts an EVM outcome to a call outcome with geth's error messages. */
-export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: EvmEnvironment): CallOutcome {
+export function toCallOutcome(
+  outcome: EvmOutcome,
+  message: Pick<Message, 'to' | 'gas'>,
+  { spec }: EvmEnvironment,
+): CallOutcome {
   switch (outcome.kind) {
     case 'success': {
       const { output, gasUsed, gasSpent, settlement, logs, usage } = outcome

@@ -102,20 +102,36 @@ export function* runPrepared(
   block: GuardedBlock,
   context: GuardContext,
 ): Steps<GuardOutcome> {
-  const cap = gasCapOf(block, context)
-  const { gas: given = cap } = prepared.request.call
-  const gas = given < cap ? given : cap
+  const attempt = attemptOf(prepared, block, context)
+  return judgeCall(attempt, yield* execute(attempt, context), context)
+}
 
-  const attempt = { prepared, block, gas }
-  const outcome = yield* execute(attempt, context)
-  return judge(attempt, outcome, { paidGas: gas, isLimited: gas < cap })
+/** Gives a call the gas that it asks for, up to the cap. */
+export function attemptOf(
+  prepared: PreparedCall,
+  block: GuardedBlock,
+  limits: Pick<GuardContext, 'gasMax'>,
+): Attempt {
+  const cap = gasCapOf(block, limits)
+  const { gas: given = cap } = prepared.request.call
+  return { prepared, block, gas: given < cap ? given : cap }
+}
+
+/** Judges the run of {@link attemptOf}, as {@link judge} does. */
+export function judgeCall(
+  attempt: Attempt,
+  outcome: CallOutcome,
+  limits: Pick<GuardContext, 'gasMax'>,
+): GuardOutcome {
+  const { block, gas } = attempt
+  return judge(attempt, outcome, { paidGas: gas, isLimited: gas < gasCapOf(block, limits) })
 }
 
 /** One run of a call, with this gas limit. */
 export type Attempt = Pick<GuardedRun, 'prepared' | 'block' | 'gas'>
 
 /** Returns the most gas that a call gets. */
-export function gasCapOf({ gasCap }: GuardedBlock, { gasMax }: GuardContext): bigint {
+export function gasCapOf({ gasCap }: GuardedBlock, { gasMax }: Pick<GuardContext, 'gasMax'>): bigint {
   return gasMax !== undefined && gasMax < gasCap ? gasMax : gasCap
 }
 
@@ -156,7 +172,7 @@ export function judge(
   const { prepared, block, gas } = attempt
   const { usage, gasSpent, output } = outcome
   const { unconfirmed } = block.profile
-  const inputBytes = prepared.call.input?.length ?? 0
+  const { inputBytes } = prepared
 
   const bytes = inputBytes + prepared.overridden.bytes + output.length
   if (gasSpent > SERVED_MAX.gas || bytes > SERVED_MAX.bytes) return REFUSALS.size

@@ -12,14 +12,11 @@ import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createSharedViews } from '#replica/rpc/view/shared-view.ts'
-import {
-  type BatchDeps,
-  type Calls,
-  type BatchOutcome,
-  type RequestContext,
-  BatchExecution,
-  type ExecutionDeps,
-} from './batch-execution.ts'
+import type { BatchDeps, BatchOutcome, ExecutionDeps, RequestContext } from './batch.ts'
+import { BatchContext } from './batch-context.ts'
+import { BatchExecution, type Execution } from './batch-execution.ts'
+import { type Calls, methodNameOf } from './body.ts'
+import { FastCalls } from '#replica/rpc/fast-calls/fast-calls.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
 import { inTurns } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
@@ -60,6 +57,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     methods,
     revisionOf,
     sliced: new SlicedCalls({ ...deps, views, methods, revisionOf }),
+    fast: deps.methods === undefined ? new FastCalls({ ...deps, methods, revisionOf }) : undefined,
     pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), revisionOf),
@@ -74,7 +72,10 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
       const { evidence, served } = deps
-      if (!evidence?.isInUse || !items.some((item) => item.kind === 'call' && PORTABLE.has(item.call.method)))
+      if (
+        !evidence?.isInUse ||
+        !items.some((item) => item.kind === 'call' && PORTABLE.has(methodNameOf(item)))
+      )
         return undefined
       const storeView = views.acquire()
       try {
@@ -88,23 +89,18 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   }
 }
 
-interface Execution {
-  readonly body: Calls
-  readonly request: RequestContext
-  readonly mayWait: boolean
+interface Attempt extends Execution {
   /** The forward reasons for whose evidence the batch has waited already. */
   readonly awaited: readonly ForwardReason[]
 }
 
-function execute(execution: Execution, deps: ExecutionDeps): BatchOutcome | Promise<BatchOutcome> {
-  const { body, request, mayWait } = execution
+function execute(execution: Attempt, deps: ExecutionDeps): BatchOutcome | Promise<BatchOutcome> {
   const storeView = deps.views.acquire()
   let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
   let run: BatchExecution | undefined
   try {
-    const head = request.head ?? deps.served(storeView)
-    run = new BatchExecution(storeView, head, deps, request, mayWait)
-    outcome = run.start(body)
+    run = new BatchExecution(execution, new BatchContext(storeView, execution.request, deps), deps)
+    outcome = run.start()
   } finally {
     if (!(outcome instanceof Promise)) (run ?? storeView).release()
   }
@@ -116,7 +112,7 @@ function execute(execution: Execution, deps: ExecutionDeps): BatchOutcome | Prom
 async function finish(
   running: Promise<BatchOutcome>,
   run: BatchExecution,
-  { execution, deps }: { readonly execution: Execution; readonly deps: ExecutionDeps },
+  { execution, deps }: { readonly execution: Attempt; readonly deps: ExecutionDeps },
 ): Promise<BatchOutcome> {
   try {
     const outcome = await running
@@ -134,7 +130,7 @@ async function finish(
  */
 function repeatWithEvidence(
   outcome: BatchOutcome,
-  execution: Execution,
+  execution: Attempt,
   deps: ExecutionDeps,
 ): Promise<BatchOutcome> | undefined {
   const { evidence } = deps

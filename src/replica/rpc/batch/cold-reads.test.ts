@@ -32,7 +32,7 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { ColdDisk } from '#test/support/cold-disk.ts'
 import { dropInstances } from '#ethereum/revm/evm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import type { RequestContext } from './batch-execution.ts'
+import type { RequestContext } from './batch.ts'
 import { createRpcHandler } from './rpc-handler.ts'
 
 const OPTIONS = { ...REPLICA_DEFAULTS, clientVersion: 'test' }

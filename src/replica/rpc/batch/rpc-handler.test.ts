@@ -20,7 +20,7 @@ import { stored } from '#store/testing/stored.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#cluster/feed/codec/frame.ts'
-import type { RequestContext } from './batch-execution.ts'
+import type { RequestContext } from './batch.ts'
 import {
   type RpcHandlerResult,
   type RpcHandlerOptions,

@@ -10,7 +10,6 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers } from '#ethereum/chain/part.ts'
 import { partReadBy } from '#ethereum/rpc/methods/need.ts'
 import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
-import { type Body, readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { failure, type Retry, retryLater } from '#replica/rpc/call/run-call.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
@@ -24,7 +23,9 @@ import { BUSY_BACKOFF } from '#cluster/link/limits.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
-import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
+import type { BatchDeps, BatchOutcome, RequestContext } from './batch.ts'
+import { notYetServed } from './batch-execution.ts'
+import { type Calls, detach, methodNameOf, readCalls } from './body.ts'
 import { type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
 import { finalizedHeadFor } from './finalized-reads.ts'
 
@@ -32,8 +33,6 @@ import { finalizedHeadFor } from './finalized-reads.ts'
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
 /** How many times a batch may be started, since a reorg that removes its head forces a restart. */
 const REORG_RESTARTS_MAX = 5
-
-type Calls = Extract<Body, { kind: 'calls' }>
 
 export type RpcHandlerOptions = CallOptions
 
@@ -48,7 +47,7 @@ export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
 
 export interface RpcHandler {
   /**
-   * Handles a JSON-RPC request body. Returns synchronously if there is nothing to wait for.
+   * Handles a JSON-RPC request body. Returns synchronously if there is nothing to wait for. `body` is only borrowed.
    *
    * @throws the signal's reason if a long batch is aborted
    */
@@ -72,26 +71,34 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   const runner = createBatchExecutor(options, { ...deps, served })
   const { sharedStatus } = deps
   const settings = (): RpcSettings => runner.currentSettings().settings
+
+  const serve = (body: Calls, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult> => {
+    if (isLate(request, deps)) return failAll(body, TIMED_OUT)
+
+    // A gateway names its head, and decides for itself whether the state at it can be trusted.
+    const isDirect = request.head === undefined
+    if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
+    const refusal = refusalOfHead(request, sharedStatus)
+    if (refusal !== undefined) return handleFinalizedOnly(body, request, { refusal, runner, served, deps })
+
+    const run = () => runner.run(body, request, isDirect)
+    const first = runner.awaitProfile(body, request)?.then(run) ?? run()
+    if (!(first instanceof Promise) && first.kind === 'responded') return first.response
+    return handleAsync(body, request, { first, runner, deps })
+  }
+
   return {
     served,
     settings,
     releaseIdleView: runner.releaseIdleView,
     handle(bytes, request) {
       // A gateway has applied the limit to its caller's batch, and builds others for itself.
-      const body = readBody(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
+      const body = readCalls(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
-      if (isLate(request, deps)) return failAll(body, TIMED_OUT)
 
-      // A gateway names its head, and decides for itself whether the state at it can be trusted.
-      const isDirect = request.head === undefined
-      if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
-      const refusal = refusalOfHead(request, sharedStatus)
-      if (refusal !== undefined) return handleFinalizedOnly(body, request, { refusal, runner, served, deps })
-
-      const run = () => runner.run(body, request, isDirect)
-      const first = runner.awaitProfile(body, request)?.then(run) ?? run()
-      if (!(first instanceof Promise) && first.kind === 'responded') return first.response
-      return handleAsync(body, request, { first, runner, deps })
+      const result = serve(body, request)
+      if (result instanceof Promise) detach(body)
+      return result
     },
   }
 }
@@ -209,7 +216,7 @@ const REORG: Retry = { cause: 'left', error: retryError('reorg') }
 const SUSPECT_STATE: Retry = { cause: 'left', error: retryError('suspect_state') }
 
 function readsState({ items }: Calls): boolean {
-  return items.some((item) => item.kind === 'call' && covers(partReadBy(item.call.method), 'state'))
+  return items.some((item) => item.kind === 'call' && covers(partReadBy(methodNameOf(item)), 'state'))
 }
 
 function catchingUp(sharedStatus: SharedStatus): Retry {

@@ -20,7 +20,7 @@ export type Handlers = Readonly<Record<string, Handler>>
 
 /** The result or the revert of a portable call, whose response is marked as such. */
 export class PortableResult {
-  readonly outcome: { readonly result: Json } | { readonly error: RpcError }
+  readonly outcome: { readonly result: Json | EncodedResult } | { readonly error: RpcError }
 
   constructor(outcome: PortableResult['outcome']) {
     this.outcome = outcome

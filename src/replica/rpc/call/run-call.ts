@@ -117,7 +117,7 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
 export function* runCallInSteps(
   call: Call,
   context: RpcContext,
-  methods: Methods,
+  methods: Pick<Methods, 'get'>,
   log: Logger,
 ): Steps<CallAttempt> {
   const handler = methods.get(call.method)?.handler
@@ -291,7 +291,11 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
   }
 }
 
-function success({ idText, notification }: Call, result: Json | EncodedResult): CallResponse {
+/** What the response to a call needs of it. */
+type Addressee = Pick<Call, 'idText' | 'notification'>
+
+/** Builds the response with a result. */
+export function success({ idText, notification }: Addressee, result: Json | EncodedResult): CallResponse {
   if (!(result instanceof EncodedResult))
     return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
   const { bytes, free } = result
@@ -303,7 +307,8 @@ function success({ idText, notification }: Call, result: Json | EncodedResult): 
   return free === undefined ? { item } : { item, free }
 }
 
-function portable(call: Call, { outcome }: PortableResult): CallResponse {
+/** Builds the response of a portable call, which is marked as such. */
+export function portable(call: Addressee, { outcome }: PortableResult): CallResponse {
   const response = 'error' in outcome ? failure(call, outcome.error) : success(call, outcome.result)
   if (!call.notification) Object.assign(response.item, { isPortable: true })
   return response
@@ -325,7 +330,7 @@ function jsonText(result: Json): string {
   return typeof result === 'string' && result.startsWith('0x') ? `"${result}"` : JSON.stringify(result)
 }
 
-export function failure(call: Call, error: RpcError): CallResponse {
+export function failure(call: Addressee, error: RpcError): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
     : { kind: 'responded', json: errorText(call.idText, error) }

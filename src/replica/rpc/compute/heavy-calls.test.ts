@@ -38,7 +38,7 @@ import { startComputeWorker } from './compute-worker.ts'
 import { LONG_SLICES } from './call-history.ts'
 import { CHARGED_BYTES_MIN } from './sliced-calls.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 

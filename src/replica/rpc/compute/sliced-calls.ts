@@ -21,7 +21,7 @@ import type { Trials } from '#base/io/storage/page-cache.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Methods } from '#replica/rpc/call/handler.ts'
+import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
@@ -101,6 +101,19 @@ export class SlicedCalls {
     )
   }
 
+  /** Returns true if a call that is quick to start runs here, whatever similar calls have been like. */
+  isIdle(): boolean {
+    // If the pool keeps the cores busy, a long call here would only delay the light ones.
+    const { sharedStatus } = this.#deps
+    const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
+    return this.#suspended.size === 0 && !isPoolBusy
+  }
+
+  /** Returns how long a new call runs before it is suspended. If there is no room for that, it runs to its end. */
+  firstSliceMs(callerKey: CallerKey): number {
+    return this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
+  }
+
   /** Decides whether a call that has not started should run on a compute thread. */
   shouldOffload(
     call: Call,
@@ -108,13 +121,12 @@ export class SlicedCalls {
   ): boolean {
     const { sharedStatus } = this.#deps
     if (isSlowToStart(call)) return true
-    if (this.#suspended.size === 0) {
-      // If the pool keeps the cores busy, a long call here would only delay the light ones.
-      const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
-      return isPoolBusy && this.#history.lengthOf(shapeOf(call, callerKey)) === 'long'
-    }
+    if (this.isIdle()) return false
+
     const shape = shapeOf(call, callerKey)
     const length = this.#history.lengthOf(shape)
+    if (this.#suspended.size === 0) return length === 'long'
+
     const twins = [...this.#suspended.keys()].filter((other) => other.shape === shape)
     if (length === 'light' && twins.length === 0) return !this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN)
     if (!this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
@@ -129,22 +141,18 @@ export class SlicedCalls {
     this.#history.record(shape, slices)
   }
 
-  /**
-   * Runs a call's first slice on the view of `batch`, and returns its outcome or the suspended call. If there is
-   * no room to suspend it, it runs to its end.
-   */
+  /** Runs a call's first slice on the view of `batch`, and returns its outcome or the suspended call. */
   start(
     call: Call,
     batch: RpcContext,
-    { request, trials }: Pick<Start, 'request' | 'trials'>,
+    { request, trials, handler }: Pick<Start, 'request' | 'trials' | 'handler'>,
   ): SlicedOutcome | SlicedCall {
     const { storeView, head } = batch
     const view = this.#spareView?.isSameAs(storeView, head.head)
       ? this.#spareView
       : openRenewingView(head.head, this.#renewal, storeView)
-    const sliced = new SlicedCall({ call, batch, request, view, trials }, this.#deps)
-    const sliceMs = this.#room.isAvailable(request.callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
-    const outcome = this.#runSlice(sliced, sliceMs)
+    const sliced = new SlicedCall({ call, batch, request, view, trials, handler }, this.#deps)
+    const outcome = this.#runSlice(sliced, this.firstSliceMs(request.callerKey))
     this.#spareView = outcome && view
     return outcome ?? sliced
   }
@@ -247,6 +255,8 @@ interface Start {
   readonly view: RenewingView
   /** Without these, its reads block. */
   readonly trials: Trials | undefined
+  /** Replaces the method's handler, to continue a call that has begun on the fast path. */
+  readonly handler?: Handler | undefined
 }
 
 /** One resumable call. Its timeout counts only the time that it runs, including its earlier trials. */
@@ -267,7 +277,10 @@ export class SlicedCall {
   #waitedMs = 0
   #sliceEndsMs = 0
 
-  constructor({ call, batch, request, view, trials }: Start, { clock, methods, log }: SlicedCallsDeps) {
+  constructor(
+    { call, batch, request, view, trials, handler }: Start,
+    { clock, methods, log }: SlicedCallsDeps,
+  ) {
     this.call = call
     this.callerKey = request.callerKey
     this.shape = shapeOf(call, request.callerKey)
@@ -313,7 +326,12 @@ export class SlicedCall {
       isSliceOver,
       offloadNow,
     }
-    this.#steps = runCallInSteps(call, context, methods, log)
+    this.#steps = runCallInSteps(
+      call,
+      context,
+      handler ? { get: () => ({ handler, costClass: 'compute' }) } : methods,
+      log,
+    )
   }
 
   /** The outcome of a call that was suspended. */

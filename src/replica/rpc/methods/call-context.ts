@@ -12,7 +12,7 @@ import { toHex } from '#base/lib/bytes.ts'
 import type { Pace } from '#base/lib/pace.ts'
 import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { revertMessage } from '#ethereum/rpc/encode/revert.ts'
-import { failed, type RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { CODE, failed, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import {
   type RpcContext,
   type ForwardRequired,
@@ -103,7 +103,7 @@ export function callFailure(
 ): RpcFailure | ForwardRequired {
   switch (outcome.kind) {
     case 'reverted':
-      return failed('reverted', revertMessage(outcome.output), toHex(outcome.output))
+      return new RpcFailure(revertError(outcome.output))
     case 'halted':
       return failed('server', outcome.reason)
     case 'rejected': {
@@ -116,4 +116,9 @@ export function callFailure(
     case 'missing':
       return missingState(context)
   }
+}
+
+/** Returns geth's error for a call that has reverted with this output. */
+export function revertError(output: Uint8Array): RpcError {
+  return { code: CODE.reverted, message: revertMessage(output), data: toHex(output) }
 }

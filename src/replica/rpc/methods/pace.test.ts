@@ -28,7 +28,7 @@ import {
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
-import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-execution.ts'
+import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-context.ts'
 import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
 import { withView, type Store } from '#store/store.ts'
 import {

@@ -18,6 +18,7 @@ import { estimateGuarded } from '#ethereum/evm/portable/estimate.ts'
 import {
   type GuardContext,
   type GuardedRun,
+  type GuardOutcome,
   type Refusal,
   REFUSALS,
   runGuarded,
@@ -29,7 +30,6 @@ import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { complete, type Steps } from '#base/lib/steps.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
-import { revertMessage } from '#ethereum/rpc/encode/revert.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
@@ -38,7 +38,7 @@ import { PortableResult } from '#replica/rpc/call/handler.ts'
 import type { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { noRulesMessage } from '#replica/rpc/view/block-rules.ts'
 import { ForwardRequired, missingState, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
-import { evmPace } from './call-context.ts'
+import { evmPace, revertError } from './call-context.ts'
 
 /** Full nodes keep the state of at least so many blocks. */
 const RECENT_BLOCKS = 64
@@ -55,7 +55,7 @@ export interface PortableBlock {
 }
 
 /** What the steps of one request share. */
-interface Setting {
+export interface Setting {
   readonly block: GuardedBlock
   readonly limits: GuardContext
   readonly evidence: Evidence
@@ -73,7 +73,16 @@ export function* portableCall(
   context: RpcContext,
 ): Steps<PortableResult> {
   const setting = settingFor(at, context)
-  const run = accept(yield* runGuarded(request, setting.block, setting.limits), setting)
+  return yield* conclude(yield* runGuarded(request, setting.block, setting.limits), setting)
+}
+
+/**
+ * Finishes an `eth_call` that has run under the guard.
+ *
+ * @throws ForwardRequired with the condition that has failed
+ */
+export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<PortableResult> {
+  const run = accept(outcome, setting)
 
   // Most calls need no fact and are no sample, and then skip both generators.
   if (factsOf(run).length > 0 || setting.evidence.refuted.size > 0)
@@ -82,6 +91,13 @@ export function* portableCall(
 
   const { kind, output } = run.outcome
   return new PortableResult(kind === 'returned' ? { result: toHex(output) } : { error: revertError(output) })
+}
+
+/** Returns true if {@link conclude} would serve a run as it is, without a check or a sample. */
+export function isConclusive(run: GuardedRun, setting: Setting): boolean {
+  const { evidence, block } = setting
+  const isConfirmed = (key: string): boolean => evidence.stateOf(block.profile, key) === 'confirmed'
+  return evidence.refuted.size === 0 && factsOf(run).every(isConfirmed) && !wantsSample(setting)
 }
 
 /**
@@ -157,7 +173,12 @@ function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | R
   return run.estimate ?? revertError(run.outcome.output)
 }
 
-function settingFor({ view, header, overrides = {} }: PortableBlock, context: RpcContext): Setting {
+/**
+ * Finds the profile and the limits of the calls at a block.
+ *
+ * @throws ForwardRequired if it has no profile, or if portable calls are off
+ */
+export function settingFor({ view, header, overrides = {} }: PortableBlock, context: RpcContext): Setting {
   const { evidence, settings, storeView, isSliceOver } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
   if (Object.keys(overrides).length > 0) throw withReason('call_request', header)
@@ -285,10 +306,6 @@ function* takeSample(run: GuardedRun, setting: Setting): Steps<void> {
 
 function isRecent({ block, context }: Setting): boolean {
   return block.header.number > context.head.head.number - RECENT_BLOCKS
-}
-
-function revertError(output: Uint8Array): RpcError {
-  return { code: CODE.reverted, message: revertMessage(output), data: toHex(output) }
 }
 
 function awaitProfile(header: Header, evidence: Evidence): ForwardRequired {

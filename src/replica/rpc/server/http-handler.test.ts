@@ -8,7 +8,7 @@ import type { HttpRequest } from '#base/io/net/http.ts'
 import type { RpcResponse, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { createResponseRenderer } from '#ethereum/rpc/server/http.ts'
 import { createReplicaHttpHandler } from './http-handler.ts'
-import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch.ts'
 
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 

@@ -17,7 +17,7 @@ import {
   type RpcHttpResponse,
   type PublicCondition,
 } from '#ethereum/rpc/server/http.ts'
-import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch.ts'
 import type { RpcHandlerResult, RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import type { RenderMetrics } from '#base/io/meter.ts'
 import type { RetryCounter } from '#ethereum/rpc/server/retry-metrics.ts'

@@ -9,7 +9,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { type PageCache, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
-import { GUESSED_ACCOUNT, GUESSED_SLOT } from '#store/state-cache.ts'
+import { GUESSED_ACCOUNT, GUESSED_SLOT } from '#store/store-state.ts'
 import type { Store } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { baseBlockOf, blockToFetch, fetchTarget } from './fetch-target.ts'
@@ -113,6 +113,7 @@ export class GuessedKeys {
         return code
       },
       blockHash: (at, out) => state.blockHash(at, out),
+      select: () => state.select?.() ?? 0,
     }
   }
 

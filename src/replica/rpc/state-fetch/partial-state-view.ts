@@ -49,4 +49,8 @@ export class PartialStateView implements StateView {
   blockHash(number: number, out: Uint8Array): Lookup {
     return this.#view.blockHash(number, out)
   }
+
+  select(): number {
+    return this.#view.select?.() ?? 0
+  }
 }

@@ -1,0 +1,80 @@
+//! The functions with which `src/store/native-reader.ts` feeds and uses this thread's reader of state (`../evm/src/state`).
+use drover_evm::state::{self, with_reader, ReadRow, Selection, SyncedState, Table, Tables};
+use napi::bindgen_prelude::Uint8ArraySlice;
+use napi_derive::napi;
+use std::{ffi::c_void, mem::transmute};
+
+/// The layout of the buffer of a read: address 20 ‖ slot 32 ‖ value.
+const SLOT_AT: usize = 20;
+const VALUE_AT: usize = 52;
+
+/// Replaces the reader with an empty one.
+#[napi]
+pub fn state_reset(slots_max: u32, merged_to: u32) {
+    state::reset(slots_max as usize, merged_to);
+}
+
+/// Adds the diff layer of the next block. Returns false if it is malformed.
+#[napi]
+pub fn state_add_layer(keys: &[u8], values: &[u8], clears_storage: bool) -> bool {
+    with_reader(|reader| reader.add_layer(keys, values, clears_storage)).is_some()
+}
+
+#[napi]
+pub fn state_drop_layers(merged_to: u32) {
+    with_reader(|reader| Some(reader.drop_layers(merged_to)));
+}
+
+/// Selects the state after a block, or none if `id` is 0. The host must select another one, or none, before it ends a
+/// transaction that `addresses` names.
+#[napi]
+pub fn state_select(id: u32, number: u32, has_partial_state: bool, addresses: &[f64]) {
+    let selection = (id != 0).then(|| Selection { id, number, tables: tables_at(addresses, has_partial_state) });
+    with_reader(|reader| Some(reader.select(selection)));
+}
+
+/// `addresses` has the function that reads rows, transaction, and number of five tables. The transaction of one that
+/// must not be read is 0.
+fn tables_at(addresses: &[f64], has_partial_state: bool) -> Option<Tables> {
+    let table = |index: usize| {
+        let &[read_row, transaction, number] = addresses.get(3 * index..)?.first_chunk()?;
+        // SAFETY: the host has these addresses from our build of LMDB, which is never unloaded, and keeps the
+        // transaction open while it is selected.
+        (read_row != 0.0 && transaction != 0.0).then(|| unsafe {
+            Table::new(transmute::<usize, ReadRow>(read_row as usize), transaction as usize as *mut c_void, number as u32)
+        })
+    };
+
+    let synced = table(3).zip(table(4)).map(|(index, packs)| SyncedState { index, packs });
+    Some(Tables { accounts: table(0)?, storage: table(1)?, has_partial_state, cleared: table(2), synced })
+}
+
+/// Reads the key in `buffer`, and writes its value there. Returns false if the host must read it.
+#[napi]
+pub fn state_read(id: u32, is_slot: bool, mut buffer: Uint8ArraySlice) -> bool {
+    // SAFETY: JavaScript does not run during the call, and no other argument refers to the buffer.
+    let buffer = unsafe { buffer.as_mut() };
+    let found = with_reader(|reader| {
+        let (key, value) = buffer.split_at_mut_checked(VALUE_AT)?;
+        if is_slot {
+            *value.first_chunk_mut()? = reader.slot(id, key.first_chunk()?, key[SLOT_AT..].first_chunk()?)?;
+        } else {
+            *value.first_chunk_mut()? = reader.account(id, key.first_chunk()?)?;
+        }
+        Some(())
+    });
+    found.is_some()
+}
+
+/// Caches the value in `buffer`, which the host has read in place of the last `state_read`.
+#[napi]
+pub fn state_remember(id: u32, is_slot: bool, buffer: &[u8]) {
+    with_reader(|reader| {
+        let value = buffer.get(VALUE_AT..)?;
+        if is_slot {
+            reader.remember_slot(id, *value.first_chunk()?)
+        } else {
+            reader.remember_account(id, *value.first_chunk()?)
+        }
+    });
+}

@@ -1,0 +1,149 @@
+/** The context that the method handlers of one batch receive. It holds the batch's store view, and times its calls. */
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { VIEW_MS_MAX } from '#replica/rpc/limits.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
+import {
+  canServeHead,
+  DeadlineExceeded,
+  OffloadRequired,
+  type RpcContext,
+} from '#replica/rpc/view/rpc-context.ts'
+import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
+import type { ExecutionDeps, RequestContext } from './batch.ts'
+import { type Calls, methodNameOf } from './body.ts'
+
+/** The first turn of a log search, after which a compute thread continues it. */
+export const SCAN_TURN_MS = 4
+/** Longest single pause that is treated as preemption and not charged to that turn. */
+const PAUSE_MS_MAX = 20
+
+/** Shared, because capturing a stack trace for each call is expensive. */
+export const OFFLOAD = new OffloadRequired()
+
+export class BatchContext implements RpcContext {
+  storeView: StoreView
+  readonly head: HeadContext
+  readonly config: RpcContext['config']
+  readonly settings: RpcContext['settings']
+  readonly clientTip: RpcContext['clientTip']
+  readonly gasMax: bigint
+  readonly options: RpcContext['options']
+  readonly offloadNow: RpcContext['offloadNow']
+  readonly turn: RpcContext['turn']
+  readonly missed: RpcContext['missed']
+  readonly callerKey: CallerKey
+  /** The last reading of the clock. While a call runs, that is the time at which it started. */
+  startMs: number
+  readonly #deps: ExecutionDeps
+  readonly #hasGatewayHead: boolean
+  #isBound = true
+  #viewEndsMs: number
+  /** The last check of the running scan's turn, and the longest time between two. */
+  #checkedMs = 0
+  #longestStepMs = 0
+
+  /** @param storeView is released by `unbind` */
+  constructor(storeView: StoreView, request: RequestContext, deps: ExecutionDeps) {
+    const { settings, clientTip, gasMax } = deps.currentSettings()
+    this.storeView = storeView
+    this.head = request.head ?? deps.served(storeView)
+    this.config = deps.config
+    this.settings = settings
+    this.clientTip = clientTip
+    this.gasMax = gasMax
+    this.options = deps.options
+    this.offloadNow = deps.offload && throwOffloadRequired
+    this.turn = deps.offload && { resumed: undefined, isOver: () => this.#isTurnOver() }
+    this.missed = deps.missed
+    this.callerKey = request.callerKey
+
+    this.#deps = deps
+    this.#hasGatewayHead = request.head !== undefined
+    this.startMs = deps.clock.nowMs()
+    this.#viewEndsMs = this.startMs + VIEW_MS_MAX
+  }
+
+  get evidence(): RpcContext['evidence'] {
+    return this.#deps.evidence
+  }
+
+  get cache(): ResultCache {
+    return this.#deps.cacheAt(this.storeView)
+  }
+
+  get isHeadStale(): boolean {
+    return this.#deps.sharedStatus.conditions().includes('head/stale')
+  }
+
+  get announcedNumber(): number {
+    return this.#deps.sharedStatus.announcedNumber()
+  }
+
+  readonly nowMs = (): number => this.#deps.clock.nowMs()
+
+  readonly pace: RpcContext['pace'] = (next) => {
+    if (next === 'long') this.offloadNow?.()
+    // With compute threads only bounded work runs here, which can be late only if the process was paused.
+    if (this.offloadNow === undefined && this.nowMs() > this.startMs + this.options.callTimeMaxMs)
+      throw new DeadlineExceeded()
+  }
+
+  /** Reads the clock into `startMs`, and returns that. */
+  tick(): number {
+    return (this.startMs = this.nowMs())
+  }
+
+  /** Starts the turn of a call that may be a scan. */
+  startTurn(): void {
+    this.#checkedMs = this.startMs
+    this.#longestStepMs = 0
+  }
+
+  /** Releases the view. Nothing may be read until `rebind`. */
+  unbind(): void {
+    if (this.#isBound) this.storeView.release()
+    this.#isBound = false
+  }
+
+  /** Returns true if the view has been released, or is too old to keep. */
+  needsView(): boolean {
+    return !this.#isBound || this.startMs >= this.#viewEndsMs
+  }
+
+  /** Takes a fresh view, and returns whether it can serve the head. */
+  rebind(calls: Calls): boolean {
+    const old = this.#isBound ? this.storeView : undefined
+    this.storeView = this.#deps.views.acquire()
+    old?.release()
+
+    this.#isBound = true
+    this.#viewEndsMs = this.startMs + VIEW_MS_MAX
+    return this.findHead(calls)
+  }
+
+  /** Returns whether the head can be served. If a reorg has removed a gateway's head, reads move to its branch. */
+  findHead({ items }: Calls): boolean {
+    if (canServeHead(this.storeView, this.head.head)) return true
+
+    // Other namespaces read parts of the store that the view of a branch lacks.
+    const isEth = items.every((item) => item.kind === 'rejected' || methodNameOf(item).startsWith('eth_'))
+    const before =
+      isEth && this.#hasGatewayHead && chainBeforeReorg(this.head.head, this.storeView, this.cache)
+    if (before) this.storeView = before
+    return Boolean(before)
+  }
+
+  /** Leaves out the longest step. Otherwise short scans would change threads just when the CPUs are busy. */
+  #isTurnOver(): boolean {
+    const nowMs = this.nowMs()
+    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#checkedMs, PAUSE_MS_MAX))
+    this.#checkedMs = nowMs
+    return nowMs - this.#longestStepMs > this.startMs + SCAN_TURN_MS
+  }
+}
+
+function throwOffloadRequired(): never {
+  throw OFFLOAD
+}

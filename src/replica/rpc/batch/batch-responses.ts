@@ -1,0 +1,68 @@
+/** Collects the responses of one batch, within the limit on what a batch may buffer. */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import type { ResponseItem, RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { CallItem } from './body.ts'
+
+/** As in geth, the response that exceeds the batch's size limit is still sent, but only up to this total. */
+const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
+
+export const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+
+export class BatchResponses {
+  /** The total length of the responses that have been set. */
+  length = 0
+  readonly #isBatch: boolean
+  readonly #items: ResponseItem[] = []
+  /** Functions that release the bytes borrowed for the items. */
+  #releasers: (() => void)[] = []
+
+  constructor(isBatch: boolean) {
+    this.#isBatch = isBatch
+  }
+
+  /** Puts an item in a call's place without counting its length, as for one that a response will replace. */
+  reserve(at: number, item: ResponseItem): void {
+    this.#items[at] = item
+  }
+
+  set(at: number, item: ResponseItem): undefined {
+    this.#items[at] = item
+    if ('json' in item) this.length += item.json.length
+    else if (item.kind === 'encoded') for (const { length } of item.parts) this.length += length
+  }
+
+  /**
+   * Like `set`, but leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it.
+   *
+   * @param refusal the call's error, if its result is too large for a batch but could be streamed alone
+   */
+  setWithinLimit(at: number, item: ResponseItem, of: Pick<CallItem, 'call'>, refusal?: string): undefined {
+    const wasFull = this.length > BUFFERED_BYTES_MAX
+    this.set(at, item)
+    const fits = this.length <= BUFFERED_BYTES_MAX && refusal === undefined
+    if (!this.#isBatch || wasFull || fits) return
+
+    const otherwise = refusal ?? errorText(of.call.idText, TOO_LARGE)
+    this.#items[at] = { kind: 'forward', reason: 'batch_size', blocks: [], otherwise }
+    this.length = Math.max(this.length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
+  }
+
+  /** Records the function that releases the bytes of an item. */
+  borrow(free: () => void): void {
+    this.#releasers.push(free)
+  }
+
+  /** Returns the response, which takes over the borrowed bytes. Items that are set later still become part of it. */
+  toResponse(block: BlockRef, verifiedNumber: number): RpcResponse {
+    const response = { batch: this.#isBatch, items: this.#items, block, verifiedNumber }
+    const releasers = this.#releasers
+    if (releasers.length === 0) return response
+
+    this.#releasers = []
+    const free =
+      releasers.length === 1 ? (releasers[0] as () => void) : () => releasers.forEach((each) => each())
+    return Object.assign(response, { free })
+  }
+}

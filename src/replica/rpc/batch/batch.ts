@@ -1,0 +1,102 @@
+/** The types that the parts of a batch's execution share: its request, its calls, its outcome and its dependencies. */
+import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
+import type { Semaphore } from '#base/lib/semaphore.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import type { Meter } from '#base/io/meter.ts'
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import type { StoreView } from '#store/store-view.ts'
+import type { Store } from '#store/store.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import type { Offload } from '#replica/rpc/compute/offload.ts'
+import type { SlicedCalls, SlicedCallsDeps } from '#replica/rpc/compute/sliced-calls.ts'
+import type { FastCalls } from '#replica/rpc/fast-calls/fast-calls.ts'
+import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
+import type { RevisionOf } from '#replica/rpc/view/revision.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
+
+export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'> {
+  readonly store: Store
+  readonly sharedStatus: SharedStatus
+  readonly config: ChainConfig
+  /** See `RpcContext`. */
+  readonly missed?: RpcContext['missed']
+  readonly evidence?: RpcContext['evidence']
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly served: (storeView: StoreView) => HeadContext
+  /** Runs calls on compute threads. If absent, all calls run on this thread. */
+  readonly offload?: Offload | undefined
+  /** Overrides the handlers of the method table. */
+  readonly methods?: Methods
+  /** True under memory pressure. Batches that need more than one time slice then end as `busy`. */
+  readonly isShort?: () => boolean
+}
+
+/**
+ * Per-request options. The abort signal is expensive to create, so it is read only if the batch outlasts one
+ * time slice.
+ */
+export interface RequestContext {
+  /** Set by a gateway: serve the request at exactly this head. */
+  readonly head?: HeadContext
+  /** From the X-Min-Block header: serve the request at this block number or above. */
+  readonly minBlock?: number
+  readonly callerKey?: CallerKey
+  readonly signal: AbortSignal
+  /** The request's deadline, on this thread's clock. Without one, it waits in queues until it is aborted. */
+  readonly untilMs?: number | undefined
+  /**
+   * Takes over the permit of a completed long batch, and releases it once the response is sent. This
+   * is backpressure: without it, responses that are produced faster than they are read would pile up. By
+   * default the permit is released as soon as the response is ready.
+   */
+  readonly holdPermit?: (leave: () => void) => void
+  /** Reports the cost of a call to a node or of discarded trials, as it arises. */
+  onFetch?(units: number): void
+}
+
+export type BatchOutcome =
+  | { readonly kind: 'responded'; readonly response: RpcResponse }
+  /** This block was announced, or requested as the minimum, but is not served yet. */
+  | { readonly kind: 'tooLow'; readonly number: number }
+  /** The head is not, or no longer, on this store's canonical chain. */
+  | { readonly kind: 'notHeld' }
+  /** The store is in the middle of a reorg that spans several database transactions. */
+  | { readonly kind: 'switching' }
+  /** The compute queue is full or memory is low. The batch should be run again shortly. */
+  | { readonly kind: 'busy' }
+  /** The deadline passed while the batch waited for a permit. */
+  | { readonly kind: 'late' }
+
+export interface ExecutionDeps extends BatchDeps {
+  readonly views: SharedViews
+  readonly methods: Methods
+  readonly metrics: CallMetrics
+  readonly cacheAt: (storeView: StoreView) => ResultCache
+  readonly revisionOf: RevisionOf
+  readonly currentSettings: CurrentSettings
+  readonly options: RpcContext['options']
+  readonly sliced: SlicedCalls
+  /** Undefined if `methods` replaces the handler of `eth_call`. */
+  readonly fast: FastCalls | undefined
+  /** The bytes that scans hold between their first turn and their end. */
+  readonly pausedScans: Semaphore
+  /** Permits to run for more than one time slice. */
+  readonly longPermits: Semaphore
+  /** Permits for a batch of several calls to use the compute threads. */
+  readonly heavyPermits: Semaphore
+  /**
+   * The batches that have outlasted a time slice. Those that wait without having had one do not count. Otherwise,
+   * after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
+   * `waitingLength` is the length of the results that batches hold while they wait for a permit or the disk.
+   */
+  readonly long: { count: number; waitingLength: number }
+}

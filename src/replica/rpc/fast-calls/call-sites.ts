@@ -1,0 +1,73 @@
+/** Decides what depends only on a call's block once for each store view and head, instead of once for each call. */
+import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import type { StateView } from '#ethereum/chain/state-view.ts'
+import { environmentOf } from '#ethereum/evm/environment.ts'
+import type { EvmEnvironment } from '#ethereum/revm/evm-values.ts'
+import { blockSelector, LATEST } from '#ethereum/rpc/decode/params.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
+import type { RevisionOf } from '#replica/rpc/view/revision.ts'
+import { type RpcContext, SEEKS_MAX, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
+
+/** Callers choose the blocks. */
+const SITES_MAX = 64
+
+/** A block at which calls run. */
+export interface CallSite {
+  readonly header: Header
+  /** It reports no missing key. */
+  readonly view: StateView
+  /** For calls with and without fees, as `seenBy` in evm/call/call.ts has them. Undefined without trusted rules. */
+  readonly environments: Readonly<Record<'priced' | 'free', EvmEnvironment>> | undefined
+}
+
+/** The sites of the last view and head of one RPC thread. */
+export class CallSites {
+  readonly #revisionOf: RevisionOf
+  /** By the JSON of the block parameter. */
+  readonly #sites = new Map<string, CallSite>()
+  #of: { readonly storeView: StoreView; readonly head: HeadContext; readonly revision: string } | undefined
+
+  constructor(revisionOf: RevisionOf) {
+    this.#revisionOf = revisionOf
+  }
+
+  /**
+   * Returns the site of a block parameter, or undefined if its state is too slow to read on this thread.
+   *
+   * @param block JSON text, which is empty for `latest`
+   * @throws as `viewAt` does
+   */
+  at(block: string, context: RpcContext): CallSite | undefined {
+    const { storeView, head } = context
+    const revision = this.#revisionOf(storeView)
+    const of = this.#of
+    if (of?.storeView !== storeView || of.revision !== revision || !hasSameTags(of.head, head)) {
+      this.#sites.clear()
+      this.#of = { storeView, head, revision }
+    }
+
+    const site = this.#sites.get(block) ?? findSite(block, context)
+    if (site !== undefined && this.#sites.size < SITES_MAX) this.#sites.set(block, site)
+    return site
+  }
+}
+
+function findSite(block: string, context: RpcContext): CallSite | undefined {
+  const { storeView } = context
+  const { header } = viewAndHeaderAt(context, block === '' ? LATEST : blockSelector(JSON.parse(block), 1))
+  if (storeView.holds === 'index' || storeView.seeksAt(header.number) > SEEKS_MAX) return undefined
+
+  const rules = rulesIfTrusted(context, header)
+  const priced = rules && environmentOf(header, rules, 'call')
+  const environments = priced && { priced, free: { ...priced, baseFee: 0n } }
+  return { header, view: storeView.stateAt(header.number), environments }
+}
+
+function hasSameTags(a: HeadContext, b: HeadContext): boolean {
+  return (
+    a === b ||
+    (a.head.hash === b.head.hash && a.safe.hash === b.safe.hash && a.finalized.hash === b.finalized.hash)
+  )
+}

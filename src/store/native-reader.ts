@@ -1,0 +1,157 @@
+/**
+ * Keeps this thread's native reader of state (crates/evm/src/state) in step with the views of a store.
+ *
+ * The reader has a copy of the diff layers, and a cache that they keep exact. Both belong to one *chain*: the commits
+ * of one store between which blocks are only added and merged. Anything else that can change a value, such as a reorg
+ * or a repair, resets the reader. An older view of the same chain still uses it, and one of an earlier chain does not.
+ *
+ * The reader reads the *selected* state, through the transactions of its view. So a view is deselected before it ends.
+ */
+import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
+import { nativeCode, type StateAddon } from '#ethereum/revm/module.ts'
+import { assert } from '#base/lib/assert.ts'
+import type { DiffLayers } from './diff-layers/diff-layers.ts'
+
+/** With an eighth as many accounts, a full cache takes 15 MB. */
+export const CACHED_SLOTS_MAX = 131_072
+/** The id of a state that the reader cannot read. */
+export const NOT_SELECTED = 0
+
+/** The layout of the buffer of a read: address 20 ‖ slot 32 ‖ value. An account is followed by 1 if it exists. */
+const SLOT_AT = 20
+const VALUE_AT = 52
+const NO_TABLES = new Float64Array(0)
+
+/** The settings that all views of one store share. The object also identifies that store. */
+export interface ReaderSettings {
+  readonly cachedSlotsMax: number
+}
+
+/** What the reader needs of one store view. */
+export interface ReaderView {
+  readonly store: ReaderSettings
+  readonly sequence: number
+  /** Differs between two commits if anything but a new block may have changed a value. */
+  readonly revision: string
+  readonly head: BlockRef
+  readonly layers: DiffLayers
+  readonly hasPartialState: boolean
+  /** The newest block that has hidden slots of the base state, which its layer does not list (cleared-storage.ts). */
+  readonly lastClearedAt: number
+  /** The addresses of five tables, in the order of crates/native/src/state.rs. */
+  readonly tables: Float64Array
+  hashAt(number: number): BlockHash | undefined
+}
+
+interface Chain {
+  readonly addon: StateAddon
+  readonly store: ReaderSettings
+  readonly revision: string
+  /** The first commit that is known to be of this chain. */
+  readonly firstSequence: number
+  /** The newest view that the reader has followed. */
+  sequence: number
+  head: BlockRef
+  mergedTo: number
+}
+
+class NativeReader {
+  readonly #buffer = new Uint8Array(VALUE_AT + ACCOUNT_BYTES + 1)
+  /** The value of the last read, and the one that `remember` caches. */
+  readonly value = this.#buffer.subarray(VALUE_AT)
+  #chain: Chain | undefined
+  #selected: { readonly view: ReaderView; readonly number: number; readonly id: number } | undefined
+  #lastId = 0
+
+  /** Selects the state after block `number` of a view. Returns its id, which is valid until another one is selected. */
+  select(view: ReaderView, number: number): number {
+    const selected = this.#selected
+    if (selected?.view === view && selected.number === number) return selected.id
+
+    const chain = this.#follow(view)
+    if (chain === undefined) return NOT_SELECTED
+
+    // The tables of an older view lack the layers that the reader has dropped since.
+    const hasTables = mergedToOf(view) === chain.mergedTo && number >= chain.mergedTo
+    const id = (this.#lastId = (this.#lastId % 0x3fff_ffff) + 1)
+    chain.addon.stateSelect(id, number, view.hasPartialState, hasTables ? view.tables : NO_TABLES)
+    this.#selected = { view, number, id }
+    return id
+  }
+
+  /** Call this before a view's transactions end. */
+  release(view: ReaderView): void {
+    if (this.#selected?.view === view) this.#deselect()
+  }
+
+  /** Reads an account, or one of its slots, into `value`. Returns false if the caller must read it. */
+  read(id: number, address: Uint8Array, slot?: Uint8Array): boolean {
+    if (id === NOT_SELECTED) return false
+
+    this.#buffer.set(address)
+    if (slot !== undefined) this.#buffer.set(slot, SLOT_AT)
+    return this.#chain?.addon.stateRead(id, slot !== undefined, this.#buffer) === true
+  }
+
+  /** Caches `value` for the key of the last `read`, which has returned false. It must not be a guess. */
+  remember(id: number, kind: 'account' | 'slot'): void {
+    if (id !== NOT_SELECTED) this.#chain?.addon.stateRemember(id, kind === 'slot', this.#buffer)
+  }
+
+  #deselect(): void {
+    this.#selected = undefined
+    this.#chain?.addon.stateSelect(NOT_SELECTED, 0, false, NO_TABLES)
+  }
+
+  /** Brings the reader up to a view. Returns undefined if that is of an earlier chain, or if there is no addon. */
+  #follow(view: ReaderView): Chain | undefined {
+    const known = this.#chain?.store === view.store ? this.#chain : undefined
+    if (known !== undefined && view.sequence < known.sequence)
+      return view.sequence >= known.firstSequence && view.revision === known.revision ? known : undefined
+
+    const isSameChain =
+      known?.revision === view.revision && view.hashAt(known.head.number) === known.head.hash
+    const chain = isSameChain ? known : this.#reset(view)
+    if (chain !== undefined && chain.sequence !== view.sequence) this.#advance(chain, view)
+    return chain
+  }
+
+  #reset(view: ReaderView): Chain | undefined {
+    const addon = nativeCode()?.state
+    if (addon === undefined) return undefined
+
+    const { store, revision, sequence, head } = view
+    const mergedTo = mergedToOf(view)
+    this.#selected = undefined
+    addon.stateReset(store.cachedSlotsMax, mergedTo)
+    addLayers(addon, view, mergedTo)
+    return (this.#chain = { addon, store, revision, firstSequence: sequence, sequence, head, mergedTo })
+  }
+
+  #advance(chain: Chain, view: ReaderView): void {
+    const mergedTo = mergedToOf(view)
+    this.#deselect()
+    if (mergedTo !== chain.mergedTo) chain.addon.stateDropLayers(mergedTo)
+    addLayers(chain.addon, view, chain.head.number)
+
+    chain.sequence = view.sequence
+    chain.head = view.head
+    chain.mergedTo = mergedTo
+  }
+}
+
+function mergedToOf({ head, layers }: ReaderView): number {
+  return head.number - layers.length
+}
+
+/** Adds the layers of a view that are newer than block `after`. */
+function addLayers(addon: StateAddon, { layers, lastClearedAt }: ReaderView, after: number): void {
+  for (const layer of layers.filter(({ number }) => number > after)) {
+    const isAdded = addon.stateAddLayer(...layer.lists(), layer.number === lastClearedAt)
+    assert(isAdded, 'a diff layer has a value for each key')
+  }
+}
+
+/** Like the native reader itself, it belongs to the thread, and serves all of its stores. */
+export const nativeReader = new NativeReader()

@@ -1,0 +1,65 @@
+/** Describes a store view to the native reader (native-reader.ts). */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import type { ReadTx, TableAddress } from '#base/io/storage/key-value.ts'
+import type { BaseLayers } from './base-state/base-layers.ts'
+import { isEnd } from './base-state/entries.ts'
+import { INDEX } from './base-state/pack-index.ts'
+import { readRepairMarker } from './base-state/repair-marker.ts'
+import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker.ts'
+import { PACKS } from './base-state/synced-state.ts'
+import { readBaseMarker } from './chunks/base-marker.ts'
+import type { DiffLayers } from './diff-layers/diff-layers.ts'
+import type { Status } from './meta.ts'
+import type { ReaderSettings, ReaderView } from './native-reader.ts'
+
+const NO_TABLE: TableAddress = [0, 0, 0]
+
+interface Parts {
+  readonly store: ReaderSettings
+  readonly diffLayers: () => DiffLayers
+  /** Undefined if the store has the full state. */
+  readonly baseLayers: (() => BaseLayers) | undefined
+  readonly hashAt: (number: number) => BlockHash | undefined
+}
+
+/** Returns undefined if native code cannot read the tables, or while they are between two blocks. */
+export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts): ReaderView | undefined {
+  const { addressOf } = tx
+  if (addressOf === undefined || status.catchingUpTo !== undefined) return undefined
+
+  const base = parts.baseLayers?.()
+  const synced = base?.completeCopy?.addressOf
+  const tables = [
+    addressOf('accounts'),
+    addressOf('storage'),
+    status.lastClearedAt === 0 ? NO_TABLE : addressOf('cleared'),
+    synced?.(INDEX) ?? NO_TABLE,
+    synced?.(PACKS) ?? NO_TABLE,
+  ]
+
+  return {
+    store: parts.store,
+    sequence: status.sequence,
+    revision: revisionOf(tx, status, base),
+    head: status.heads.head,
+    layers: parts.diffLayers(),
+    hasPartialState: base !== undefined,
+    lastClearedAt: status.lastClearedAt,
+    tables: Float64Array.from(tables.flat()),
+    hashAt: parts.hashAt,
+  }
+}
+
+/** Lists what changes with a reorg, a restart, a repair, and another copy or snapshot as the base state. */
+function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | undefined): string {
+  const { verdict, attempts, copyNumberMin } = readRepairMarker(tx)
+  const repair = [verdict, attempts, copyNumberMin, status.repairedAt]
+  return [status.diffLayers.undone, ...repair, identifyCopy(base?.syncMarker), readBaseMarker(tx)?.id].join()
+}
+
+/** Leaves out the progress of a copy that is still growing, which only adds keys. */
+function identifyCopy(marker: StateSyncMarker | undefined): string {
+  if (marker === undefined) return ''
+  return isEnd(marker.next) ? toHex(encodeSyncMarker(marker)) : `${marker.copyNumber} ${marker.since.hash}`
+}
