@@ -4,7 +4,8 @@
  * docs/reference/benchmarks.md describes the method.
  *
  *   --only NAME,…  `heads`, `latency`, `mix`, `idle` (with `mix`), or kinds of requests (workload/requests.ts)
- *   --beside DIR   also measures the replica and gateway of another installed checkout
+ *                  `calls,realCalls` gives the figures `calls`, `calls_real` and `calls_uncached`
+ *   --beside DIR   also measures the replica and gateway of another installed checkout, in the same turns
  *   --plot FILE    draws the ratios of a replica and its gateway to geth as SVG
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
@@ -18,10 +19,10 @@ import { drawRatios } from './charts.ts'
 import { openBed } from './workload/bed.ts'
 import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
-import { isExecuting, LOADS } from './workload/requests.ts'
+import { hasMixCalls, isExecuting, LOADS } from './workload/requests.ts'
 import { createRunDir } from './workload/run-dir.ts'
 import { incompatibleFormats } from './workload/other-checkout.ts'
-import { AFTER_IDLE, bundleCheckout, measureServing, PAIRS } from './workload/serving.ts'
+import { AFTER_IDLE, bundleCheckout, measureServing, PAIRS, ROWS } from './workload/serving.ts'
 
 const PARTS = ['heads', ...LOADS, 'idle', 'latency']
 const PLANS = {
@@ -83,6 +84,7 @@ export const bench: Bench = {
     const bars = loads.map((name) => ({ name, ratio: ratioAt(PAIRS.cached, name) as number }))
     if (flags['plot'] !== undefined) writeFileSync(flags['plot'], drawRatios(bars, 'CPU time ÷ geth'))
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
+    const memory = loads.filter(hasMixCalls).flatMap((load) => ratioAt(PAIRS.cached, ROWS.memory(load)) ?? [])
     return {
       rows: [...serving, ...(heads?.rows ?? [])],
       more: { leaves: bed.leaves, geth: gethVersionOf(GETH) ?? 'unknown' },
@@ -101,6 +103,14 @@ export const bench: Bench = {
         worst: rounded(executing.length > 0 ? Math.max(...executing) : undefined),
         head_delay: rounded(heads?.headDelay),
         node_cost: rounded(heads?.nodeCost),
+        calls_beside: rounded(ratioAt(PAIRS.cached, ROWS.beside('calls'))),
+        memory_beside: rounded(memory.length > 0 ? Math.max(...memory) : undefined),
+        calls_reth: rounded(ratioAt('reth', 'calls')),
+        calls_real_reth: rounded(ratioAt('reth', 'realCalls')),
+        fast_share: rounded(ratioAt(PAIRS.cached, ROWS.fastShare('calls'))),
+        fast_share_real: rounded(ratioAt(PAIRS.cached, ROWS.fastShare('realCalls'))),
+        calls_real: rounded(ratioAt(PAIRS.cached, 'realCalls')),
+        calls_uncached: rounded(ratioAt(PAIRS.uncached, 'calls')),
       },
     }
   },

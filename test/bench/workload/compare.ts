@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
 import type { Frame, Source } from '#ethereum/chain/block/frame.ts'
 import type { RawResponse } from '#test/support/post-text.ts'
+import { REVERTING_ID_MIN } from './requests.ts'
 
 const EXCERPT = { before: 100, after: 300 }
+const EXECUTION_REVERTED = 3
 
 export interface ServerResponse extends RawResponse {
   readonly server: string
@@ -19,7 +21,7 @@ export interface PublishedFrame extends Pick<Frame, 'level' | 'source'> {
 /**
  * Compares the responses to one request with the first, which is geth's. The order of keys does not matter.
  *
- * @throws if a response differs, is an error, or was forwarded
+ * @throws if a response differs, was forwarded, or is an error other than the revert that its id announces
  */
 export function compareResponses(request: string, responses: readonly ServerResponse[]): void {
   const fail = (reason: string): never => assert.fail(`${reason}\nrequest: ${excerpt(request, 0)}`)
@@ -29,7 +31,10 @@ export function compareResponses(request: string, responses: readonly ServerResp
     if ('x-drover-forwarded' in headers) fail(`${server} forwarded the request`)
     if (equal.some((other) => other.equals(body))) continue
     const response = JSON.parse(body.toString())
-    if ((response.result ?? null) === null) fail(`${server} has no result: ${excerpt(body.toString(), 0)}`)
+    for (const item of [response].flat()) {
+      const missing = missingFrom(item)
+      if (missing !== undefined) fail(`${server} has no ${missing}: ${excerpt(JSON.stringify(item), 0)}`)
+    }
     if (mayDiffer) continue
     expected ??= response
     if (!isDeepStrictEqual(response, expected))
@@ -54,6 +59,16 @@ export function checkFrames(
       `block ${block} has frames from [${[...sources]}], not from ${source}`,
     )
   }
+}
+
+function missingFrom(response: {
+  readonly id?: number
+  readonly result?: unknown
+  readonly error?: { readonly code: number }
+}): 'result' | 'revert' | undefined {
+  const { id = 0, result = null, error } = response
+  if (id >= REVERTING_ID_MIN) return error?.code === EXECUTION_REVERTED ? undefined : 'revert'
+  return result === null ? 'result' : undefined
 }
 
 function firstDifference(actual: unknown, expected: unknown, path: string): string {

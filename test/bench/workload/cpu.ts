@@ -8,7 +8,7 @@ import { median } from '#test/bench/load.ts'
 import { postRaw } from '#test/support/post-text.ts'
 import { compareResponses, type ServerResponse } from './compare.ts'
 import { startCpuMeter, untilIdle, watchMemory } from './meter.ts'
-import { ratioOf, takeTurns } from './rounds.ts'
+import { ratioOf, RoundRepeater, takeTurns } from './rounds.ts'
 
 const IN_FLIGHT_MAX = 64
 
@@ -29,6 +29,8 @@ export interface CpuPlan {
   draw(): readonly string[]
   /** Runs before each measured round. */
   beforeRound?(): Promise<void>
+  /** Without one, every round counts. */
+  readonly repeater?: RoundRepeater
 }
 
 export interface CpuResult {
@@ -37,6 +39,11 @@ export interface CpuResult {
   /** For each round, the CPU time of a request, and the peak memory of the last process. */
   readonly us: readonly number[]
   readonly peaksMb: readonly number[]
+}
+
+interface RoundTotal {
+  readonly us: number
+  readonly peakMb: number
 }
 
 interface Turn {
@@ -51,12 +58,10 @@ interface Turn {
  * @throws if a response differs from geth's, is an error, or was forwarded
  */
 export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Promise<CpuResult[]> {
-  const figures = servers.map(({ server }) => ({ server, us: [] as number[], peaksMb: [] as number[] }))
   let turnsTaken = 0
-  for (let round = 0; round < plan.warmUpRounds + plan.rounds; round++) {
-    if (round >= plan.warmUpRounds) await plan.beforeRound?.()
+  const runRound = async (): Promise<RoundTotal[]> => {
     const bodies = plan.draw()
-    const totals = servers.map(() => ({ cpuMs: 0, peakMb: 0 }))
+    const totals = servers.map(() => ({ us: 0, peakMb: 0 }))
     for (const some of Map.groupBy(bodies, (_, i) => i % plan.turnsPerRound).values()) {
       const turns = await takeTurns(turnsTaken++, servers, (server) =>
         runTurn(server, some, plan.connections),
@@ -68,21 +73,29 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
         )
       for (const [i, total] of totals.entries()) {
         const { cpuMs, peakMb } = turns[i] as Turn
-        total.cpuMs += cpuMs
+        total.us += (1_000 * cpuMs) / bodies.length
         total.peakMb = Math.max(total.peakMb, peakMb)
       }
     }
-    if (round < plan.warmUpRounds) continue
-    for (const [i, { cpuMs, peakMb }] of totals.entries()) {
-      figures[i]?.us.push((1_000 * cpuMs) / bodies.length)
-      figures[i]?.peaksMb.push(peakMb)
-    }
+    return totals
   }
-  return figures.map(({ server, us, peaksMb }) => ({
-    row: { what: plan.what, server, us: Math.round(median(us)), ...ratioOf(us, figures[0]?.us ?? []) },
-    us,
-    peaksMb,
-  }))
+
+  for (let round = 0; round < plan.warmUpRounds; round++) await runRound()
+
+  const { repeater = new RoundRepeater(0, () => 0) } = plan
+  const rounds: RoundTotal[][] = []
+  while (rounds.length < plan.rounds) rounds.push(await repeater.run(() => plan.beforeRound?.(), runRound))
+
+  const figuresOf = (server: number, figure: keyof RoundTotal): number[] =>
+    rounds.map((totals) => (totals[server] as RoundTotal)[figure])
+  return servers.map(({ server }, i) => {
+    const us = figuresOf(i, 'us')
+    return {
+      row: { what: plan.what, server, us: Math.round(median(us)), ...ratioOf(us, figuresOf(0, 'us')) },
+      us,
+      peaksMb: figuresOf(i, 'peakMb'),
+    }
+  })
 }
 
 /** Sends the requests to one server, and measures its processes until they are idle. */

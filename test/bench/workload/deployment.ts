@@ -1,6 +1,7 @@
 /** A geth on a copy of the test bed, with a Drover cluster attached to it. Members are added one by one. */
 import assert from 'node:assert/strict'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { globSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Source } from '#ethereum/chain/block/frame.ts'
@@ -238,6 +239,13 @@ export class Deployment {
     )
   }
 
+  /** Reads the members' stores into memory. A kernel may evict idle pages even while memory is free. */
+  readStores(): void {
+    // The files are sparse, so read only as many bytes as are allocated.
+    for (const file of globSync(join(this.#net.dir, '*', 'data.mdb')))
+      execFileSync('head', ['-c', String(512 * statSync(file).blocks), file], { stdio: 'ignore' })
+  }
+
   /** Stops all processes, and writes the members' logs beside their data directories. */
   async stop(): Promise<void> {
     for (const { id, process } of this.#members.toReversed()) {
@@ -304,14 +312,19 @@ export function pidOf({ process }: Member): number {
 }
 
 /**
- * Returns the value of a metric without labels.
+ * Returns the value of a series.
  *
  * @throws if the member does not export it
  */
-export async function metricOf({ id, url }: Member, name: string): Promise<number> {
+export async function metricOf(member: Member, name: string): Promise<number> {
+  return (await findMetric(member, name)) ?? assert.fail(`${member.id} has no metric ${name}`)
+}
+
+/** Returns the value of a series, such as `name{label="value"}`, if the member exports it. */
+export async function findMetric({ url }: Member, series: string): Promise<number | undefined> {
   const text = await (await fetch(`${url}/metrics`)).text()
-  const value = new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1]
-  return Number(value ?? assert.fail(`${id} has no metric ${name}`))
+  const line = text.split('\n').find((line) => line.startsWith(`${series} `))
+  return line === undefined ? undefined : Number(line.slice(series.length))
 }
 
 /** Polls `isDone`, which may throw meanwhile. Fails with the member's log if the member exits or takes too long. */

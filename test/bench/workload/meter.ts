@@ -1,4 +1,4 @@
-/** Measures the CPU time and memory of whole processes, from /proc. */
+/** Measures the CPU time, memory and disk reads of whole processes, from /proc. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
@@ -43,6 +43,13 @@ export function watchMemory(pid: number): Disposable & { peakMb(): number } {
   sample()
   const timer = setInterval(sample, MEMORY_SAMPLE_MS)
   return { peakMb: () => (peakKb * 1_024) / 1e6, [Symbol.dispose]: () => clearInterval(timer) }
+}
+
+/** Returns the bytes that the processes have read from a disk, including those for page faults. */
+export function diskReadBytes(pids: readonly number[]): number {
+  const bytesOf = (pid: number): number =>
+    Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1])
+  return pids.reduce((sum, pid) => sum + bytesOf(pid), 0)
 }
 
 function threadsMs(pid: number): Map<string, number> {

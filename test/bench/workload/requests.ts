@@ -1,8 +1,9 @@
 /** The kinds of requests, and a provider's mix of them. Each request is drawn with new arguments. */
+import assert from 'node:assert/strict'
 import { toEventSelector } from 'viem'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { Prng } from '#base/lib/prng.ts'
-import { arithmetic, balanceOf, type Call, multicall, quote, swapV3, word } from './calls.ts'
+import { arithmetic, balanceOf, type Call, multicall, quote, swapV3, transfer, word } from './calls.ts'
 import {
   amount,
   below,
@@ -20,6 +21,12 @@ import {
 /** The block range of a wide `eth_getLogs`. */
 export const WIDE_BLOCKS = 480
 
+/** A call with this id or a higher one must revert, and any other request must have a result. */
+export const REVERTING_ID_MIN = 1_000
+/** The number of calls in a batch of `realCalls`, and the number among which one reverts. */
+const BATCH_CALLS = 10
+const CALLS_PER_REVERT = 10
+
 /** What requests can refer to. */
 export interface Targets extends World {
   readonly pools: readonly Hex[]
@@ -28,6 +35,7 @@ export interface Targets extends World {
   /** The hashes of their transactions, and of those of the last one. */
   readonly transactions: readonly Hex[]
   readonly newest?: readonly Hex[]
+  readonly headHash?: Hex
 }
 
 type Request = readonly [method: string, ...params: unknown[]]
@@ -153,21 +161,29 @@ interface Source {
   readonly targets: Targets
 }
 
-/** The mix, its `eth_call`s alone, and two ways in which indexers trace the newest block. */
+/** The mix, its `eth_call`s alone in two forms, and two ways in which indexers trace the newest block. */
 const COMPOSED = {
-  mix: (scale, from) => drawMix(Object.values<Kind>(KINDS), scale, from),
-  calls: (scale, from) => drawCalls(scale, from).map(call),
+  mix: (scale, from) => drawMix(Object.values<Kind>(KINDS), scale, from).map(bodyOf),
+  calls: (scale, from) => drawCalls(scale, from).map(call).map(bodyOf),
+  realCalls: drawRealCalls,
   eachTransaction: (_, { targets }) =>
-    (targets.newest ?? []).map((hash) => ['debug_traceTransaction', hash, CALL_TRACER]),
+    (targets.newest ?? []).map((hash) => bodyOf(['debug_traceTransaction', hash, CALL_TRACER])),
   fiveIndexers: (_, { targets }) =>
-    times(5, () => ['debug_traceBlockByNumber', quantity(targets.blocks.at(-1) as number), CALL_TRACER]),
-} satisfies Record<string, (scale: number, from: Source) => Request[]>
+    times(5, () =>
+      bodyOf(['debug_traceBlockByNumber', quantity(targets.blocks.at(-1) as number), CALL_TRACER]),
+    ),
+} satisfies Record<string, (scale: number, from: Source) => string[]>
 
 export type Load = keyof typeof KINDS | keyof typeof COMPOSED
 export const LOADS = [...Object.keys(COMPOSED), ...Object.keys(KINDS)] as readonly Load[]
 
 export function isExecuting(load: Load): boolean {
   return load in EXECUTING
+}
+
+/** Returns whether a load has the calls of the mix, which are 509 in a round of scale 1. */
+export function hasMixCalls(load: Load): boolean {
+  return load === 'mix' || load === 'calls' || load === 'realCalls'
 }
 
 /** Returns whether a load reads blocks from before the feed, which a replica has to backfill. */
@@ -181,7 +197,7 @@ export function needsHistory(load: Load): boolean {
  * @param scale the length of the round. The mix has a multiple of 1,000 requests.
  */
 export function drawRequests(load: Load, scale: number, from: Source): string[] {
-  if (load in COMPOSED) return COMPOSED[load as keyof typeof COMPOSED](scale, from).map(bodyOf)
+  if (load in COMPOSED) return COMPOSED[load as keyof typeof COMPOSED](scale, from)
   const { count, draw } = KINDS[load as keyof typeof KINDS]
   return times(Math.ceil(count * scale), () => bodyOf(draw(from.prng, from.targets)))
 }
@@ -195,16 +211,43 @@ export function bodyOf([method, ...params]: Request): string {
   return JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
 }
 
+/**
+ * Draws the calls of the mix as programs send them. Each has a sender and names the head by its hash, half of them
+ * are in batches, and every tenth is replaced by a transfer that reverts.
+ */
+function drawRealCalls(scale: number, from: Source): string[] {
+  const { prng, targets } = from
+  const block = { blockHash: targets.headHash ?? assert.fail('the hash of the head is unknown') }
+  const drawHolder = (): Hex => holder(below(prng, targets.holders))
+
+  const requests = drawCalls(scale, from).map((drawn, i) => {
+    const reverts = i % CALLS_PER_REVERT === 0
+    const input = reverts ? transfer(skewed(prng, TOKENS), drawHolder(), 2n ** 200n) : drawn
+    const id = (reverts ? REVERTING_ID_MIN : 1) + (i % BATCH_CALLS)
+    return { jsonrpc: '2.0', id, method: 'eth_call', params: [{ from: drawHolder(), ...input }, block] }
+  })
+
+  const batchCount = Math.round(requests.length / 2 / BATCH_CALLS)
+  const batches = times(batchCount, () => requests.splice(0, BATCH_CALLS))
+  return shuffled([...batches, ...requests], prng).map((body) => JSON.stringify(body))
+}
+
 function drawMix<T>(
   kinds: readonly Kind<T>[],
   scale: number,
   { prng, targets }: { readonly prng: Prng; readonly targets: T },
 ): Request[] {
-  return kinds
-    .flatMap((kind) => times(kind.share * Math.ceil(scale), () => kind.draw(prng, targets)))
-    .map((request) => ({ request, place: prng.unit() }))
+  const requests = kinds.flatMap((kind) =>
+    times(kind.share * Math.ceil(scale), () => kind.draw(prng, targets)),
+  )
+  return shuffled(requests, prng)
+}
+
+function shuffled<T>(items: readonly T[], prng: Prng): T[] {
+  return items
+    .map((item) => ({ item, place: prng.unit() }))
     .sort((a, b) => a.place - b.place)
-    .map(({ request }) => request)
+    .map(({ item }) => item)
 }
 
 function call(input: Call): Request {

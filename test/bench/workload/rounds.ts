@@ -18,6 +18,36 @@ export async function takeTurns<S, R>(
   return results
 }
 
+/** Repeats rounds that something has disturbed, a limited number of times in a whole run. */
+export class RoundRepeater {
+  /** The disturbed rounds that were repeated, and those that had to be kept. */
+  readonly counts = { repeated: 0, kept: 0 }
+  readonly #repeatsMax: number
+  readonly #disturbances: () => number
+
+  /** @param disturbances reads a counter that does not change during a good round */
+  constructor(repeatsMax: number, disturbances: () => number) {
+    this.#repeatsMax = repeatsMax
+    this.#disturbances = disturbances
+  }
+
+  /** Runs `prepare` and then `round`, until a round is undisturbed or no repeat is left. */
+  async run<R>(prepare: () => Promise<void> | undefined, round: () => Promise<R>): Promise<R> {
+    for (;;) {
+      await prepare()
+      const before = this.#disturbances()
+      const result = await round()
+      if (this.#disturbances() === before) return result
+
+      if (this.counts.repeated === this.#repeatsMax) {
+        this.counts.kept++
+        return result
+      }
+      this.counts.repeated++
+    }
+  }
+}
+
 export interface Ratio {
   /** The median of the rounds' ratios. */
   readonly ratio: number

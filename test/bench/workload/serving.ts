@@ -13,28 +13,43 @@ import type { GethNode } from '#test/e2e/geth/node.ts'
 import { RETH } from '#test/support/prerequisites.ts'
 import type { Bed } from './bed.ts'
 import { type CpuResult, measureCpu, sendAll, type Server } from './cpu.ts'
-import { type Deployment, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
+import { type Deployment, findMetric, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
 import { measureLatency } from './latency.ts'
-import { untilIdle } from './meter.ts'
-import { drawRequests, type Load, needsHistory, type Targets } from './requests.ts'
+import { diskReadBytes, untilIdle } from './meter.ts'
+import { drawRequests, hasMixCalls, type Load, needsHistory, type Targets } from './requests.ts'
 import { startReth } from './reth.ts'
-import { ratioOf } from './rounds.ts'
+import { ratioOf, RoundRepeater } from './rounds.ts'
 
 /** The names of a replica with its gateway, without result caches and with the default ones. */
 export const PAIRS = { uncached: 'replica + gateway', cached: 'replica + gateway, cached', beside: 'beside' }
+/** The names of the rows that accompany those of a load. */
+export const ROWS = {
+  beside: (load: Load) => `${load} ÷ beside`,
+  memory: (load: Load) => `replica's peak memory under ${load}`,
+  fastShare: (load: Load) => `share of ${load} on the fast path`,
+}
 export const MIX = { connections: 8, turnsPerRound: 4 }
 const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
 /** The trace of a block's transactions is requested one by one, and so are those of indexers that poll. */
 const ONE_BY_ONE = { connections: 1, turnsPerRound: 1 }
-const CALLERS: Partial<Record<Load, typeof MIX>> = {
+/** Calls alone are cheap, so their rounds are longer. Otherwise the median round would have no full collection. */
+const CALLS = { connections: 8, turnsPerRound: 2, stretch: 4 }
+const CALLERS: Partial<Record<Load, typeof MIX & { readonly stretch?: number }>> = {
   mix: MIX,
-  calls: MIX,
+  calls: CALLS,
+  realCalls: CALLS,
   eachTransaction: ONE_BY_ONE,
   fiveIndexers: ONE_BY_ONE,
 }
 export const AFTER_IDLE = { what: 'mix after two idle minutes ÷ before', ms: 120_000, scale: 3 }
 /** V8 compiles for this long: 20,000 requests of the mix. */
 const PROCESS_WARM_UP_ROUNDS = 20
+/** The cost of calls settles later. Each of those rounds has the mix's calls this many times, which makes 30,000. */
+const WARM_UP_CALL_LOADS = 3
+/** geth and reth need to fill only their caches, with 5,000 calls. */
+const BASELINE_WARM_UP_SCALE = 10
+/** A round in which a replica has read from disk is repeated, but only this often in a run. */
+const REPEATS_MAX = 8
 const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
 export interface ServingPlan {
@@ -89,8 +104,6 @@ export async function measureServing(
       ? undefined
       : await startReth(RETH, deployment, { bed, dir: join(plan.runDir, 'reth') })
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
-  const forwardedCalls = () =>
-    metricOf(deployment.masters[0] as Member, 'drover_master_forwarded_calls_total')
   /** Each round has a new head, so that a cache pays for every block. */
   const nextBlock = async (): Promise<void> => {
     const block = await deployment.importNext()
@@ -99,25 +112,38 @@ export async function measureServing(
     from.targets = await targetsOf(deployment, bed, plan.recentBlocks)
     await untilIdle([...deployment.pids, ...(reth?.pids ?? [])])
   }
-  const forwardedBefore = await forwardedCalls()
+  const nodeRequestsBefore = await nodeRequests(deployment)
   log('warming up')
-  await warmUp(drovers, loads.includes('mix') ? ['mix'] : loads, { from, nextBlock })
+  await warmUp(drovers, warmUpLoads(loads), { from, nextBlock })
+  const others = reth ? [reth] : []
+  if (loads.some(hasMixCalls)) {
+    const bodies = drawRequests('calls', BASELINE_WARM_UP_SCALE, from)
+    await Promise.all([geth, ...others].map((server) => sendAll(server, bodies, MIX.connections)))
+  }
 
   const rows: BenchRow[] = []
+  const replicaPids = drovers.map(({ pids }) => pids.at(-1) as number)
+  const repeater = new RoundRepeater(REPEATS_MAX, () => diskReadBytes(replicaPids))
   const measure = (servers: readonly Server[], load: Load, { scale = plan.scale, isCold = false } = {}) => {
-    const { connections, turnsPerRound } = CALLERS[load] ?? SINGLE_KIND
+    const { connections, turnsPerRound, stretch } = { stretch: 1, ...(CALLERS[load] ?? SINGLE_KIND) }
     return measureCpu([geth, ...servers], {
       what: load,
       rounds: isCold ? 1 : rounds,
       warmUpRounds: isCold ? 0 : 1,
-      beforeRound: nextBlock,
+      beforeRound() {
+        deployment.readStores()
+        return nextBlock()
+      },
+      // A repeat of the round after a pause would no longer follow a pause.
+      ...(!isCold && { repeater }),
       connections,
-      turnsPerRound: turnsPerRound * Math.ceil(scale),
-      draw: () => drawRequests(load, scale, from),
+      turnsPerRound: turnsPerRound * Math.ceil(scale * stretch),
+      draw: () => drawRequests(load, scale * stretch, from),
     })
   }
   for (const load of loads) {
-    const results = await measure([...(reth ? [reth] : []), ...drovers], load)
+    const fastShare = await watchFastShare(cached.replica)
+    const results = await measure([...others, ...drovers], load)
     log(
       `${load}: ${results
         .slice(1)
@@ -125,6 +151,8 @@ export async function measureServing(
         .join('; ')}`,
     )
     rows.push(...results.map(({ row }) => row), ...besideRows(load, results))
+    const ratio = hasMixCalls(load) ? await fastShare() : undefined
+    if (ratio !== undefined) rows.push({ what: ROWS.fastShare(load), server: PAIRS.cached, ratio })
     if (load !== 'mix' || !plan.measuresIdle) continue
     // Both sides are ratios to geth, which cancels changes in the machine's speed.
     const before = await measure(defaults, load, { scale: AFTER_IDLE.scale, isCold: true })
@@ -138,14 +166,27 @@ export async function measureServing(
           ratio: row.ratio / (before[i] as CpuResult).row.ratio,
         })
   }
+  const { repeated, kept } = repeater.counts
+  log(`rounds in which a replica read from disk: ${repeated} repeated, ${kept} kept`)
+
   if (plan.latencySeconds !== undefined) {
     log('latency beside heavy callers')
     const draw = (load: Load, scale: number): string[] => drawRequests(load, scale, from)
     rows.push(...(await measureLatency(replicas, { rounds, seconds: plan.latencySeconds, draw })))
   }
   // No header shows that a replica has fetched state or blocks for a request.
-  assert.equal(await forwardedCalls(), forwardedBefore, 'calls were forwarded to the node')
+  assert.deepEqual(await nodeRequests(deployment), nodeRequestsBefore, 'the node has served requests')
   return rows
+}
+
+/** Returns the loads of one round of the warm-up. */
+export function warmUpLoads(loads: readonly Load[]): Load[] {
+  // The mix has nearly every kind of request, but no batches.
+  const chosen = loads.includes('mix') ? loads.filter(hasMixCalls) : [...loads]
+  if (!chosen.some(hasMixCalls)) return chosen
+
+  while (chosen.filter(hasMixCalls).length < WARM_UP_CALL_LOADS) chosen.push('calls')
+  return chosen
 }
 
 /** Sends requests to new processes of Drover until their cost has settled. */
@@ -190,6 +231,30 @@ async function startServers(
   return servers
 }
 
+/** Returns a function that gives the share of a replica's `eth_call`s since now that ended on the fast path. */
+async function watchFastShare(replica: Member): Promise<() => Promise<number | undefined>> {
+  const read = async () => ({
+    fast: await findMetric(replica, 'drover_replica_fast_calls_total'),
+    all: await metricOf(replica, 'drover_replica_calls_total{method="eth_call"}'),
+  })
+  const before = await read()
+  return async () => {
+    const { fast, all } = await read()
+    return fast === undefined ? undefined : (fast - (before.fast ?? 0)) / (all - before.all)
+  }
+}
+
+/**
+ * Counts the requests that the node has served for callers and replicas, by cause. Checks are left out, because a
+ * gateway makes one for the first finalized block, if its replica joined after that block.
+ */
+async function nodeRequests({ masters: [master] }: Deployment): Promise<Record<string, number>> {
+  const counts: Record<string, number> = {}
+  for (const cause of ['forwarded', 'fetch', 'backfill', 'sample'])
+    counts[cause] = await metricOf(master as Member, `drover_master_client_requests_total{cause="${cause}"}`)
+  return counts
+}
+
 function replicaOf({ replica }: Servers): Server {
   return { server: replica.id, url: replica.url, pids: [pidOf(replica)] }
 }
@@ -208,19 +273,20 @@ export async function targetsOf(
   const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
   const hashes = (fetched as { transactions: Hex[] }[]).map((block) => block.transactions)
   const numbers = recent.map(({ number }) => number)
-  return { ...bed, blocks: numbers, transactions: hashes.flat(), newest: hashes.at(-1) ?? [] }
+  const headHash = (blocks.at(-1) as BuiltBlock).hash
+  return { ...bed, blocks: numbers, transactions: hashes.flat(), newest: hashes.at(-1) ?? [], headHash }
 }
 
-/** Compares the pair with default settings with that of the other checkout, and adds the memory under the mix. */
+/** Compares the pair with default settings with that of the other checkout, and adds the memory under calls. */
 function besideRows(load: Load, results: readonly CpuResult[]): BenchRow[] {
   const [own, other] = [PAIRS.cached, PAIRS.beside].map((name) =>
     results.find(({ row }) => row.server === name),
   )
   assert.ok(own)
   const server = PAIRS.cached
-  const memory = { what: "replica's peak memory under the mix", server, MB: median(own.peaksMb) }
+  const memory = { what: ROWS.memory(load), server, MB: median(own.peaksMb) }
   return [
-    ...(other ? [{ what: `${load} ÷ beside`, server, ...ratioOf(own.us, other.us) }] : []),
-    ...(load === 'mix' ? [{ ...memory, ...(other && ratioOf(own.peaksMb, other.peaksMb)) }] : []),
+    ...(other ? [{ what: ROWS.beside(load), server, ...ratioOf(own.us, other.us) }] : []),
+    ...(hasMixCalls(load) ? [{ ...memory, ...(other && ratioOf(own.peaksMb, other.peaksMb)) }] : []),
   ]
 }

@@ -14,8 +14,9 @@ import { balanceOf, multicall, NEVER, quote, swapV2, swapV3, transfer } from './
 import { checkFrames, compareResponses } from './compare.ts'
 import { keep } from './keep.ts'
 import { startCpuMeter } from './meter.ts'
-import { drawRequests, LOADS, type Targets } from './requests.ts'
-import { ratioOf, takeTurns } from './rounds.ts'
+import { drawRequests, LOADS, REVERTING_ID_MIN, type Targets } from './requests.ts'
+import { ratioOf, RoundRepeater, takeTurns } from './rounds.ts'
+import { warmUpLoads } from './serving.ts'
 import { addressOf, CONTRACTS, type Contracts, holder, POOL_FEE, token } from './world.ts'
 
 const LINUX_ONLY = { skip: process.platform !== 'linux' && 'the benchmark runs only on Linux' }
@@ -29,6 +30,7 @@ const TARGETS: Targets = {
   blocks: many(16, (i) => 500 + i),
   transactions: many(3_000, (i) => addressOf(`transaction ${i}`)),
   newest: [],
+  headHash: `0x${'ab'.repeat(32)}`,
 }
 
 test('calls are encoded as viem encodes them', () => {
@@ -82,6 +84,61 @@ test('the mix has 1,000 requests with fixed shares, in random order', () => {
   assert.equal(methods.length, 1_000)
   assert.equal(methods.filter((method) => method === 'eth_call').length, 509)
   assert.ok(new Set(methods.slice(0, 50)).size > 3)
+})
+
+test('realCalls have senders and a block hash, half are in batches of ten, and a tenth revert', () => {
+  const bodies = drawRequests('realCalls', 1, { prng: createPrng(1), targets: TARGETS }).map((body) =>
+    JSON.parse(body),
+  )
+  const batches = bodies.filter(Array.isArray)
+  const calls = bodies.flat()
+
+  assert.equal(calls.length, 509)
+  assert.deepEqual(
+    batches.map((batch) => new Set(batch.map(({ id }) => id)).size),
+    many(25, () => 10),
+  )
+  assert.equal(calls.filter(({ id }) => id >= REVERTING_ID_MIN).length, 51)
+  assert.ok(calls.every(({ params: [call, block] }) => call.from && block.blockHash === TARGETS.headHash))
+})
+
+test('warmUpLoads has the calls of the mix three times, if they are measured', () => {
+  assert.deepEqual(warmUpLoads(LOADS), ['mix', 'calls', 'realCalls'])
+  assert.deepEqual(warmUpLoads(['mix', 'block']), ['mix', 'calls', 'calls'])
+  assert.deepEqual(warmUpLoads(['realCalls', 'block']), ['realCalls', 'block', 'calls', 'calls'])
+  assert.deepEqual(warmUpLoads(['block']), ['block'])
+})
+
+test('RoundRepeater repeats disturbed rounds until the run has no repeat left', async () => {
+  const disturbed = [1, 3, 4, 5]
+  let rounds = 0
+  let reads = 0
+  const repeater = new RoundRepeater(2, () => reads)
+  const run = () =>
+    repeater.run(
+      async () => void reads++,
+      async () => {
+        if (disturbed.includes(++rounds)) reads++
+        return rounds
+      },
+    )
+
+  assert.deepEqual([await run(), await run(), await run(), await run()], [2, 4, 5, 6])
+  assert.deepEqual(repeater.counts, { repeated: 2, kept: 2 })
+})
+
+test('compareResponses checks each item of a batch, and requires a revert where the id announces one', () => {
+  const compare =
+    (...items: object[]) =>
+    () =>
+      compareResponses('[]', [{ server: 'geth', headers: {}, body: Buffer.from(JSON.stringify(items)) }])
+  const result = { id: 1, result: '0x' }
+  const revert = { id: REVERTING_ID_MIN, error: { code: 3 } }
+
+  compare(result, revert)()
+  assert.throws(compare(result, { ...revert, id: 2 }), /geth has no result/)
+  assert.throws(compare(result, { ...revert, error: { code: -32000 } }), /geth has no revert/)
+  assert.throws(compare({ ...result, id: REVERTING_ID_MIN }), /geth has no revert/)
 })
 
 test('compareResponses accepts only equal results that no server forwarded', () => {
