@@ -4,13 +4,13 @@
  * The main thread listens and serves gossip. It diverts the sockets of other services to the threads or worker processes
  * that serve them, each of which has a port of its own that binds nothing.
  */
-import type { Socket } from 'node:net'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { isLocal } from '#base/io/net/transport.ts'
 import { findOwnAddress, isOnlyIpv6, resolvesToLoopback } from '#base/io/node/net/own-address.ts'
 import {
   createSocketReceiver,
+  type SocketReceiver,
   createTransport,
   type Divert,
   parseSocketAddress,
@@ -123,7 +123,7 @@ export async function openDivertedPort(
   role: PortSettings,
   options: TlsSettings,
   runtime: PortRuntime,
-): Promise<ServicePort & { receive(socket: Socket, head: Uint8Array): void }> {
+): Promise<ServicePort & Pick<SocketReceiver, 'receive'>> {
   const transport = createSocketReceiver(followIdentity(options))
   const port = await openPort(role, { ...runtime, transport, logger: runtime.log })
   runtime.scope.defer(() => port.close())

@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events'
 import { closeSync, mkdtempSync, rmSync } from 'node:fs'
-import { connect, createServer, Socket } from 'node:net'
+import { connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -46,10 +46,10 @@ export function createThreadChannel(addon: DescriptorDuplicator | undefined): Th
   return addon === undefined ? createRelay() : createDescriptorChannel(addon)
 }
 
-/** Receives the sockets of a channel in the worker thread, until the scope closes. */
+/** Receives the sockets or descriptors of a channel in the worker thread, until the scope closes. */
 export async function receiveSockets(
   end: ChannelEnd,
-  receive: (socket: Socket, head: Uint8Array) => void,
+  receive: (socket: Socket | number, head: Uint8Array) => void,
   scope: Pick<Scope, 'defer'>,
 ): Promise<void> {
   if (typeof end === 'string') {
@@ -59,7 +59,7 @@ export async function receiveSockets(
   }
   end.on('message', ({ fd, head, isTaken }: SentSocket) => {
     Atomics.store(isTaken, 0, 1)
-    receive(new Socket({ fd, readable: true, writable: true }), head)
+    receive(fd, head)
   })
   scope.defer(() => end.close())
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import net from 'node:net'
 import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '#base/io/net/transport.ts'
 import { transportContract } from '#base/io/net/transport.contract.ts'
 import { CLOSE_TIMEOUT_MS } from './connection.ts'
@@ -253,6 +254,38 @@ for (const [how, addon] of [
     connection.close()
     await lost.promise
   })
+
+test('diverted sockets that share a read buffer keep their bytes apart, even before a handler is set', async (t) => {
+  const addon = loadAddon()
+  if (addon === undefined) return t.skip('needs the native addon')
+  await using scope = openScope('test')
+  const channel = createThreadChannel(addon)
+  scope.defer(() => channel.close())
+  const receiver = createSocketReceiver()
+  const accepted: Connection[] = []
+  const listening = await receiver.listen('127.0.0.1:0', (connection) => accepted.push(connection))
+  scope.defer(() => listening.close())
+  await receiveSockets(channel.end, receiver.receive, scope)
+  const listener = await createTransport(undefined, undefined, channel.send).listen('127.0.0.1:0', () => {})
+  scope.defer(() => listener.close())
+
+  // The first half of each message arrives with the preamble, and the second after the socket was diverted.
+  const messages = [filled(2_000, 1), filled(2_000, 2)]
+  for (const [i, message] of messages.entries()) {
+    const socket = net.connect(Number(listener.address.split(':')[1]), '127.0.0.1').on('error', () => {})
+    scope.defer(() => void socket.destroy())
+    const preamble = Buffer.from('\0DRV\0\0\0', 'latin1')
+    socket.write(
+      Buffer.concat([preamble, new Uint8Array(Uint32Array.of(2_000).buffer), message.subarray(0, 1_000)]),
+    )
+    while (accepted.length === i) await sleep(1)
+    await new Promise((resolve) => socket.write(message.subarray(1_000), resolve))
+  }
+  await sleep(10)
+
+  const received = accepted.map((connection) => new Promise((resolve) => connection.onMessage(resolve)))
+  assert.deepEqual(await Promise.all(received), messages)
+})
 
 test('a thread that takes no sockets holds a limited number, which are closed when it exits', async (t) => {
   const addon = loadAddon()

@@ -38,6 +38,8 @@ const STALE_PROBE_MS = 500
 /** Sockets per listener that have not sent their preamble yet; the oldest is closed on overflow. */
 const SILENT_SOCKETS_MAX = 256
 const PREAMBLE_TIMEOUT_MS = 5_000
+/** The most that a socket of a `SocketReceiver` reads at once. */
+const READ_BYTES = 256 * 1024
 
 /** Returns true if it has passed the socket to another thread or process, which serves it from then on. */
 export type Divert = (arrival: Arrival) => boolean
@@ -162,17 +164,27 @@ function destroyAfter(socket: net.Socket, delayMs: number, faultOf: (delayMs: nu
 
 /** The listening half of a transport, for a thread or process to which another one diverts the sockets of its port. */
 export interface SocketReceiver extends Pick<Transport, 'listen'> {
-  /** Serves a socket as if the listener had accepted it. `head` is what was read from it after the preamble. */
-  receive(socket: net.Socket, head: Uint8Array): void
+  /**
+   * Serves a socket, or the descriptor of one, as if the listener had accepted it. `head` is what was read from it
+   * after the preamble.
+   */
+  receive(socket: net.Socket | number, head: Uint8Array): void
 }
 
 /** Creates a receiver. Its `listen` binds nothing, and takes the address that the other thread or process has bound. */
 export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
   const sockets = new Set<net.Socket>()
+  const readBuffer = Buffer.allocUnsafeSlow(READ_BYTES)
   let serve: SocketReceiver['receive'] | undefined
   return {
     async listen(address, onConnection, kind) {
-      serve = (socket, head) => onConnection(accept({ socket, head }, identityAt(address, identity), kind))
+      serve = (given, head) => {
+        const tls = identityAt(address, identity)
+        const socket = openSocket(given, tls === undefined ? readBuffer : undefined)
+        sockets.add(socket)
+        socket.on('close', () => sockets.delete(socket))
+        onConnection(accept({ socket, head }, tls, kind))
+      }
       const stopListening = async (): Promise<void> => void (serve = undefined)
       return {
         address,
@@ -184,12 +196,29 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
       }
     },
     receive(socket, head) {
-      if (serve === undefined) return void socket.destroy()
-      sockets.add(socket)
-      socket.on('close', () => sockets.delete(socket))
-      serve(socket, head)
+      if (serve === undefined) openSocket(socket).destroy()
+      else serve(socket, head)
     },
   }
+}
+
+/**
+ * Creates the socket for a descriptor. Node allocates a buffer for each read, unless the socket was created with one.
+ *
+ * @param buffer shared by sockets whose `data` listeners keep nothing, because the next read overwrites it
+ */
+function openSocket(given: net.Socket | number, buffer?: Buffer): net.Socket {
+  if (typeof given !== 'number') return given
+
+  const options = { fd: given, readable: true, writable: true }
+  if (buffer === undefined) return new net.Socket(options)
+
+  const callback = (count: number): boolean => {
+    socket.emit('data', buffer.subarray(0, count))
+    return true
+  }
+  const socket: net.Socket = new net.Socket({ ...options, onread: { buffer, callback } })
+  return socket
 }
 
 function identityAt(address: string, identity: TlsSource | undefined): TlsIdentity | undefined {
