@@ -10,6 +10,7 @@ import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
+import { poison } from '#base/io/testing/poison.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { startGateway } from './gateway.ts'
 import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
@@ -76,6 +77,7 @@ async function rig(
     scope,
   )
   await clock.advance(50)
+  const released: string[] = []
   const post = async (body: string, headers: Record<string, string> = {}, ms = 1): Promise<HttpResponse> => {
     const request: HttpRequest = {
       method: 'POST',
@@ -84,6 +86,10 @@ async function rig(
       body: utf8(body),
       remote: '192.0.2.1',
       signal: new AbortController().signal,
+      releaseBody() {
+        released.push(body)
+        poison(request.body)
+      },
     }
     const response = Promise.resolve(gateway.handle(request))
     await clock.advance(ms)
@@ -104,6 +110,7 @@ async function rig(
     post,
     call,
     requested,
+    released,
   }
 }
 
@@ -641,6 +648,31 @@ test('the buffer of a large response is reused only after it was written to the 
   assert.notEqual(textOf(response), text)
   await scope.close()
 })
+
+for (const [how, method, isReleased] of [
+  ['sent once', 'eth_call', true],
+  ['hedged', 'eth_getBalance', false],
+  ['retried', 'eth_call', false],
+  ['abandoned', 'eth_call', false],
+] as const)
+  test(`a body that was ${how} is ${isReleased ? 'released' : 'kept, because a link may still write it'}`, async () => {
+    const { clock, post, replicas, released, scope } = await rig()
+    let attempts = 0
+    for (const replica of replicas)
+      replica.respond = async (body, { head }) => {
+        const response = echoHead(body, head)
+        const isFirst = ++attempts === 1
+        if (how === 'retried' && isFirst) return { kind: 'overloaded' }
+        if (how === 'abandoned' || (how === 'hedged' && isFirst)) await clock.sleep(6_000)
+        return response
+      }
+
+    const response = await post(`{"jsonrpc":"2.0","id":1,"method":"${method}","params":[]}`, {}, 7_000)
+    assert.equal('result' in JSON.parse(textOf(response)), how !== 'abandoned')
+    assert.equal(attempts, how === 'hedged' || how === 'retried' ? 2 : 1)
+    assert.equal(released.length, isReleased ? 1 : 0)
+    await scope.close()
+  })
 
 test('a large response from a master is delivered, alone and in a batch', async () => {
   const pool = { pending: 'ab'.repeat(1_500_000) }

@@ -102,4 +102,8 @@ export class AdmittedRequest implements HttpRequest {
   get isPrivate(): boolean {
     return this.caller.account?.terms.lane === 'private'
   }
+
+  releaseBody(): void {
+    this.#request.releaseBody?.()
+  }
 }

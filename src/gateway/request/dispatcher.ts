@@ -57,6 +57,11 @@ export interface DispatchResult {
   readonly free?: (() => void) | undefined
   /** Call it after the responses were written to the caller's connection, and only then. */
   readonly sent?: (() => void) | undefined
+  /**
+   * True if nothing refers to the request's body any more. That is certain only if it was sent once, and a replica has
+   * responded to it: a link may still be writing the body of a hedged or abandoned attempt.
+   */
+  readonly isBodyUnused?: boolean
 }
 
 export interface DispatcherDeps extends BatchDeps {
@@ -247,6 +252,8 @@ function passThrough(
     head: routed.head,
     verifiedNumber,
     free,
+    // The body of parsed calls may have replaced one that was also sent.
+    isBodyUnused: input.kind === 'scan' && routed.wasSentOnce === true,
   }
 }
 

@@ -125,7 +125,8 @@ function readInput(
     : scan
 }
 
-type PinnedCaller = Caller & { readonly pin?: Pin | undefined; readonly waitedMs?: number | undefined }
+type PinnedCaller = Caller &
+  Pick<HttpRequest, 'waitedMs' | 'releaseBody'> & { readonly pin?: Pin | undefined }
 
 /** Converts the result of a dispatch. */
 type Finish<T> = (result: DispatchResult | string, caller: PinnedCaller) => T
@@ -237,6 +238,8 @@ function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
   const renderResponse = createResponseRenderer(deps.condition, deps.metrics.countRetry)
   return (result, caller) => {
     if (typeof result === 'string') return json(200, result)
+    if (result.isBodyUnused) caller.releaseBody?.()
+
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head
     const response = renderResponse({
@@ -328,6 +331,10 @@ class HttpCaller implements Caller {
   /** A getter, because the signal is expensive to create. */
   get signal(): AbortSignal {
     return this.#request.signal
+  }
+
+  releaseBody(): void {
+    this.#request.releaseBody?.()
   }
 }
 

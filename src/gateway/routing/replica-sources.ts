@@ -39,6 +39,8 @@ export interface ReplicaResponse {
   readonly head: HeadContext
   readonly from: Link
   readonly isCached?: true
+  /** True if no other attempt has sent the same body. */
+  readonly wasSentOnce?: boolean
 }
 
 /** A stream fell silent while it had the request. */

@@ -121,6 +121,7 @@ export class Router {
           response: attempts.resumable(attempt, outcome.response),
           head,
           from: attempt.holder.link,
+          wasSentOnce: attempt.hedge === undefined,
         }
       : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
   }

@@ -9,6 +9,7 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { type HttpClient, type HttpRequest, bodyToBytes } from '#base/io/net/http.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createMemoryTransport, type MemoryTransport } from '#base/io/testing/memory-transport.ts'
+import { poison } from '#base/io/testing/poison.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { GatewayDeps, GatewaySettings, GroupConfig } from '#gateway/deps.ts'
@@ -80,12 +81,14 @@ export function rpc(method: string, params: readonly unknown[] = [], id: unknown
 }
 
 export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpRequest {
+  const bytes = utf8(typeof body === 'string' ? body : JSON.stringify(body))
   return {
     method: 'POST',
     target: '/',
     remote: '192.0.2.1',
     signal: new AbortController().signal,
-    body: utf8(typeof body === 'string' ? body : JSON.stringify(body)),
+    body: bytes,
+    releaseBody: () => poison(bytes),
     ...more,
     headers: { 'content-type': 'application/json', ...more.headers },
   }

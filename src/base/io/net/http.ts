@@ -72,6 +72,11 @@ export interface HttpRequest {
   readonly signal: AbortSignal
   /** How long the request has waited at the gate. */
   readonly waitedMs?: number | undefined
+  /**
+   * Lets the server free the body now. Otherwise long bodies add up until they cause a full garbage collection. Nothing
+   * may read the body afterwards, including a socket that has yet to write it.
+   */
+  releaseBody?(): void
 }
 
 /** The fields of a request that are available before its body is read. */

@@ -1,4 +1,4 @@
-/** Catches a handler that keeps a borrowed message. */
+/** Catches a handler that keeps a borrowed message, or a body that it has released. */
 const POISON_BYTE = 0xdb
 
 /**
@@ -8,6 +8,11 @@ const POISON_BYTE = 0xdb
 export function poisonAfterUse(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
   return (message) => {
     handler(message)
-    message.fill(POISON_BYTE)
+    poison(message)
   }
+}
+
+/** Overwrites bytes that nothing may read any more. */
+export function poison(bytes: Uint8Array): void {
+  bytes.fill(POISON_BYTE)
 }

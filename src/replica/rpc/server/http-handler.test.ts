@@ -51,6 +51,14 @@ const retry = (json: string): ResponseItem => ({ kind: 'retry', cause: 'early', 
 const forward: ResponseItem = { kind: 'forward', reason: 'pending', blocks: [], otherwise: '"otherwise"' }
 const silentItem: ResponseItem = { kind: 'silent' }
 
+test('a body is released as soon as the handler has returned', async () => {
+  const { request, requested } = edge([responded('1')])
+  const handledAtRelease: number[] = []
+  const response = request({ releaseBody: () => void handledAtRelease.push(requested.length) })
+  assert.deepEqual(handledAtRelease, [1])
+  assert.equal((await response).body, '1')
+})
+
 test('a response reports its block in its headers', async () => {
   const { status, headers, body } = await edge([responded('1')]).request()
   assert.equal(status, 200)

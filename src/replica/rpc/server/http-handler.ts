@@ -89,6 +89,7 @@ function post(
   }
   try {
     const response = rpcHandler.handle(request.body, context)
+    request.releaseBody?.() // the handler only borrows it
     return response instanceof Promise
       ? response.then((later) => render(later, renderResponse)).catch(failed)
       : render(response, renderResponse)

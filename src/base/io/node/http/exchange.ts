@@ -21,7 +21,7 @@ import { lengthOf } from '#base/io/node/net/direct/pieces.ts'
 import { Deadline } from './connection/deadline.ts'
 import type { ConnectionHost, HttpResult } from './connection/host.ts'
 import { Request, type RequestHead } from './request.ts'
-import { retain, viewOf } from './retained-bytes.ts'
+import { releaseRead, retain, viewOf } from './retained-bytes.ts'
 
 /** Other methods are rejected here. The handler decides which of these a target supports. */
 const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
@@ -109,6 +109,7 @@ export class Exchange {
     if (this.wantsBody) this.#invite()
   }
 
+  /** Adds bytes to the body. It keeps them only if they are the whole of it, and copies any others. */
   onData(bytes: Buffer): void {
     const { gate, limits } = this.#owner.host
     const lengthMax = this.#length ?? limits.bodyBytesMax
@@ -119,6 +120,7 @@ export class Exchange {
       if (needed > this.#buffer.length) {
         const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_MIN, 2 * this.heldBytes, needed)))
         grown.set(this.#buffer)
+        releaseRead(this.#buffer)
         this.#buffer = grown
       }
       this.#buffer.set(bytes, this.#bodyBytes)

@@ -1,6 +1,7 @@
 /** The HttpRequest that a handler receives. Its signal is created lazily, because few handlers use it. */
 import { Fault } from '#base/lib/fault.ts'
 import type { HttpRequest } from '#base/io/net/http.ts'
+import { releaseRead } from './retained-bytes.ts'
 
 const NOTHING = new Uint8Array(0)
 
@@ -33,6 +34,10 @@ export class Request implements HttpRequest {
       if (this.#aborted) this.#controller.abort(clientDisconnected())
     }
     return this.#controller.signal
+  }
+
+  releaseBody(): void {
+    releaseRead(this.body)
   }
 
   abort(): void {

@@ -6,7 +6,7 @@ import { release } from '#base/lib/bytes.ts'
 
 /** A buffer may be twice as large as the bytes kept from it, plus this margin. */
 const SPARE_BYTES_MAX = 4_096
-const RELEASED_BYTES_MIN = 16_384
+const RELEASED_BYTES_MIN = 4_096
 
 /** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
 export function retain(bytes: Buffer): Buffer {
@@ -36,8 +36,8 @@ export function append(kept: Buffer, bytes: Buffer): Buffer {
   return all
 }
 
-/** Frees a large read that nothing else refers to. A flood of them would otherwise cause full collections. */
-export function releaseRead(bytes: Buffer): void {
+/** Frees a large read, or a copy of one, that nothing else refers to. A flood of them would otherwise cause full collections. */
+export function releaseRead(bytes: Uint8Array): void {
   if (bytes.length >= RELEASED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) release(bytes)
 }
 

@@ -50,6 +50,8 @@ export interface Http1Owner extends ExchangeOwner {
 /** The request in progress. */
 interface Current extends Parsed {
   readonly exchange: Exchange
+  /** The declared length of the body. */
+  readonly bodyBytes: number | undefined
   /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
   leftBytes: number | undefined
   /** The framing of a chunked body: all of it, and what has come since the last data. */
@@ -233,6 +235,7 @@ export class Http1Connection implements Channel {
       request,
       response,
       exchange,
+      bodyBytes: head.length,
       leftBytes: head.length,
       framingBytes: 0,
       textBytes: 0,
@@ -277,7 +280,7 @@ export class Http1Connection implements Channel {
   #parseBody(current: Current): boolean {
     const { request, exchange } = current
     if (!exchange.wantsBody) return false
-    if (request.readableLength > 0) exchange.onData(request.read() as Buffer)
+    if (request.readableLength > 0) passOn(request.read() as Buffer, current)
     else if (request.complete) exchange.onEnd()
     else return this.#parseMore(current)
     return true
@@ -382,6 +385,12 @@ export class Http1Connection implements Channel {
     this.heldBytes += change
     if (change !== 0) host.onHeld(change)
   }
+}
+
+/** Passes on the parser's copy of some bytes of a body, and frees it if the exchange has copied it in turn. */
+function passOn(bytes: Buffer, { exchange, bodyBytes }: Current): void {
+  exchange.onData(bytes)
+  if (bytes.length !== bodyBytes) releaseRead(bytes)
 }
 
 /** `writeHead` also validates, but if it throws for a status without a body, the 500 that follows loses its body. */
