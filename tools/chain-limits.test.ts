@@ -57,7 +57,7 @@ const OTHERS = {
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
     host:EMPTY filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX
     diff-states:CACHE_BYTES_MAX code-cache:BYTES_MAX subscriptions:CACHE_CHARACTERS_MAX
-    evm:CODE_CACHE_BYTES cachedTraceBlocksMax onDemandWindowBytes onDemandStateBytesMax`,
+    evm:CODE_CACHE_BYTES cachedTraceBlocksMax onDemandWindowBytes onDemandStateBytesMax members:POOLED_BYTES_MAX`,
   resources: `diskReserveBytes pruningReserveBytes mapBytesMax memoryReserveBytesMax snapshotHistoryBytesMax
     idle-release:GROWN_BYTES_MIN memory:AMPLE_BYTES disk-floor:LOW_FLOOR_BYTES
     writeback:HEADROOM_BYTES checkpointBytes unsyncedBytesMax`,

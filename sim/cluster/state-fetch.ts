@@ -42,8 +42,7 @@ const OTHER_START_HASH = `0x${'0f'.repeat(32)}` as BlockHash
  * all.
  */
 const LOST_CHANCE = 0.3
-const CHUNK_BYTES = 4_096
-const CHUNKS_MAX = 4
+const POOLED_BYTES_MAX = 16_384
 
 /** Fills a base store with stale rows, as left behind by an earlier feed with a different start block. */
 export function seedStaleBase({ kv }: StoreDisk): void {
@@ -68,7 +67,7 @@ export function startStateFetch(incarnation: Incarnation, deps: StateFetchDeps):
       signal,
       random: incarnation.random,
       transport: createTransport(incarnation, network),
-      chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+      chunks: createBufferPool(POOLED_BYTES_MAX),
     },
   )
   const fetcher = createStateFetcher({

@@ -1,7 +1,6 @@
 /** A gateway's links to the replicas and masters, and what it learns of them. `member-events.ts` keeps it current. */
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { createPublicCondition } from '#base/telemetry/condition-table.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { MasterSelector } from './forward/master-selector.ts'
@@ -12,8 +11,8 @@ import { Links } from './routing/links.ts'
 import { SilentLoad } from './routing/silent-load.ts'
 import { createStatusTimestamps } from './status/status-timestamps.ts'
 
-/** Response buffers of 32 KiB kept for reuse (16 MiB). */
-const POOLED_CHUNKS_MAX = 512
+/** The size of the response buffers that are kept for reuse. */
+const POOLED_BYTES_MAX = 16 * 1024 * 1024
 
 export type Members = ReturnType<typeof createMembers>
 
@@ -26,7 +25,7 @@ export function createMembers(
   const { clock, conditions, worker, usesGossip = false } = deps
   const links = new Links(
     { gateway: id, secret, feeds: deps.sharing ? 'several' : 'one' },
-    { ...deps, chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX), chain: worker?.chain },
+    { ...deps, chunks: createBufferPool(POOLED_BYTES_MAX), chain: worker?.chain },
     scope,
   )
   const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster, preconfirmations })

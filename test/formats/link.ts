@@ -41,7 +41,6 @@ import {
 } from '#cluster/link/codec/master-status.ts'
 import { BlockMemo } from '#cluster/link/codec/bytes.ts'
 import {
-  CHUNK_BYTES,
   createResponseCollector,
   encodeResponse,
   readStreamStart,
@@ -221,7 +220,7 @@ const RESPONSES = messages<RpcResponse>(
     encode: (response) => concatBytes(...encodeResponse(response)),
     decode(bytes, expected) {
       if (expected.items[0]?.kind !== 'streamed')
-        return createResponseCollector(createBufferPool(CHUNK_BYTES, 1)).add({ id: 1, last: true, bytes })
+        return createResponseCollector(createBufferPool(1 << 20)).add({ id: 1, last: true, bytes })
       // The content of a stream follows in further pieces.
       return { ...(readStreamStart(bytes, new BlockMemo(), 0) ?? assert.fail()).head, items: expected.items }
     },

@@ -11,7 +11,6 @@ import { Fault } from '#base/lib/fault.ts'
 import { openScope } from '#base/lib/scope.ts'
 
 import { startMember } from '#cluster/gossip/member.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { openExchange, serveExchange } from '#cluster/net/exchange.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
 import { STATE_VERSIONS } from '#cluster/net/versions.ts'
@@ -168,7 +167,7 @@ test("a replica's master client reconnects to a new address", async (t) => {
   const { process, move, within, deps, clock } = await startCluster(t)
   const call = createMasterClient(
     { name: 'test', masters: [masterLinkAddress('master-0')], secret: SECRET },
-    { ...deps, chunks: createBufferPool(CHUNK_BYTES, 1) },
+    { ...deps, chunks: createBufferPool(1 << 20) },
   )
   const responds = async (): Promise<boolean> => {
     let hasResponse = true

@@ -1,38 +1,71 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import fc from 'fast-check'
 import { createBufferPool } from './buffer-pool.ts'
 
-test('BufferPool reuses a released buffer for one holder at a time', () => {
-  const chunks = createBufferPool(8, 2)
-  const first = chunks.acquire()
-  const second = chunks.acquire()
-  assert.notEqual(first, second)
-  chunks.release(first)
-  assert.equal(chunks.acquire(), first)
-  assert.notEqual(chunks.acquire(), first)
+const MIB = 1024 * 1024
+
+test('BufferPool reuses a released buffer for any length of its size, and for one holder at a time', () => {
+  const pool = createBufferPool(MIB)
+  const first = pool.take(16_384)
+  pool.release(first)
+
+  assert.ok(pool.take(8_192).buffer !== first.buffer)
+  assert.ok(pool.take(16_385).buffer !== first.buffer)
+  assert.ok(pool.take(8_193).buffer === first.buffer)
+  assert.ok(pool.take(8_193).buffer !== first.buffer)
 })
 
-test('BufferPool zeroes a buffer on release', () => {
-  const chunks = createBufferPool(8, 1)
-  const [kept, left] = [chunks.acquire().fill(7), chunks.acquire().fill(7)]
-  chunks.release(kept)
-  chunks.release(left)
-  assert.deepEqual([...kept, ...left], Array(16).fill(0))
+test("BufferPool never shows a holder another one's bytes", () => {
+  const step = fc.record({ length: fc.nat(1_100), released: fc.option(fc.nat(8)) })
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
+      const pool = createBufferPool(4_096)
+      const held: { array: Uint8Array; mark: number }[] = []
+      for (const [i, { length, released }] of steps.entries()) {
+        const array = pool.take(length)
+        assert.equal(array.length, length)
+        assert.ok(new Uint8Array(array.buffer).every((byte) => byte === 0))
+        held.push({ array: array.fill(i + 1), mark: i + 1 })
+
+        for (const { array, mark } of released === null ? [] : held.splice(released, 2)) {
+          assert.ok(array.every((byte) => byte === mark))
+          pool.release(array)
+        }
+      }
+    }),
+  )
 })
 
-test('BufferPool retains at most keptMax buffers', () => {
-  const chunks = createBufferPool(8, 1)
-  const [first, second] = [chunks.acquire(), chunks.acquire()]
-  chunks.release(first)
-  chunks.release(second)
-  assert.equal(chunks.acquire(), first)
-  assert.notEqual(chunks.acquire(), second)
+test('BufferPool zeroes even an array that it does not keep', () => {
+  const pool = createBufferPool(0)
+  for (const length of [10, MIB + 1]) {
+    const array = pool.take(length).fill(7)
+    pool.release(array)
+    assert.ok(!array.includes(7))
+  }
 })
 
-test('BufferPool asserts on a double release or a partial buffer', () => {
-  const chunks = createBufferPool(8, 4)
-  const chunk = chunks.acquire()
-  assert.throws(() => chunks.release(chunk.subarray(1)), /whole/)
-  chunks.release(chunk)
-  assert.throws(() => chunks.release(chunk), /once/)
+test('BufferPool keeps a limited size, and makes room for another size of buffer', () => {
+  const pool = createBufferPool(4_096)
+  const takeMany = (length: number): Uint8Array[] => Array.from({ length: 8 }, () => pool.take(length))
+  const countReused = (released: readonly Uint8Array[], length: number): number =>
+    takeMany(length).filter(({ buffer }) => released.some((array) => array.buffer === buffer)).length
+
+  const small = takeMany(1_024)
+  const large = pool.take(2_048)
+  for (const array of [...small, large]) pool.release(array)
+
+  assert.deepEqual([countReused(small, 1_024), countReused([large], 2_048)], [2, 1])
+})
+
+test('BufferPool rejects a subarray, and a second release even after the buffer has a new holder', () => {
+  const pool = createBufferPool(MIB)
+  const array = pool.take(1_000)
+  assert.throws(() => pool.release(array.subarray(1)), /as it was taken/)
+
+  pool.release(array)
+  const next = pool.take(1_000).fill(7)
+  assert.throws(() => pool.release(array), /only once/)
+  assert.equal(next[0], 7)
 })

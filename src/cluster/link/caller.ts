@@ -169,7 +169,7 @@ export class LinkCaller {
     try {
       const settled = await response
       if (!request.isAborted) this.#send(id, settled, request)
-      else if ('items' in settled && settled.items[0]?.kind === 'streamed') settled.items[0].stream.cancel()
+      else if ('items' in settled) discard(settled)
     } catch (error) {
       if (!request.isAborted) this.#failed(id, error)
     } finally {
@@ -187,22 +187,40 @@ export class LinkCaller {
       )
     const [item] = response.items
     if (item?.kind === 'streamed') return this.#sendStream(id, response, item.stream)
-    const parts = encodeDetached(response, this.#blockMemo)
+
+    const parts = encodeResponse(response, this.#blockMemo)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
+    const reason = this.#reasonNotToSend(response, length)
+    if (reason !== undefined) {
+      discard(response)
+      return this.#sendMessage({ kind: 'rejected', id, reason })
+    }
+
+    const { free } = response
+    const releasePermit = request?.takePermit()
+    // A single part is a copy of the whole response.
+    if (free === undefined || parts.length === 1) {
+      free?.()
+      return this.#outbox.add(id, { parts, length }, releasePermit)
+    }
+
+    // Even if the response is dropped, the connection refers to its earlier pieces until the OS has accepted them.
+    this.#outbox.add(id, { parts, length }, () => {
+      releasePermit?.()
+      void this.#connection.drained().then(free)
+    })
+  }
+
+  #reasonNotToSend(response: RpcResponse, length: number): RejectReason | undefined {
     // Exceeding the caller's buffer limit would close the connection and fail every response on it. The
     // caller buffers batches and the responses of masters, which carry no block.
     const isCollected = response.items.length > 1 || response.block === undefined
-    if (isCollected && length > COLLECTED_BYTES_MAX)
-      return this.#sendMessage({ kind: 'rejected', id, reason: 'failed' })
+    if (isCollected && length > COLLECTED_BYTES_MAX) return 'failed'
+
     // Always send short responses. Otherwise one user who reads a long response slowly would block the link
     // for everyone.
-    if (
-      length > PIECE_BYTES_MAX &&
-      this.#outbox.size() > 0 &&
-      this.#outbox.bytes() + length > OUTBOX_BYTES_MAX
-    )
-      return this.#sendMessage({ kind: 'rejected', id, reason: 'overloaded' })
-    this.#outbox.add(id, { parts, length }, request?.takePermit())
+    const isFull = this.#outbox.size() > 0 && this.#outbox.bytes() + length > OUTBOX_BYTES_MAX
+    return isFull && length > PIECE_BYTES_MAX ? 'overloaded' : undefined
   }
 
   /**
@@ -287,14 +305,8 @@ export class LinkCaller {
   }
 }
 
-/**
- * Encodes a response and copies its borrowed buffers, because no event signals when the caller has received
- * them.
- */
-function encodeDetached(response: RpcResponse, memo: BlockMemo): readonly Uint8Array[] {
-  const parts = encodeResponse(response, memo)
-  if (response.free === undefined) return parts
-  const own = parts.map((part) => part.slice())
-  response.free()
-  return own
+/** Releases what a response holds that will not be sent. */
+function discard({ items: [item], free }: RpcResponse): void {
+  if (item?.kind === 'streamed') item.stream.cancel()
+  free?.()
 }

@@ -15,7 +15,7 @@ export async function measureMaster(
   deps: DialDeps,
   signal?: AbortSignal,
 ): Promise<RoundTripView | undefined> {
-  const ignored = { onOpen() {}, onStatus() {}, onFeedEnd() {}, chunks: createBufferPool(0, 0) }
+  const ignored = { onOpen() {}, onStatus() {}, onFeedEnd() {}, chunks: createBufferPool(0) }
   try {
     const link = await openLink(
       { ...options, role: 'operator', peerRole: 'master' },

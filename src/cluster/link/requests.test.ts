@@ -28,7 +28,7 @@ test('PendingRequests rejects a body that exceeds the message size and keeps the
       sentBytes.push(bytes)
     },
   }
-  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 1) }
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(1 << 20) }
   const requests = new PendingRequests(connection, deps)
   const request = (bytes: number) =>
     requests.send({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
@@ -40,7 +40,7 @@ test('PendingRequests rejects a body that exceeds the message size and keeps the
 
 test('PendingRequests releases the buffers of requests that end mid-response', async () => {
   const clock = createVirtualClock()
-  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(65_536, 16) })
+  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(1 << 20) })
   const bytes = new Uint8Array(PIECE_BYTES_MAX)
   for (let id = 0; id <= COLLECTED_BYTES_MAX / bytes.length; id++) {
     const outcome = requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
@@ -51,7 +51,7 @@ test('PendingRequests releases the buffers of requests that end mid-response', a
 })
 
 test('PendingRequests keeps buffering a shared subscription read under memory pressure', () => {
-  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) }
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(1 << 20) }
   const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => true } })
   const { signal } = new AbortController()
   void requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
@@ -67,7 +67,7 @@ test('PendingRequests drops a long response under memory pressure and cancels th
     { ...idle, send: (...parts) => void sent.push(...parts) },
     {
       clock: createVirtualClock(),
-      chunks: createBufferPool(65_536, 16),
+      chunks: createBufferPool(1 << 20),
       memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
     },
   )
@@ -81,7 +81,7 @@ test('PendingRequests drops a long response under memory pressure and cancels th
 
 test("PendingRequests queues a burst for a master, and lets a transaction and another caller's read pass it", async () => {
   const clock = createVirtualClock()
-  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(65_536, 1) })
+  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(1 << 20) })
   const send = (callerKey: number, isTransaction = false) =>
     requests.send(
       { body: new Uint8Array(1), deadlineMs: 1_000, isTransaction },
@@ -100,7 +100,7 @@ test("PendingRequests queues a burst for a master, and lets a transaction and an
 
 test('PendingRequests sends nothing after it has dropped a response, until the memory shortage ends', () => {
   let isShort = true
-  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) }
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(1 << 20) }
   const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => isShort } })
   const block = { number: 1, hash: `0x${'11'.repeat(32)}` as BlockHash }
   const head = { position: 1, head: block, safe: block, finalized: block }

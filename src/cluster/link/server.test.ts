@@ -8,7 +8,6 @@ import { silent } from '#base/io/logger.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { type LinkOptions, openLink, type Status } from './client.ts'
 import { startLinkServer } from './server.ts'
@@ -54,7 +53,7 @@ async function rig(secret = 'sesame', item: ResponseItem = { kind: 'responded', 
         transport,
         clock,
         random: createPrng(2),
-        chunks: createBufferPool(CHUNK_BYTES, 1),
+        chunks: createBufferPool(1 << 20),
         onOpen() {},
         onStatus: () => void statuses[role]++,
         onFeedEnd() {},

@@ -10,7 +10,6 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { createDirectory } from '#cluster/link/directory.ts'
 import { TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { RetryItem } from '#ethereum/rpc/server/response.ts'
@@ -32,7 +31,7 @@ async function setUp(t: TestContext) {
       log: silent,
       directory: createDirectory({ replica: [], master: ['m1:1', 'm2:1'] }),
       random: createPrng('forward'),
-      chunks: createBufferPool(CHUNK_BYTES, 1),
+      chunks: createBufferPool(1 << 20),
     },
     scope,
   )

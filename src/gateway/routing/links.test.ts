@@ -11,7 +11,6 @@ import type { Connection } from '#base/io/net/transport.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import { headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { MasterSelector } from '#gateway/forward/master-selector.ts'
@@ -30,7 +29,7 @@ function rig(replica: readonly string[], secret = SECRET) {
         log: silent,
         directory: createDirectory({ replica, master: [] }),
         random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
-        chunks: createBufferPool(CHUNK_BYTES, 1),
+        chunks: createBufferPool(1 << 20),
         ...deps,
       },
       scope,

@@ -15,7 +15,6 @@ import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { openScope } from '#base/lib/scope.ts'
 import type { Link } from '#cluster/link/client.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { createDirectory } from '#cluster/link/directory.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -75,7 +74,7 @@ async function rig(
       clock,
       random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
       log: silent,
-      chunks: createBufferPool(CHUNK_BYTES, 16),
+      chunks: createBufferPool(1 << 20),
     },
     scope,
   )

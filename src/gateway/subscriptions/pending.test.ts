@@ -93,7 +93,7 @@ async function rig() {
         clock,
         random: createPrng('g1'),
         log: silent,
-        chunks: createBufferPool(1_024, 1),
+        chunks: createBufferPool(1 << 20),
         directory: createDirectory({ replica: [], master: masters.map(({ address }) => address) }),
       },
       life,

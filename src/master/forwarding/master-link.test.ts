@@ -60,7 +60,7 @@ test("a master's handshake says for how long its node has been available", async
     changes.notify()
     await clock.advance(3_000)
 
-    const events = { onOpen() {}, onStatus() {}, onFeedEnd() {}, chunks: createBufferPool(0, 0) }
+    const events = { onOpen() {}, onStatus() {}, onFeedEnd() {}, chunks: createBufferPool(0) }
     const opening = openLink({ address: 'm:1', name: 'g', secret }, { ...deps, ...events })
     await clock.advance(10)
     const link = await opening

@@ -24,9 +24,8 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
 import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
 
-/** Size and number of the pooled buffers that hold responses from masters. */
-const CHUNK_BYTES = 65_536
-const CHUNKS_MAX = 64
+/** The size of the pooled buffers that hold responses from masters. */
+const POOLED_BYTES_MAX = 4 * 1024 * 1024
 
 export interface MissingStateFetcher {
   /** Creates a port on which one thread reports missing keys. That thread must close it. */
@@ -122,7 +121,7 @@ export function connectToMasters(
   }
   const [hasRoom, chunks] = [
     createThreadRoomCheck(replica.memoryMaxBytes),
-    createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+    createBufferPool(POOLED_BYTES_MAX),
   ]
   return createMasterClient(options, {
     transport,

@@ -97,6 +97,23 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
     assert.equal(faultCode(await loss), 'net/protocol')
     assert.deepEqual(got, [1_000])
   })
+  scenario('the parts of a message may be overwritten once drained resolves', async (near, far) => {
+    // The short one is accepted at once, and the long one exceeds the buffers of the OS.
+    const lengths = [50_000, 20_000_000]
+    const areIntact: boolean[] = []
+    const all = Promise.withResolvers<void>()
+    far.onMessage((message) => areIntact.push(!message.includes(0)) === lengths.length && all.resolve())
+    near.onMessage(() => {})
+
+    for (const length of lengths) {
+      const part = new Uint8Array(length).fill(1)
+      near.send(part)
+      await near.drained()
+      part.fill(0)
+    }
+    await all.promise
+    assert.deepEqual(areIntact, [true, true])
+  })
   scenario('drained resolves when the queue is flushed or the connection is lost', async (near, far) => {
     far.onMessage(() => {})
     near.onMessage(() => {})

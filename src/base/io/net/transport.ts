@@ -64,8 +64,8 @@ export interface Connection {
   readonly isSameHost?: boolean
   /**
    * Queues one message of at most 64 MiB, the concatenation of `parts`. Messages queued in the same event
-   * loop turn are written together. Large parts are not copied, so they must not be modified afterwards. A
-   * message on a lost connection is dropped; `onLost` reports the loss.
+   * loop turn are written together. Large parts are not copied, so they must not be modified until
+   * `drained` resolves. A message on a lost connection is dropped; `onLost` reports the loss.
    */
   send(...parts: readonly Uint8Array[]): void
   /**

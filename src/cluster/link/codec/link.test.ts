@@ -7,7 +7,6 @@ import { type ResponseItem, RETRY_CAUSES, type RpcResponse } from '#ethereum/rpc
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { block } from '#gateway/testing/stub-replica.ts'
 import {
-  CHUNK_BYTES,
   COLLECTED_BYTES_MAX,
   createResponseCollector,
   encodeResponse as responseParts,
@@ -50,7 +49,7 @@ function piecesOf(id: number, response: RpcResponse): Piece[] {
   })
 }
 
-const chunks = createBufferPool(CHUNK_BYTES, 16)
+const chunks = createBufferPool(1 << 20)
 
 /** Adds a piece and then overwrites its bytes, as a transport that reuses its buffer does. */
 function addBorrowed(collector: ResponseCollector, piece: Piece): RpcResponse | undefined {
@@ -320,16 +319,20 @@ test('a large response is split into pieces of at most 64 KiB and reassembled', 
 })
 
 test('ResponseCollector reuses the chunks of freed or dropped responses', () => {
-  const made: Uint8Array[] = []
-  const free = new Set<Uint8Array>()
+  const pool = createBufferPool(1 << 20)
+  const made = new Set<ArrayBufferLike>()
+  let lent = 0
   const counted: BufferPool = {
-    bytesEach: CHUNK_BYTES,
-    acquire() {
-      const [chunk = new Uint8Array(CHUNK_BYTES)] = free
-      if (!free.delete(chunk)) made.push(chunk)
+    take(length) {
+      const chunk = pool.take(length)
+      made.add(chunk.buffer)
+      lent++
       return chunk
     },
-    release: (chunk) => void free.add(chunk),
+    release(chunk) {
+      pool.release(chunk)
+      lent--
+    },
   }
   const collector = createResponseCollector(counted)
   for (const length of [9_000, 20_000, 60_000, 160_000, 300_000])
@@ -342,16 +345,17 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
       const cut = piecesOf(1, sent).slice(0, -1)
       for (const piece of cut) addBorrowed(collector, piece)
       collector.drop(1)
-      assert.equal(free.size, made.length, 'what was dropped')
+      assert.equal(lent, 0, 'what was dropped')
       const got = piecesOf(1, sent)
         .map((piece) => addBorrowed(collector, piece))
         .at(-1)
       const texts = got?.items.map((item) => (item.kind === 'encoded' ? joinParts(item.parts) : undefined))
       assert.deepEqual(texts, batch ? [parts[0], undefined, parts[0]] : parts)
+      assert.ok(batch || lent > 0, 'a single item is in the pool')
       got?.free?.()
-      assert.equal(free.size, made.length, 'what was read')
+      assert.equal(lent, 0, 'what was read')
     }
-  assert(made.length > 8 && made.length < 20)
+  assert(made.size > 8 && made.size < 20)
 })
 
 test('an encoded item has the same wire format as its JSON text', () => {

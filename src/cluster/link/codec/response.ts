@@ -29,8 +29,6 @@ const TEXT_BYTES_MAX = 8_192
 export const COLLECTED_BYTES_MAX = 64 * 1024 * 1024
 /** Parts up to this length are copied onto the end of the preceding bytes. */
 const COPIED_BYTES_MAX = 4_096
-/** Size of the pooled chunks that buffer responses. Two chunks hold one piece. */
-export const CHUNK_BYTES = PIECE_BYTES_MAX / 2
 
 /**
  * Returns the JSON text of a master's response to a single call, and frees its buffers.
@@ -263,7 +261,7 @@ export interface ResponseCollector {
 /**
  * Creates the collector of one connection.
  *
- * @param chunks pool of CHUNK_BYTES buffers, which several collectors may share
+ * @param chunks the pool for the pieces, which several collectors may share
  */
 export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   const memo = new BlockMemo()
@@ -277,7 +275,7 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   }
   /** Holds the long items of a single-piece response while it is decoded. */
   let short: ChunkBuffer | undefined
-  const keep = (item: Uint8Array): ByteParts => (short ??= new ChunkBuffer(chunks)).add(item)
+  const keep = (item: Uint8Array): ByteParts => [(short ??= new ChunkBuffer(chunks)).add(item)]
   const decodeShort = (bytes: Uint8Array): RpcResponse => {
     const response = decodeResponse(bytes, memo, keep)
     if (short === undefined) return response
@@ -322,35 +320,25 @@ export class ChunkBuffer {
   readonly parts: Uint8Array[] = []
   length = 0
   readonly #chunks: BufferPool
-  #taken: Uint8Array[] = []
+  #released = 0
 
   constructor(chunks: BufferPool) {
     this.#chunks = chunks
   }
 
-  /** Appends a copy of `bytes` and returns the parts that hold the copy. */
-  add(bytes: Uint8Array): Uint8Array[] {
-    const from = this.parts.length
-    const { bytesEach } = this.#chunks
-    for (let at = 0; at < bytes.length; at += bytesEach)
-      this.parts.push(this.#copy(bytes.subarray(at, at + bytesEach)))
-    this.length += bytes.length
-    return this.parts.slice(from)
-  }
-
-  free(): void {
-    const taken = this.#taken
-    this.#taken = []
-    for (const chunk of taken) this.#chunks.release(chunk)
-  }
-
-  /** Data shorter than half a chunk gets its own array, because it would waste the rest of the chunk. */
-  #copy(bytes: Uint8Array): Uint8Array {
-    if (bytes.length < this.#chunks.bytesEach / 2) return bytes.slice()
-    const chunk = this.#chunks.acquire()
-    this.#taken.push(chunk)
+  /** Appends a copy of `bytes`, and returns the copy. */
+  add(bytes: Uint8Array): Uint8Array {
+    const chunk = this.#chunks.take(bytes.length)
     chunk.set(bytes)
-    return bytes.length === chunk.length ? chunk : chunk.subarray(0, bytes.length)
+    this.parts.push(chunk)
+    this.length += bytes.length
+    return chunk
+  }
+
+  /** Releases the chunks that an earlier call has not released. */
+  free(): void {
+    while (this.#released < this.parts.length)
+      this.#chunks.release(this.parts[this.#released++] as Uint8Array)
   }
 }
 

@@ -69,7 +69,7 @@ export function createIncomingStream(
   return {
     push(bytes, last) {
       if (state !== 'open') return
-      received.add(bytes)
+      if (bytes.length > 0) received.add(bytes)
       if (last) {
         timeout.cancel()
         state = 'complete'

@@ -10,7 +10,6 @@ import { silent } from '#base/io/logger.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { WINDOW_BYTES } from '#cluster/link/limits.ts'
 import { STALL_TIMEOUT_MS } from './incoming-stream.ts'
 import { OUTBOX_BYTES_MAX } from '#cluster/link/caller.ts'
@@ -49,7 +48,7 @@ async function rig(response: () => ResponseItem) {
       transport,
       clock,
       random: createPrng(2),
-      chunks: createBufferPool(CHUNK_BYTES, 100),
+      chunks: createBufferPool(1 << 20),
       onOpen: () => {},
       onStatus: () => {},
       onFeedEnd: () => {},

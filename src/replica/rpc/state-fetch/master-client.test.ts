@@ -48,7 +48,7 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
   const clientOf = (...masters: string[]) =>
     createMasterClient(
       { name: 'r1', masters, secret: undefined },
-      { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
+      { ...deps, chunks: createBufferPool(1 << 20), signal: new AbortController().signal },
     )
   return { ...deps, received, clientOf, node }
 }

@@ -12,7 +12,6 @@ import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
-import { CHUNK_BYTES } from '#cluster/link/codec/response.ts'
 import { LRUCache } from 'lru-cache'
 import { createBulkClient } from '#replica/backfill/bulk-client.ts'
 import type { CallClient } from '#replica/backfill/fetch-block.ts'
@@ -44,8 +43,8 @@ export interface BackfillMethods {
   prepare(request: BackfillRequest): Promise<PreparedRange>
 }
 
-/** Pooled buffers for the responses of masters. */
-const CHUNKS_MAX = 128
+/** The size of the pooled buffers for the responses of masters. */
+const POOLED_BYTES_MAX = 4 * 1024 * 1024
 
 const { options, identity, port } = workerData as BackfillThreadData
 
@@ -59,7 +58,7 @@ await runThread('backfill', async ({ scope }) => {
     random: createRandom(),
     transport: transportFor(options),
     peers: createThreadPeers(clock, scope),
-    chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+    chunks: createBufferPool(POOLED_BYTES_MAX),
   }
   const caller = { name: options.id, secret: resolveSecret(options) }
   const clients = new LRUCache<string, CallClient>({ max: MASTERS_MAX })

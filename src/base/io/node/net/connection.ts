@@ -102,8 +102,9 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     receivedBytes: () => stream.receivedBytes,
     drained() {
       flush()
+      if (isLost || socket.writableLength === 0) return Promise.resolve()
       // The socket calls back in the order of writes, and also when it is destroyed.
-      return new Promise((resolve) => (isLost ? resolve() : socket.write(NOTHING, () => resolve())))
+      return new Promise((resolve) => socket.write(NOTHING, () => resolve()))
     },
     onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
       const guarded = guardHandler(handler, (fault) => socket.destroy(fault))
