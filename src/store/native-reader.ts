@@ -31,7 +31,8 @@ export interface ReaderSettings {
 /** What the reader needs of one store view. */
 export interface ReaderView {
   readonly store: ReaderSettings
-  readonly sequence: number
+  /** Counts the store's views in the order in which they were opened. */
+  readonly order: number
   /** Differs between two commits if anything but a new block may have changed a value. */
   readonly revision: string
   readonly head: BlockRef
@@ -48,10 +49,9 @@ interface Chain {
   readonly addon: StateAddon
   readonly store: ReaderSettings
   readonly revision: string
-  /** The first commit that is known to be of this chain. */
-  readonly firstSequence: number
-  /** The newest view that the reader has followed. */
-  sequence: number
+  /** The first view that is known to be of this chain, and the newest that the reader has followed. */
+  readonly firstOrder: number
+  order: number
   head: BlockRef
   mergedTo: number
 }
@@ -107,13 +107,15 @@ class NativeReader {
   /** Brings the reader up to a view. Returns undefined if that is of an earlier chain, or if there is no addon. */
   #follow(view: ReaderView): Chain | undefined {
     const known = this.#chain?.store === view.store ? this.#chain : undefined
-    if (known !== undefined && view.sequence < known.sequence)
-      return view.sequence >= known.firstSequence && view.revision === known.revision ? known : undefined
+    if (known !== undefined && view.order < known.order)
+      return view.order >= known.firstOrder && view.revision === known.revision ? known : undefined
 
     const isSameChain =
-      known?.revision === view.revision && view.hashAt(known.head.number) === known.head.hash
+      known?.revision === view.revision &&
+      mergedToOf(view) >= known.mergedTo &&
+      view.hashAt(known.head.number) === known.head.hash
     const chain = isSameChain ? known : this.#reset(view)
-    if (chain !== undefined && chain.sequence !== view.sequence) this.#advance(chain, view)
+    if (chain !== undefined && chain.order !== view.order) this.#advance(chain, view)
     return chain
   }
 
@@ -121,23 +123,30 @@ class NativeReader {
     const addon = nativeCode()?.state
     if (addon === undefined) return undefined
 
-    const { store, revision, sequence, head } = view
+    const { store, revision, order, head } = view
     const mergedTo = mergedToOf(view)
-    this.#selected = undefined
+    this.#forget()
     addon.stateReset(store.cachedSlotsMax, mergedTo)
     addLayers(addon, view, mergedTo)
-    return (this.#chain = { addon, store, revision, firstSequence: sequence, sequence, head, mergedTo })
+    return (this.#chain = { addon, store, revision, firstOrder: order, order, head, mergedTo })
   }
 
   #advance(chain: Chain, view: ReaderView): void {
     const mergedTo = mergedToOf(view)
-    this.#deselect()
+    this.#forget()
     if (mergedTo !== chain.mergedTo) chain.addon.stateDropLayers(mergedTo)
     addLayers(chain.addon, view, chain.head.number)
 
-    chain.sequence = view.sequence
+    chain.order = view.order
     chain.head = view.head
     chain.mergedTo = mergedTo
+    this.#chain = chain
+  }
+
+  /** Forgets the chain while the layers change, so that the next read resets the reader if that fails halfway. */
+  #forget(): void {
+    this.#deselect()
+    this.#chain = undefined
   }
 }
 

@@ -125,7 +125,12 @@ export function openStore(
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new DiffLayerCache()
-  const shared = { layers, pageCache: kv.pageCache ?? alwaysWarm(), reader: { cachedSlotsMax } }
+  const shared = {
+    layers,
+    pageCache: kv.pageCache ?? alwaysWarm(),
+    reader: { cachedSlotsMax },
+    openedViews: 0,
+  }
   const syncedAt = () => sources.copy && reading(sources.copy, readSyncMarker)?.readAt.number
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
@@ -237,14 +242,17 @@ interface SharedByViews {
   readonly layers: BaseSources
   readonly pageCache: PageCache
   readonly reader: ReaderSettings
+  openedViews: number
 }
 
 function bindView(
   tx: ReadTx,
   status: Readonly<Status>,
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
-  { layers, pageCache, reader }: SharedByViews,
+  shared: SharedByViews,
 ): StoreView {
+  const { layers, pageCache, reader } = shared
+  const order = ++shared.openedViews
   const { head } = status.heads
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
   const chainFrom = status.chainFrom - status.olderBlocks
@@ -289,6 +297,7 @@ function bindView(
   const openForReader = (): ReaderView | undefined =>
     toReaderView(tx, status, {
       store: reader,
+      order,
       diffLayers,
       baseLayers: hasPartialState ? baseLayers : undefined,
       hashAt: (number) =>

@@ -1,12 +1,11 @@
 /** Describes a store view to the native reader (native-reader.ts). */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import { toHex } from '#base/lib/bytes.ts'
 import type { ReadTx, TableAddress } from '#base/io/storage/key-value.ts'
 import type { BaseLayers } from './base-state/base-layers.ts'
 import { isEnd } from './base-state/entries.ts'
 import { INDEX } from './base-state/pack-index.ts'
 import { readRepairMarker } from './base-state/repair-marker.ts'
-import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker.ts'
+import type { StateSyncMarker } from './base-state/sync-marker.ts'
 import { PACKS } from './base-state/synced-state.ts'
 import { readBaseMarker } from './chunks/base-marker.ts'
 import type { DiffLayers } from './diff-layers/diff-layers.ts'
@@ -17,6 +16,7 @@ const NO_TABLE: TableAddress = [0, 0, 0]
 
 interface Parts {
   readonly store: ReaderSettings
+  readonly order: number
   readonly diffLayers: () => DiffLayers
   /** Undefined if the store has the full state. */
   readonly baseLayers: (() => BaseLayers) | undefined
@@ -40,7 +40,7 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
 
   return {
     store: parts.store,
-    sequence: status.sequence,
+    order: parts.order,
     revision: revisionOf(tx, status, base),
     head: status.heads.head,
     layers: parts.diffLayers(),
@@ -61,5 +61,7 @@ function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | und
 /** Leaves out the progress of a copy that is still growing, which only adds keys. */
 function identifyCopy(marker: StateSyncMarker | undefined): string {
   if (marker === undefined) return ''
-  return isEnd(marker.next) ? toHex(encodeSyncMarker(marker)) : `${marker.copyNumber} ${marker.since.hash}`
+
+  const copy = `${marker.copyNumber} ${marker.since.hash}`
+  return isEnd(marker.next) ? `${copy} ${marker.readAt.hash} ${marker.packs}` : copy
 }

@@ -41,7 +41,8 @@ export const DEVIATIONS = {
    * limit its output (P11). The same holds for a simulation of a form that the gate does not know.
    */
   'unbounded-call': ({ request, ours }) =>
-    mayBeUnbounded(request) && (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
+    (mayBeUnbounded(request) || refusesUnknownField(ours.error?.message)) &&
+    (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
@@ -150,4 +151,14 @@ function someFields(value: unknown, matches: (fields: Fields) => boolean): boole
   if (Array.isArray(value)) return value.some((each) => someFields(each, matches))
   if (!(value instanceof Fields)) return false
   return matches(value) || value.entries.some(([, each]) => someFields(each, matches))
+}
+
+/** The fields that geth has in a simulation, outside its calls. It ignores their case. */
+const SIMULATION_FIELD =
+  /^(blockStateCalls|traceTransfers|validation|returnFullTransactions|calls|(state|block)Overrides|number|time|gasLimit|feeRecipient|prevRandao|difficulty|baseFeePerGas|blobBaseFee|beaconRoot|withdrawals|balance|nonce|code|state|stateDiff)$/i
+
+/** Returns true if a simulation was refused for a field that geth lacks (docs/reference/forwarding.md#simulations). */
+function refusesUnknownField(message = ''): boolean {
+  const field = /a simulation with the field (.*?)\. Change the call/s.exec(message)?.[1]
+  return field !== undefined && !SIMULATION_FIELD.test(field)
 }

@@ -35,7 +35,7 @@ export interface Host {
  */
 export function createHost(getInstance: () => EvmInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => getInstance().view(at, length)
-  /** Code can make many reads without a jump, so each read also calls `pace`. */
+  /** Code can make many reads without a jump, so each read that reaches the host also calls `pace`. */
   const state = (): HostState => {
     assert(host.state !== undefined, 'state must be bound before a run')
     host.pace()

@@ -22,7 +22,7 @@ const SHORT_TEXT_BYTES = 16
 /** How a request runs. */
 export interface JsonCallLimits {
   readonly environment: EvmEnvironment
-  /** At most `Number.MAX_SAFE_INTEGER`. */
+  /** At most `Number.MAX_SAFE_INTEGER`, or Infinity for 2^64 - 1. */
   readonly gasMax: number
   /** If true, it runs without its fees. Otherwise the environment's base fee must be 0 unless it has some. */
   readonly ignoresFees?: boolean

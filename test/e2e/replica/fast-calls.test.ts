@@ -6,7 +6,16 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { silent } from '#base/io/logger.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { bigintTo, fromHex, fromUtf8, type Hex, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
+import {
+  bigintTo,
+  concatBytes,
+  fromHex,
+  fromUtf8,
+  type Hex,
+  joinParts,
+  toHex,
+  utf8,
+} from '#base/lib/bytes.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { nativeEvmBytes } from '#ethereum/revm/evm.ts'
@@ -15,11 +24,13 @@ import type { BatchDeps } from '#replica/rpc/batch/batch.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
+import { openBaseStore } from '#store/base-state/base.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { NEEDS_ADDON } from '#test/support/evm-builds.ts'
 
@@ -82,21 +93,24 @@ after(async () => {
   rmSync(directory, { recursive: true })
 })
 
-function openReplica(more: Partial<BatchDeps> = {}) {
+function openReplica(more: Partial<BatchDeps> = {}, options: Partial<typeof OPTIONS> = {}) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const meter = createMeterRegistry()
-  const handler = createRpcHandler(OPTIONS, {
-    store,
-    sharedStatus,
-    config: chain.genesis.config,
-    clock: createVirtualClock(),
-    log: { ...silent, error: (message, fields) => assert.fail(`${message}: ${JSON.stringify(fields)}`) },
-    meter,
-    onceChanged: () => () => {},
-    nextTurn: setImmediate,
-    ...more,
-  })
+  const handler = createRpcHandler(
+    { ...OPTIONS, ...options },
+    {
+      store,
+      sharedStatus,
+      config: chain.genesis.config,
+      clock: createVirtualClock(),
+      log: { ...silent, error: (message, fields) => assert.fail(`${message}: ${JSON.stringify(fields)}`) },
+      meter,
+      onceChanged: () => () => {},
+      nextTurn: setImmediate,
+      ...more,
+    },
+  )
 
   return {
     [Symbol.dispose]: handler.releaseIdleView,
@@ -120,7 +134,8 @@ function openReplica(more: Partial<BatchDeps> = {}) {
 }
 
 /** A replica whose handlers are overridden has no fast path. */
-const openReference = () => openReplica({ methods: createMethods('test') })
+const openReference = (options: Partial<typeof OPTIONS> = {}) =>
+  openReplica({ methods: createMethods('test') }, options)
 
 /** Draws a call as programs send it. All are valid, but some fail. */
 function drawUsual(prng: Prng): object {
@@ -166,23 +181,29 @@ function textOf(prng: Prng, draw: () => object): { text: string; calls: number }
   return { text: JSON.stringify(body, undefined, prng.pick([0, 0, 1])), calls }
 }
 
-test(
-  'calls as programs send them all end on the fast path, with the same responses',
-  NEEDS_ADDON,
-  async () => {
-    using fast = openReplica()
-    using reference = openReference()
-    const prng = createPrng('usual')
+for (const callGasMax of [50_000_000, 0])
+  test(
+    `with a gas cap of ${callGasMax}, calls as programs send them end on the fast path, with the same responses`,
+    NEEDS_ADDON,
+    async () => {
+      using fast = openReplica({}, { callGasMax })
+      using reference = openReference({ callGasMax })
+      const prng = createPrng('usual')
 
-    let sent = 0
-    for (let i = 0; i < 600; i++) {
-      const { text, calls } = textOf(prng, () => drawUsual(prng))
-      assert.deepEqual(await fast.send(text), await reference.send(text), text.slice(0, 600))
-      sent += calls
-    }
-    assert.deepEqual([fast.fastCalls(), reference.fastCalls()], [sent, 0])
-  },
-)
+      let sent = 0
+      let rejected = 0
+      for (let i = 0; i < 600; i++) {
+        const { text, calls } = textOf(prng, () => drawUsual(prng))
+        const expected = await reference.send(text)
+        assert.deepEqual(await fast.send(text), expected, text.slice(0, 600))
+        sent += calls
+
+        // Without a cap, no sender can pay for all the gas.
+        if (callGasMax === 0) rejected += JSON.stringify(expected).split('insufficient funds').length - 1
+      }
+      assert.deepEqual([fast.fastCalls(), reference.fastCalls()], [sent - rejected, 0])
+    },
+  )
 
 /** Values at and beyond the limits of each field. */
 const VALUES = [
@@ -322,3 +343,56 @@ test('a suspended call is freed when its caller leaves', NEEDS_ADDON, async () =
   for (let i = 0; i < 20; i++) await abandon()
   assert.ok(nativeEvmBytes() <= before + 10_000, `${nativeEvmBytes() - before} bytes more`)
 })
+
+test(
+  'a long call that misses a key reports it and is forwarded, without running again',
+  NEEDS_ADDON,
+  async () => {
+    const partial = openLmdb({
+      path: join(directory, 'partial'),
+      mode: 'writer',
+      durable: false,
+      isDisposable: true,
+    })
+    await using _ = { [Symbol.asyncDispose]: () => partial.close() }
+    const base = openBaseStore(memoryKeyValue())
+    const onDemand = openStore(partial, { compress: stored, base })
+    const { header } = chain.genesis
+    onDemand.initialise(chain.identity, { header, hashesBelow: new Uint8Array(0) })
+
+    // The replica has fetched all that the loop reads, except for its slot.
+    const { code, hash } = codes[NAMES.indexOf('loop')] ?? assert.fail()
+    base.insert(header.hash, [
+      { kind: 'account', address: addressOf('loop'), account: concatBytes(bigintTo(1n, 8), word(0), hash) },
+      { kind: 'code', hash, code },
+      { kind: 'account', address: new Uint8Array(20), account: undefined },
+      { kind: 'account', address: header.beneficiary, account: undefined },
+    ])
+
+    const run = async (more: Partial<BatchDeps>) => {
+      const missed: unknown[] = []
+      let slices = 0
+      const nextTurn = (turn: () => void): void => {
+        slices++
+        setImmediate(turn)
+      }
+      using replica = openReplica({
+        ...SHORTEST_SLICES,
+        ...more,
+        store: onDemand,
+        nextTurn,
+        missed: ({ keys }) => void missed.push(...keys),
+      })
+      const response = await replica.send(JSON.stringify(loop(1, 500_000)))
+      return { response, missed, slices }
+    }
+    const [fast, reference] = [await run({}), await run({ methods: createMethods('test') })]
+
+    assert.deepEqual(fast.missed, [{ kind: 'slot', address: toHex(addressOf('loop')), slot: toHex(word(0)) }])
+    assert.deepEqual(fast.response, reference.response)
+    assert.ok(
+      reference.slices > 10 && fast.slices < 1.5 * reference.slices,
+      `${fast.slices} slices, and ${reference.slices}`,
+    )
+  },
+)

@@ -248,7 +248,7 @@ export class BatchExecution {
   }
 
   /** Runs one trial of a call, or its first time slice. */
-  #run(item: CallItem, place: Place, given: Trials): SlicedOutcome | SlicedCall {
+  #run(item: CallItem, place: Place, given: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
     const context = this.#context
     const { methods, log, offload, metrics, revisionOf } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
@@ -262,7 +262,7 @@ export class BatchExecution {
     if (isExhausted && offload !== undefined && !context.storeView.isSideChain) return OFFLOAD
     const trials = isExhausted ? undefined : given
 
-    if (place === 'slices') return this.#startInSlices(item, trials)
+    if (place === 'slices') return this.#startInSlices(item, trials, isLookAhead)
     if (place === 'compute')
       return runTrial(trials, context, () => {
         const traces = tracedBlocksOf(item.call, context, revisionOf(context.storeView))
@@ -274,7 +274,11 @@ export class BatchExecution {
   }
 
   /** Runs a resumable call's first slice, on the fast path if that takes it. */
-  #startInSlices(item: CallItem, trials: Trials | undefined): SlicedOutcome | SlicedCall {
+  #startInSlices(
+    item: CallItem,
+    trials: Trials | undefined,
+    isLookAhead: boolean,
+  ): SlicedOutcome | SlicedCall {
     const context = this.#context
     const request = this.#request
     const { fast, sliced } = this.#deps
@@ -282,7 +286,7 @@ export class BatchExecution {
     // The fast path has no timeout of its own, so it needs room to suspend the call.
     const sliceMs = sliced.firstSliceMs(request.callerKey)
     const scanned = sliceMs === Infinity ? undefined : (item.scanned ?? scanAgain(item.call))
-    const begun = scanned && fast?.start(scanned, context, { trials, sliceMs })
+    const begun = scanned && fast?.start(scanned, context, { trials, sliceMs, isLookAhead })
     if (begun === undefined || typeof begun === 'function')
       return sliced.start(item.call, context, { request, trials, handler: begun })
 
@@ -385,7 +389,7 @@ export class BatchExecution {
       if (item.kind === 'rejected' || tries[i] === LOOK_AHEAD.triesMax) continue
 
       ahead.misses = 0
-      const outcome = this.#run(item, this.#placeOf(item), ahead)
+      const outcome = this.#run(item, this.#placeOf(item), ahead, true)
       if (outcome instanceof SlicedCall) this.#deps.sliced.cancel(outcome)
       else if ('free' in outcome) outcome.free()
       tries[i] = ahead.misses === 0 ? LOOK_AHEAD.triesMax : (tries[i] as number) + 1

@@ -1,5 +1,6 @@
 /** Says how a call on the fast path runs, and what its outcome means, with trusted rules and without. */
 import { assert } from '#base/lib/assert.ts'
+import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import { shortLived } from '#base/lib/bytes.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { toCallOutcome } from '#ethereum/evm/call/call.ts'
@@ -22,13 +23,15 @@ import type { CallSite } from './call-sites.ts'
 
 const GAS_MAX = BigInt(Number.MAX_SAFE_INTEGER)
 const NO_OVERRIDES = new Map()
+/** A shorter result is cheaper to allocate than to pool. */
+const POOLED_LENGTH_MIN = 2_048
 
 /** The result or the error of a call. */
 export type Answer = PortableResult['outcome']
 
 export interface CallPlan extends JsonCallLimits {
   /** Returns the answer, or undefined if the outcome does not settle it. */
-  answer(outcome: JsonOutcome): Answer | undefined
+  answer(outcome: JsonOutcome, buffers: BufferPool): Answer | undefined
   /**
    * Present for a portable call. Takes the steps that a run without an answer still needs, such as a sample.
    *
@@ -45,16 +48,18 @@ export interface CallPlan extends JsonCallLimits {
 export function planCall(call: ScannedCall, site: CallSite, context: RpcContext): CallPlan | undefined {
   const { environments } = site
   if (environments === undefined) return planPortableCall(call, site, context)
-  if (context.settings.callGasMax === 0 || context.gasMax > GAS_MAX) return undefined
+
+  const isUncapped = context.settings.callGasMax === 0
+  if (!isUncapped && context.gasMax > GAS_MAX) return undefined
 
   const environment = call.hasFees ? environments.priced : environments.free
-  return { environment, gasMax: Number(context.gasMax), answer: answerWithRules }
+  return { environment, gasMax: isUncapped ? Infinity : Number(context.gasMax), answer: answerWithRules }
 }
 
-function answerWithRules(this: CallPlan, outcome: JsonOutcome): Answer | undefined {
+function answerWithRules(this: CallPlan, outcome: JsonOutcome, buffers: BufferPool): Answer | undefined {
   switch (outcome.kind) {
     case 'output':
-      return { result: encodeOutput(outcome.output) }
+      return { result: encodeOutput(outcome.output, buffers) }
     case 'revert':
       return { error: revertError(outcome.output) }
     case 'halt':
@@ -88,13 +93,13 @@ function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext
     environment: block.guarded,
     gasMax: Number(gasMax),
     ignoresFees: true,
-    answer(outcome) {
+    answer(outcome, buffers) {
       if (outcome.kind !== 'success' && outcome.kind !== 'revert') return undefined
 
       const run = judged({ ...short, inputBytes: short.inputBytes + inputBytes }, outcome)
       if (run.kind !== 'ran' || !isConclusive(run, setting)) return undefined
       return outcome.kind === 'success'
-        ? { result: encodeOutput(outcome.output) }
+        ? { result: encodeOutput(outcome.output, buffers) }
         : { error: revertError(outcome.output) }
     },
     conclude(outcome, params, later) {
@@ -115,8 +120,11 @@ function prepare(json: object, block: GuardedBlock, view: StateView): PreparedCa
   return prepared === undefined || 'kind' in prepared ? undefined : prepared
 }
 
-function encodeOutput(output: Uint8Array): EncodedResult {
-  const bytes = shortLived(2 * output.length + 4)
+function encodeOutput(output: Uint8Array, buffers: BufferPool): EncodedResult {
+  const length = 2 * output.length + 4
+  const isPooled = length >= POOLED_LENGTH_MIN
+  const bytes = isPooled ? buffers.take(length) : shortLived(length)
+
   nativeCode()?.json?.writeHexString(output, bytes)
-  return new EncodedResult(bytes)
+  return new EncodedResult(bytes, isPooled ? () => buffers.release(bytes) : undefined)
 }

@@ -5,7 +5,6 @@ import type { StateView } from '#ethereum/chain/state-view.ts'
 import { environmentOf } from '#ethereum/evm/environment.ts'
 import type { EvmEnvironment } from '#ethereum/revm/evm-values.ts'
 import { blockSelector, LATEST } from '#ethereum/rpc/decode/params.ts'
-import type { StoreView } from '#store/store-view.ts'
 import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import { type RpcContext, SEEKS_MAX, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
@@ -22,12 +21,17 @@ export interface CallSite {
   readonly environments: Readonly<Record<'priced' | 'free', EvmEnvironment>> | undefined
 }
 
+/** All that a site depends on. */
+interface Basis extends Pick<RpcContext, 'storeView' | 'head' | 'announcedNumber'> {
+  readonly revision: string
+}
+
 /** The sites of the last view and head of one RPC thread. */
 export class CallSites {
   readonly #revisionOf: RevisionOf
   /** By the JSON of the block parameter. */
   readonly #sites = new Map<string, CallSite>()
-  #of: { readonly storeView: StoreView; readonly head: HeadContext; readonly revision: string } | undefined
+  #of: Basis | undefined
 
   constructor(revisionOf: RevisionOf) {
     this.#revisionOf = revisionOf
@@ -40,12 +44,13 @@ export class CallSites {
    * @throws as `viewAt` does
    */
   at(block: string, context: RpcContext): CallSite | undefined {
-    const { storeView, head } = context
+    const { storeView, head, announcedNumber } = context
     const revision = this.#revisionOf(storeView)
     const of = this.#of
-    if (of?.storeView !== storeView || of.revision !== revision || !hasSameTags(of.head, head)) {
+    const isSameView = of?.storeView === storeView && of.revision === revision
+    if (!isSameView || of.announcedNumber !== announcedNumber || !hasSameTags(of.head, head)) {
       this.#sites.clear()
-      this.#of = { storeView, head, revision }
+      this.#of = { storeView, head, announcedNumber, revision }
     }
 
     const site = this.#sites.get(block) ?? findSite(block, context)

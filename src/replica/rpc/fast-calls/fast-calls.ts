@@ -2,10 +2,11 @@
  * The fast path of `eth_call` (docs/internals/fast-calls.md). Native code decodes the request, runs it and encodes its
  * output, and what depends only on the block is decided once (call-sites.ts).
  *
- * A call runs here for its first time slice, and nearly all end in it. For one that is suspended, or that still needs a
- * check at the node, the scheduler gets a handler that continues it. Any other takes the general path from its start,
- * which alone has geth's messages for invalid requests, and which reports missing keys.
+ * A call runs here for its first time slice, and nearly all end in it. For one that is suspended, has missed a key, or
+ * still needs a check at the node, the scheduler gets a handler that continues it. Any other takes the general path from
+ * its start, which alone has geth's messages for invalid requests.
  */
+import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import { shortLivedUtf8 } from '#base/lib/bytes.ts'
 import type { Pace } from '#base/lib/pace.ts'
 import type { Steps } from '#base/lib/steps.ts'
@@ -21,11 +22,12 @@ import { type Handler, type Methods, PortableResult, type Result } from '#replic
 import { type CallResponse, failure, portable, success } from '#replica/rpc/call/run-call.ts'
 import { evmPace } from '#replica/rpc/methods/call-context.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
-import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { missingState, reportingMisses, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { type Answer, type CallPlan, planCall } from './call-plans.ts'
 import { type CallSite, CallSites } from './call-sites.ts'
 
 const DECLINED: JsonOutcome = { kind: 'declined' }
+const POOLED_BYTES_MAX = 2 * 1024 * 1024
 
 interface Deps {
   readonly methods: Methods
@@ -39,6 +41,8 @@ interface Slice {
   /** Without these, its reads block. */
   readonly trials: Trials | undefined
   readonly sliceMs: number
+  /** True if the call runs only to start its reads from disk, and its response is dropped. */
+  readonly isLookAhead: boolean
 }
 
 /** Starts the calls of one RPC thread. */
@@ -46,6 +50,7 @@ export class FastCalls {
   readonly #deps: Deps
   readonly #sites: CallSites
   readonly #counter: Counter
+  readonly #buffers = createBufferPool(POOLED_BYTES_MAX)
 
   constructor(deps: Deps) {
     this.#deps = deps
@@ -71,14 +76,15 @@ export class FastCalls {
       // The general path meets the same error, and knows what to do about it.
     }
 
-    if (run !== undefined && run.outcome === undefined) return this.#continuation(run)
+    if (run !== undefined && run.outcome === undefined) return this.#continuation(run, slice)
     if (trials?.misses) return trials
     if (run?.outcome === undefined) return undefined
 
-    const answer = run.plan.answer(run.outcome)
-    if (answer === undefined) return needsConclusion(run) ? this.#continuation(run) : undefined
+    const answer = run.plan.answer(run.outcome, this.#buffers)
+    if (answer === undefined)
+      return needsHandler(run.plan, run.outcome) ? this.#continuation(run, slice) : undefined
 
-    this.#counter.add(1)
+    this.#count(slice)
     const addressee = { idText: call.text('id'), notification: false }
     if (run.plan.conclude !== undefined) return portable(addressee, new PortableResult(answer))
     return 'error' in answer ? failure(addressee, answer.error) : success(addressee, answer.result)
@@ -96,12 +102,18 @@ export class FastCalls {
       storeView.pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()
     }
-    return new FastRun(call, { site, plan }, { pace, isSliceOver: () => clock.nowMs() >= endsMs })
+    const state = reportingMisses(site.view, context, site.header.number)
+    return new FastRun(call, { site, plan }, { state, pace, isSliceOver: () => clock.nowMs() >= endsMs })
+  }
+
+  #count({ isLookAhead }: Slice): void {
+    if (!isLookAhead) this.#counter.add(1)
   }
 
   /** Returns the handler that takes a run to its end, in place of that of `eth_call`. */
-  #continuation(run: FastRun): Handler {
-    const counter = this.#counter
+  #continuation(run: FastRun, slice: Slice): Handler {
+    const count = (): void => this.#count(slice)
+    const buffers = this.#buffers
     const general = this.#deps.methods.get('eth_call')?.handler as (
       ...given: Parameters<Handler>
     ) => Steps<Result>
@@ -110,16 +122,17 @@ export class FastCalls {
       const { plan } = run
       const outcome = yield* run.finish(context)
       context.storeView.pageCache.endIfMissed()
+      if (outcome.kind === 'missing') throw missingState(context)
 
-      const answer = plan.conclude === undefined ? plan.answer(outcome) : undefined
+      const answer = plan.conclude === undefined ? plan.answer(outcome, buffers) : undefined
       if (answer !== undefined) {
-        counter.add(1)
+        count()
         return toResult(answer)
       }
       if (plan.conclude === undefined || !isEvmOutcome(outcome)) return yield* general(params, context)
 
       const result = yield* plan.conclude(outcome, params, context)
-      counter.add(1)
+      count()
       return result
     }
   }
@@ -141,10 +154,10 @@ class FastRun implements RunHost {
   constructor(
     call: ScannedCall,
     { site, plan }: { readonly site: CallSite; readonly plan: CallPlan },
-    { pace, isSliceOver }: Pick<RunHost, 'pace' | 'isSliceOver'>,
+    { state, pace, isSliceOver }: Pick<FastRun, 'state' | 'pace' | 'isSliceOver'>,
   ) {
     this.plan = plan
-    this.state = site.view
+    this.state = state
     this.pace = pace
     this.isSliceOver = isSliceOver
     this.#blockNumber = site.header.number
@@ -159,7 +172,8 @@ class FastRun implements RunHost {
   *finish(context: RpcContext): Steps<JsonOutcome> {
     if (this.outcome !== undefined) return this.outcome
     try {
-      this.state = context.storeView.stateAt(this.#blockNumber)
+      const number = this.#blockNumber
+      this.state = reportingMisses(context.storeView.stateAt(number), context, number)
       this.pace = evmPace(context)
       this.isSliceOver = context.isSliceOver
 
@@ -176,16 +190,15 @@ export function scanAgain({ method, requestText }: Call): ScannedCall | undefine
   return method === 'eth_call' ? scanCalls({ bytes: shortLivedUtf8(requestText) })[0] : undefined
 }
 
-/** Returns true if a portable call has ended without an answer, and need not run again. */
-function needsConclusion({ plan, outcome }: FastRun): boolean {
-  return plan.conclude !== undefined && outcome !== undefined && isEvmOutcome(outcome)
+/** Returns true if a run that has ended without an answer need not be repeated on the general path. */
+function needsHandler(plan: CallPlan, outcome: JsonOutcome): boolean {
+  return outcome.kind === 'missing' || (plan.conclude !== undefined && isEvmOutcome(outcome))
 }
 
-/** Returns false if the run was declined, or has missed a key. Only the general path reports that. */
 function isEvmOutcome(
   outcome: JsonOutcome,
-): outcome is Exclude<JsonOutcome, { kind: 'declined' | 'output' | 'missing' }> {
-  return outcome.kind !== 'declined' && outcome.kind !== 'output' && outcome.kind !== 'missing'
+): outcome is Exclude<JsonOutcome, { kind: 'declined' | 'output' }> {
+  return outcome.kind !== 'declined' && outcome.kind !== 'output'
 }
 
 /** @throws RpcFailure if the answer is an error */

@@ -455,14 +455,20 @@ export function viewAt(context: RpcContext, selector: BlockSelector): StateView 
 const PREFETCHED_ACCOUNTS_MAX = 4
 
 function viewOf(context: RpcContext, number: number): StateView {
-  const { storeView, missed, offloadNow } = context
+  const { storeView, offloadNow } = context
   // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
   // until then the call may still be forwarded.
   if (offloadNow !== undefined && number < context.head.head.number && storeView.seeksAt(number) > SEEKS_MAX)
     return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
-  const view = storeView.stateAt(number)
-  const head = context.head.head.number
+  return reportingMisses(storeView.stateAt(number), context, number)
+}
+
+/** Wraps the state after block `number` so that each key which it lacks is requested for later calls. */
+export function reportingMisses(view: StateView, context: RpcContext, number: number): StateView {
+  const { storeView, missed, offloadNow } = context
   if (missed === undefined || !storeView.hasPartialState) return view
+
+  const head = context.head.head.number
   let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
     storeView.pageCache.endIfMissed() // the key may follow from a guess
