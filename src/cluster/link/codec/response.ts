@@ -298,7 +298,7 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
       if (collectedBytes + bytes.length > COLLECTED_BYTES_MAX)
         throw malformed('incomplete responses exceed the buffer limit')
       if (before === undefined) unfinished.set(id, buffer)
-      buffer.add(bytes)
+      if (bytes.length > 0) buffer.add(bytes) // an empty piece would take a chunk, and not count
       collectedBytes += bytes.length
       if (!last) return undefined
       forget(id, buffer)

@@ -76,10 +76,22 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   let lost: ((cause: unknown) => void) | undefined
   let cause: unknown
   let isLost = false
+  let closed: Promise<void> | undefined
   const outbox = new MessageOutbox(socket)
 
   const flush = (): void => {
     if (!isLost) outbox.flush()
+  }
+  const drain = (): Promise<void> => {
+    flush()
+    if (isLost || socket.writableLength === 0) return Promise.resolve()
+
+    // A write after `end` would destroy the socket, and with it all that is still queued.
+    if (socket.writableEnded)
+      return (closed ??= new Promise((resolve) => socket.once('close', () => resolve())))
+
+    // The socket calls back in the order of writes, and also when it is destroyed.
+    return new Promise((resolve) => socket.write(NOTHING, () => resolve()))
   }
   // Replies to the messages of one read are written together, without another event loop turn.
   stream.onDelivered = flush
@@ -100,12 +112,8 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     flush,
     queuedBytes: () => outbox.bytes + socket.writableLength,
     receivedBytes: () => stream.receivedBytes,
-    drained() {
-      flush()
-      if (isLost || socket.writableLength === 0) return Promise.resolve()
-      // The socket calls back in the order of writes, and also when it is destroyed.
-      return new Promise((resolve) => socket.write(NOTHING, () => resolve()))
-    },
+    // During a read, wait for its end, so that its replies are still written together.
+    drained: () => (stream.isDelivering ? Promise.resolve().then(drain) : drain()),
     onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
       const guarded = guardHandler(handler, (fault) => socket.destroy(fault))
       stream.deliverTo(guarded, bytes, bytesMax)

@@ -61,6 +61,19 @@ test('messages of any size arrive complete and in order, however many are sent a
   assert.deepEqual(got, [...MESSAGES, ...MESSAGES, ...MESSAGES])
 })
 
+test('waiting for a closed connection to drain loses nothing that it has queued', async () => {
+  const large = new Uint8Array(1_000_000).fill(1)
+  const got = await receive(20, async (address) => {
+    const connection = await createTransport().connect(address, { timeoutMs: 10_000 })
+    connection.onMessage(() => {})
+    for (let i = 0; i < 20; i++) connection.send(large)
+
+    connection.close()
+    await connection.drained()
+  })
+  assert.ok(got.every((message) => message.length === large.length))
+})
+
 test('messages are reassembled from any fragmentation, and later reads do not overwrite them', async () => {
   const small = SIZES.filter((size) => size < 1_000).map(filled)
   const stream = Buffer.concat(

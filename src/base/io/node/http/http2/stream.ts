@@ -104,7 +104,8 @@ export class Http2Stream implements Channel {
 
   #onData(bytes: Buffer): void {
     if (this.exchange.isReceiving) {
-      this.exchange.onData(bytes)
+      // The exchange frees a body that fills its buffer, but this buffer belongs to the session.
+      this.exchange.onData(bytes.length === bytes.buffer.byteLength ? Buffer.from(bytes) : bytes)
       return this.#update()
     }
     // Discard the rest of a rejected request, within the listener's budget, so that the caller reads the response.
