@@ -49,8 +49,9 @@ interface Chain {
   readonly addon: StateAddon
   readonly store: ReaderSettings
   readonly revision: string
-  /** The first view that is known to be of this chain, and the newest that the reader has followed. */
-  readonly firstOrder: number
+  /** The first view that the reader has followed on this chain. */
+  readonly first: Pick<ReaderView, 'order' | 'head'>
+  /** The order of the newest. */
   order: number
   head: BlockRef
   mergedTo: number
@@ -107,8 +108,7 @@ class NativeReader {
   /** Brings the reader up to a view. Returns undefined if that is of an earlier chain, or if there is no addon. */
   #follow(view: ReaderView): Chain | undefined {
     const known = this.#chain?.store === view.store ? this.#chain : undefined
-    if (known !== undefined && view.order < known.order)
-      return view.order >= known.firstOrder && view.revision === known.revision ? known : undefined
+    if (known !== undefined && view.order < known.order) return isOfChain(view, known) ? known : undefined
 
     const isSameChain =
       known?.revision === view.revision &&
@@ -128,7 +128,7 @@ class NativeReader {
     this.#forget()
     addon.stateReset(store.cachedSlotsMax, mergedTo)
     addLayers(addon, view, mergedTo)
-    return (this.#chain = { addon, store, revision, firstOrder: order, order, head, mergedTo })
+    return (this.#chain = { addon, store, revision, first: { order, head }, order, head, mergedTo })
   }
 
   #advance(chain: Chain, view: ReaderView): void {
@@ -148,6 +148,11 @@ class NativeReader {
     this.#deselect()
     this.#chain = undefined
   }
+}
+
+/** Returns true if a view that is not the newest has the values of a chain. */
+function isOfChain(view: ReaderView, { revision, first }: Chain): boolean {
+  return view.revision === revision && (view.order >= first.order || view.head.hash === first.head.hash)
 }
 
 function mergedToOf({ head, layers }: ReaderView): number {
