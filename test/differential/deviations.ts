@@ -41,7 +41,7 @@ export const DEVIATIONS = {
    * limit its output (P11). The same holds for a simulation of a form that the gate does not know.
    */
   'unbounded-call': ({ request, ours }) =>
-    (mayBeUnbounded(request) || refusesUnknownField(ours.error?.message)) &&
+    (mayBeUnbounded(request) || refusesUnknownField(request, ours.error?.message)) &&
     (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
@@ -158,7 +158,10 @@ const SIMULATION_FIELD =
   /^(blockStateCalls|traceTransfers|validation|returnFullTransactions|calls|(state|block)Overrides|number|time|gasLimit|feeRecipient|prevRandao|difficulty|baseFeePerGas|blobBaseFee|beaconRoot|withdrawals|balance|nonce|code|state|stateDiff)$/i
 
 /** Returns true if a simulation was refused for a field that geth lacks (docs/reference/forwarding.md#simulations). */
-function refusesUnknownField(message = ''): boolean {
+function refusesUnknownField({ method, params }: Request, message = ''): boolean {
   const field = /a simulation with the field (.*?)\. Change the call/s.exec(message)?.[1]
-  return field !== undefined && !SIMULATION_FIELD.test(field)
+  if (method !== 'eth_simulateV1' || field === undefined || SIMULATION_FIELD.test(field)) return false
+
+  // The message is the subject's own, so check that the request has that field.
+  return someFields(params, ({ entries }) => entries.some(([key]) => key === field))
 }
