@@ -26,17 +26,7 @@ test('LinkCaller closes the connection once unread statuses exceed the limit', (
     queuedBytes: () => queuedBytes,
     close: () => (isClosed = true),
   }
-  const caller = new LinkCaller(connection, 'g', {
-    clock,
-    transport: createMemoryTransport(clock),
-    random: createPrng(1),
-    log: silent,
-    status: () => undefined,
-    onChange: () => () => {},
-    isDraining: () => false,
-    onClose() {},
-    onFast() {},
-  })
+  const caller = new LinkCaller(connection, 'g', depsOf(clock))
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
   assert.equal(isClosed, true)
@@ -58,15 +48,7 @@ test('LinkCaller rejects a request as overloaded at the in-flight limit', () => 
     send: (...parts) => void sent.push(decodeToCaller(concatBytes(...parts))),
   }
   const caller = new LinkCaller(connection, 'g', {
-    clock,
-    transport: createMemoryTransport(clock),
-    random: createPrng(1),
-    log: silent,
-    status: () => undefined,
-    onChange: () => () => {},
-    isDraining: () => false,
-    onClose() {},
-    onFast() {},
+    ...depsOf(clock),
     forward: () => new Promise<never>(() => {}),
   })
   const max = REQUESTS_PER_LINK_MAX
@@ -101,15 +83,7 @@ function servePooled(length: number, when: 'atOnce' | 'later' = 'atOnce') {
     send: (...parts) => void queued.push(...parts),
   }
   const caller = new LinkCaller(connection, 'g', {
-    clock,
-    transport: createMemoryTransport(clock),
-    random: createPrng(1),
-    log: silent,
-    status: () => undefined,
-    onChange: () => () => {},
-    isDraining: () => false,
-    onClose() {},
-    onFast() {},
+    ...depsOf(clock),
     forward: () => (when === 'atOnce' ? response : Promise.resolve(response)),
   })
   const receive = (message: ToServer): void => deliver(encodeToServer(message))
@@ -159,3 +133,18 @@ test('LinkCaller frees a response at once if it is copied, rejected, or no longe
   for (const link of [servePooled(1_000), servePooled(COLLECTED_BYTES_MAX + 1), cancelled])
     assert.deepEqual([await link.isFreed(), link.isBorrowed()], [true, false])
 })
+
+/** Returns the dependencies of a server that has no status and no handlers. */
+function depsOf(clock: ReturnType<typeof createVirtualClock>): ConstructorParameters<typeof LinkCaller>[2] {
+  return {
+    clock,
+    transport: createMemoryTransport(clock),
+    random: createPrng(1),
+    log: silent,
+    status: () => undefined,
+    onChange: () => () => {},
+    isDraining: () => false,
+    onClose() {},
+    onFast() {},
+  }
+}
