@@ -30,6 +30,9 @@ const PLANS = {
   full: { warmUpBlocks: 12, nodeCostBlocks: 4, delayBlocks: 10, recentBlocks: 32, scale: 2, seconds: 2 },
 }
 
+/** The share of the mix's calls that must end on the fast path. */
+const FAST_SHARE_MIN = 0.95
+
 export const bench: Bench = {
   name: 'workload',
   summary:
@@ -85,7 +88,13 @@ export const bench: Bench = {
     if (flags['plot'] !== undefined) writeFileSync(flags['plot'], drawRatios(bars, 'CPU time ÷ geth'))
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
     const memory = loads.filter(hasMixCalls).flatMap((load) => ratioAt(PAIRS.cached, ROWS.memory(load)) ?? [])
+    const violations = loads
+      .filter(hasMixCalls)
+      .filter((load) => (ratioAt(PAIRS.cached, ROWS.fastShare(load)) ?? 1) < FAST_SHARE_MIN)
+      .map((load) => `the ${ROWS.fastShare(load)} is below ${FAST_SHARE_MIN}`)
+
     return {
+      violations,
       rows: [...serving, ...(heads?.rows ?? [])],
       more: { leaves: bed.leaves, geth: gethVersionOf(GETH) ?? 'unknown' },
       headline: {

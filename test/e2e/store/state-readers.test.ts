@@ -3,12 +3,15 @@
  * The latter needs LMDB.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmSync, writeSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after as afterAll, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import fc from 'fast-check'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
+import { Trials } from '#base/io/storage/page-cache.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -319,6 +322,46 @@ for (const where of ['the tables', 'the synced state'] as const)
       await Promise.all([kv.close(), copy.close()])
     },
   )
+
+test('the native reader does not block on a cold page, and caches no guess', NEEDS_ADDON, async () => {
+  // Unlike /tmp, this is on a disk.
+  using dir = mkdtempDisposableSync('/var/tmp/drover-readers-')
+  const options = { path: dir.path, durable: true, isDisposable: false, access: 'random' } as const
+  const address = makeAddress(1)
+  const account = { address, after: { nonce: 1n, balance: 1n, codeHash: keccak256(new Uint8Array(0)) } }
+  const slots = Array.from({ length: 20_000 }, (_, i) => ({ address, key: word(i), value: word(1_000 + i) }))
+  const { identity, genesis } = createChainBuilder({ accounts: [account], slots })
+
+  const written = open(options)
+  openStore(written, { compress: stored }).initialise(identity, genesis)
+  await written.close()
+
+  // Evict the file, and wait until the page loader has forgotten that its pages were in memory.
+  execFileSync('dd', [`if=${dataFile(dir.path)}`, 'iflag=nocache', 'count=0', 'status=none'])
+  await sleep(300)
+
+  const kv = open(options)
+  const view = openStore(kv, { compress: stored, cachedSlotsMax: CACHED_SLOTS_MAX }).view()
+  const state = view.stateAt(0)
+  assert.notEqual(state.select?.(), 0)
+
+  let guesses = 0
+  for (const { key, value } of slots.slice(0, 100)) {
+    const trials = new Trials()
+    const first = view.pageCache.run(trials, () => readSlot(state, address, key))
+    if (first !== bigintFrom(value)) {
+      assert.ok(trials.misses > 0)
+      guesses++
+    }
+
+    await view.pageCache.loaded(trials)
+    assert.equal(readSlot(state, address, key), bigintFrom(value))
+  }
+  assert.ok(guesses > 20, `only ${guesses} reads were guessed`)
+
+  view.release()
+  await kv.close()
+})
 
 function newPath(): string {
   return mkdtempSync(join(directory, 'store-'))
