@@ -326,13 +326,13 @@ for (const where of ['the tables', 'the synced state'] as const)
 test('the native reader does not block on a cold page, and caches no guess', NEEDS_ADDON, async () => {
   // Unlike /tmp, this is on a disk.
   using dir = mkdtempDisposableSync('/var/tmp/drover-readers-')
-  const options = { path: dir.path, durable: true, isDisposable: false, access: 'random' } as const
+  const options = { path: dir.path, mode: 'writer', durable: true, access: 'random' } as const
   const address = makeAddress(1)
   const account = { address, after: { nonce: 1n, balance: 1n, codeHash: keccak256(new Uint8Array(0)) } }
   const slots = Array.from({ length: 20_000 }, (_, i) => ({ address, key: word(i), value: word(1_000 + i) }))
   const { identity, genesis } = createChainBuilder({ accounts: [account], slots })
 
-  const written = open(options)
+  const written = openLmdb(options)
   openStore(written, { compress: stored }).initialise(identity, genesis)
   await written.close()
 
@@ -340,7 +340,7 @@ test('the native reader does not block on a cold page, and caches no guess', NEE
   execFileSync('dd', [`if=${dataFile(dir.path)}`, 'iflag=nocache', 'count=0', 'status=none'])
   await sleep(300)
 
-  const kv = open(options)
+  const kv = openLmdb(options)
   const view = openStore(kv, { compress: stored, cachedSlotsMax: CACHED_SLOTS_MAX }).view()
   const state = view.stateAt(0)
   assert.notEqual(state.select?.(), 0)
