@@ -32,6 +32,10 @@ test('commitViolations takes no number, word or hex value for a hash', () => {
   assert.deepEqual(commitViolations('Commit 6255e976 defaced 10000000 slots of 0x1234abcd in 1.17.8.'), [])
 })
 
+test("commitViolations ignores another project's commit", () => {
+  assert.deepEqual(commitViolations('At commit 6255e976, beside `reth@7b3432d`.'), [])
+})
+
 test('exceededBudgets limits the words of single pages', () => {
   const budgets = { 'README.md': 900, 'CONTRIBUTING.md': 1_500, 'docs/reference/benchmarks.md': 2_000 }
   for (const [file, max] of Object.entries(budgets)) {
