@@ -17,5 +17,5 @@ COPY --from=build --chown=1000:1000 /data /var/lib/drover
 RUN ln -s /opt/drover/bin/drover.mjs /usr/bin/drover
 USER 1000:1000
 WORKDIR /var/lib/drover
-# The flag is the one that `drover run` gives its processes (src/service/runtime/young-generation.ts).
+# The flag is the one that `drover run` gives its processes (src/service/runtime/threads/young-generation.ts).
 ENTRYPOINT ["node", "--max-semi-space-size=16", "/opt/drover/bin/drover.mjs"]

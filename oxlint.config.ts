@@ -1,5 +1,5 @@
 /**
- * Linter configuration. Besides the general rules, it enforces the import rules of tools/layers.ts for each
+ * Linter configuration. Besides the general rules, it enforces the import rules of tools/check/layers.ts for each
  * folder of src/, and for sim/.
  */
 import { globSync } from 'node:fs'
@@ -12,7 +12,7 @@ import {
   moduleOf,
   nodeFolders,
   stateMachines,
-} from './tools/layers.ts'
+} from './tools/check/layers.ts'
 
 const PACKAGES = Object.keys({
   ...manifest.dependencies,
@@ -122,7 +122,7 @@ export default defineConfig({
   },
   overrides: [
     // oxlint and node:test load these files through their default export.
-    { files: ['oxlint.config.ts', 'tools/test-reporter.ts'], rules: { 'import/no-default-export': 'off' } },
+    { files: ['oxlint.config.ts', 'tools/test/reporter.ts'], rules: { 'import/no-default-export': 'off' } },
     {
       files: ['test/**/*.ts', '**/*.test.ts', '**/*.contract.ts'],
       rules: { 'typescript/no-floating-promises': 'off' },

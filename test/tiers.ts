@@ -7,8 +7,8 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/service/gossip/discovery.test.ts',
   'src/service/repair/repair.test.ts',
   'src/service/options/check-addresses.test.ts',
-  'src/service/runtime/exit.test.ts',
-  'src/service/runtime/young-generation.test.ts',
+  'src/service/runtime/lifecycle/exit.test.ts',
+  'src/service/runtime/threads/young-generation.test.ts',
   'src/cluster/control/server/control.sim.test.ts',
   'src/ethereum/evm/fast-path.test.ts',
   'src/ethereum/evm/simulate/empty-block-cache.test.ts',
@@ -181,5 +181,5 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/store/catch-up.e2e.test.ts',
   'test/e2e/store/reader-thread.e2e.test.ts',
   'test/e2e/store/trie-build.test.ts',
-  'tools/flags.e2e.test.ts',
+  'tools/lib/flags.e2e.test.ts',
 ]

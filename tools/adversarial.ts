@@ -10,7 +10,7 @@
  */
 import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
 import { DEVNET_FORKS } from '#test/e2e/geth/devnet.ts'
-import { choiceFlag, readFlags, integerFlag } from './flags.ts'
+import { choiceFlag, readFlags, integerFlag } from './lib/flags.ts'
 
 const values = readFlags('adversarial', {
   blocks: { type: 'string', default: '1000' },

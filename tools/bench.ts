@@ -5,7 +5,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Bench, BenchRow } from '#test/bench/bench.ts'
-import { readSubcommandFlags } from './flags.ts'
+import { readSubcommandFlags } from './lib/flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const dir = join(import.meta.dirname, '..', 'test', 'bench')

@@ -1,7 +1,7 @@
 /** `npm run build -- NAME…`: builds committed binaries, and updates their manifests (docs/internals/releasing.md). */
 import { spawnSync } from 'node:child_process'
-import { writeManifest } from './crate-hashes.ts'
-import { exitWithError } from './flags.ts'
+import { writeManifest } from './check/crate-hashes.ts'
+import { exitWithError } from './lib/flags.ts'
 import { BINARIES, buildScriptOf } from './release/binaries.ts'
 
 const names = process.argv.slice(2)

@@ -13,7 +13,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { FaultTable } from '#test/chaos/chaos.ts'
-import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
+import { exitWithError, integerFlag, readNamesAndFlags } from './lib/flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const VIOLATIONS_SHOWN = 20

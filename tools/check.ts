@@ -2,16 +2,16 @@
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
-import { checkClientNames } from './client-names.ts'
-import { checkCrateHashes } from './crate-hashes.ts'
-import { checkDocstrings } from './docstrings.ts'
-import { checkFigures } from './figures.ts'
-import { checkFolderCycles } from './folder-cycles.ts'
-import { layoutViolations, readLayout } from './layout.ts'
-import { brokenLinks } from './links.ts'
-import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
-import { unlistedPages } from './site-pages.ts'
-import { checkTerms } from './terms.ts'
+import { checkClientNames } from './check/client-names.ts'
+import { checkCrateHashes } from './check/crate-hashes.ts'
+import { checkDocstrings } from './check/docstrings.ts'
+import { checkFigures } from './check/figures.ts'
+import { checkFolderCycles } from './check/folder-cycles.ts'
+import { layoutViolations, readLayout } from './check/layout.ts'
+import { brokenLinks } from './check/links.ts'
+import { checkRuleSetBoundaries } from './check/rule-set-boundaries.ts'
+import { unlistedPages } from './docs/site-pages.ts'
+import { checkTerms } from './check/terms.ts'
 
 interface Verdict {
   readonly name: string
@@ -80,7 +80,7 @@ const verdicts = await Promise.all([
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),
-  runInProcess('retry reasons', async () => (await import('./retry-sources.ts')).checkRetrySources()),
+  runInProcess('retry reasons', async () => (await import('./check/retry-sources.ts')).checkRetrySources()),
   runInProcess('docstrings', async () => checkDocstrings()),
   runInProcess('terms', async () => checkTerms()),
 ])

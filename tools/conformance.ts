@@ -38,7 +38,7 @@ import { runStateTests } from '#test/conformance/runner/state-tests/run.ts'
 import { suiteFiles } from '#test/conformance/runner/suite.ts'
 import { playScenario, scenarioFiles, SUBJECTS } from '#test/conformance/runner/streams/run.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
-import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from './lib/flags.ts'
 
 const values = readFlags('conformance', {
   suite: { type: 'string' },

@@ -10,7 +10,7 @@ import { join, resolve } from 'node:path'
 import { buildImages } from '#test/containers/images.ts'
 import { STEPS } from '#test/containers/kubernetes.ts'
 import { missingForContainers, runInNamespaces } from '#test/containers/namespaces.ts'
-import { exitWithError, readNamesAndFlags } from './flags.ts'
+import { exitWithError, readNamesAndFlags } from './lib/flags.ts'
 
 const { names, flags } = readNamesAndFlags('containers', {
   images: { type: 'string' },

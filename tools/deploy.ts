@@ -4,8 +4,8 @@ import { dirname, join, relative } from 'node:path'
 import { renderSchema, SCHEMA_FILE } from '#service/cluster-file/schema.ts'
 import { monitoringFiles } from '#tools/monitoring/files.ts'
 import { ownRelease } from '#service/runtime/release.ts'
-import { renderValuesSchema } from '#tools/helm-schema.ts'
-import { renderYaml } from '#tools/yaml.ts'
+import { renderValuesSchema } from '#tools/deploy/helm-schema.ts'
+import { renderYaml } from '#tools/lib/yaml.ts'
 
 const MACHINES = ['node1', 'node2', 'node3']
 const CHART = {

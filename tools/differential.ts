@@ -53,7 +53,7 @@ import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
 import { DEVNET_FORKS } from '#test/e2e/geth/devnet.ts'
-import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from './lib/flags.ts'
 
 process.env['DROVER_FOLLOW_NODE'] ??= 'never' // a node must not answer for the replicas
 

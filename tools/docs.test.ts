@@ -10,9 +10,9 @@ import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { formatQuantity } from '#service/options/format.ts'
 import { SECTIONS, TOP_KEYS } from '#service/cluster-file/layout.ts'
 import { environmentName } from '#service/options/parse.ts'
-import { cellsOf, renderCli } from './docs-cli.ts'
-import { renderKeys } from './docs-cluster-file.ts'
-import { errorCodeDrift } from './docs-errors.ts'
+import { cellsOf, renderCli } from './docs/cli.ts'
+import { renderKeys } from './docs/cluster-file.ts'
+import { errorCodeDrift } from './docs/errors.ts'
 import { renderLimits, renderMetrics } from './docs.ts'
 
 test('renderCli has one row for each option, with its variable and what every command says of it', async () => {

@@ -10,7 +10,7 @@ import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { GETH_PACKAGE, GETH_VERSION, gethVersionOf, OLD_GETH_VERSION } from '#test/support/geth-version.ts'
-import { readFlags } from './flags.ts'
+import { readFlags } from './lib/flags.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const LATEST = join(ROOT, '.latest')

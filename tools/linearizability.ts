@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { judgeHistories } from '#test/conformance/runner/histories.ts'
-import { exitWithError } from './flags.ts'
+import { exitWithError } from './lib/flags.ts'
 
 const [dir, ...rest] = process.argv.slice(2)
 if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json')))

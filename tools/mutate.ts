@@ -14,8 +14,8 @@ import { once } from 'node:events'
 import { existsSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
 import { basename, delimiter, dirname, join } from 'node:path'
-import { exitWithError, integerFlag, numberFlag, readFlags } from './flags.ts'
-import { stateMachines } from './layers.ts'
+import { exitWithError, integerFlag, numberFlag, readFlags } from './lib/flags.ts'
+import { stateMachines } from './check/layers.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const STRYKER_VERSION = '10.0.0'

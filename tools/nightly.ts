@@ -9,7 +9,7 @@ import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { peersInstalledBy } from '#test/support/prerequisites.ts'
-import { exitWithError, integerFlag, readNamesAndFlags } from './flags.ts'
+import { exitWithError, integerFlag, readNamesAndFlags } from './lib/flags.ts'
 import { type Stage, stagesOf } from './nightly/stages.ts'
 
 const DATA = resolve('../shared/conformance')

@@ -3,7 +3,7 @@
  * (docs/internals/gossip.md).
  */
 import { messageOf } from '#base/lib/fault.ts'
-import { readFlags, exitWithError, integerFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag } from './lib/flags.ts'
 import { servePlayground } from './gossip/playground-server.ts'
 
 const flags = readFlags('playground', { port: { type: 'string' } })

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isBuildableHere, localCompilers, readManifest, sourcesOf } from './crate-hashes.ts'
+import { isBuildableHere, localCompilers, readManifest, sourcesOf } from './check/crate-hashes.ts'
 import { BINARIES, type Binary, buildScriptOf } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')

@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process'
 import { availableParallelism } from 'node:os'
 import { SLOW_SCENARIOS } from '#test/sim/runner/run-many.ts'
-import { numberFlag, readFlags } from './flags.ts'
+import { numberFlag, readFlags } from './lib/flags.ts'
 
 const WEIGHTS = Object.entries({
   all: 8,

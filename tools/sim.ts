@@ -18,7 +18,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
-import { readFlags, exitWithError, integerFlag, numberFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, numberFlag } from './lib/flags.ts'
 
 if (process.argv[2] === 'gossip') {
   const { runGossip } = await import('./gossip/command.ts')

@@ -19,12 +19,12 @@ import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
 import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
 import { scaled } from '#test/support/wait.ts'
-import { integerFlag } from './flags.ts'
+import { integerFlag } from './lib/flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
-import { readCosts, recordCosts, secondsOf } from './test-costs.ts'
-import type { Report } from './test-reporter.ts'
-import { TestResults } from './test-results.ts'
-import { filesOf, processGroups, TIERS, tierOf } from './test-tiers.ts'
+import { readCosts, recordCosts, secondsOf } from './test/costs.ts'
+import type { Report } from './test/reporter.ts'
+import { TestResults } from './test/results.ts'
+import { filesOf, processGroups, TIERS, tierOf } from './test/tiers.ts'
 
 /** For tests without a timeout of their own. */
 const TEST_TIMEOUT_MS = { reduced: scaled(400_000), full: scaled(1_200_000) }
@@ -170,8 +170,8 @@ function spawnTestProcess(files: readonly string[]) {
     process.execPath,
     [
       `--test-timeout=${TEST_TIMEOUT_MS[size]}`,
-      `--test-reporter=${new URL('test-reporter.ts', import.meta.url).href}`,
-      join(import.meta.dirname, 'test-process.ts'),
+      `--test-reporter=${new URL('test/reporter.ts', import.meta.url).href}`,
+      join(import.meta.dirname, 'test', 'process.ts'),
       ...files,
     ],
     {

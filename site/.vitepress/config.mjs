@@ -4,7 +4,7 @@ import mermaid from 'mermaid'
 import { defineConfig } from 'vitepress'
 
 // Node loads this itself, because the bundler of this file does not understand the root's tsconfig.json.
-const { anchorOf } = await import(new URL('../../tools/links.ts', import.meta.url).href)
+const { anchorOf } = await import(new URL('../../tools/check/links.ts', import.meta.url).href)
 const { sidebar, base, out } = JSON.parse(readFileSync('pages/site.json', 'utf8'))
 
 const THEMES = { light: 'neutral', dark: 'dark' }

@@ -17,8 +17,8 @@ import type { LimitTable } from '#base/lib/limit.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import { setMapSize } from '#base/io/node/memory/address-space.ts'
 import { checkAddresses } from '#service/options/check-addresses.ts'
-import { loggerFor } from '#service/runtime/logging.ts'
-import { requireOwner } from '#service/runtime/owner.ts'
+import { loggerFor } from '#service/runtime/output/logging.ts'
+import { requireOwner } from '#service/runtime/datadir/owner.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
 

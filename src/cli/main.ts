@@ -6,8 +6,8 @@
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
 import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
-import { setProcessTitle } from '#service/runtime/process-title.ts'
-import { resetYoungGenerationFlag } from '#service/runtime/young-generation.ts'
+import { setProcessTitle } from '#service/runtime/lifecycle/process-title.ts'
+import { resetYoungGenerationFlag } from '#service/runtime/threads/young-generation.ts'
 
 if (isMainThread) {
   setProcessTitle(process.argv.slice(2))

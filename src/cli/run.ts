@@ -2,8 +2,13 @@
 import { Fault } from '#base/lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from '#service/runtime/exit.ts'
-import { reportFatal } from '#service/runtime/fatal.ts'
+import {
+  raiseSignal,
+  exitWhenIdle,
+  exitOnBrokenPipe,
+  exitOnSignalAsInit,
+} from '#service/runtime/lifecycle/exit.ts'
+import { reportFatal } from '#service/runtime/output/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */
 const PARENT_GRACE_MS = 1_500

@@ -4,7 +4,7 @@
  */
 import { resolve } from 'node:path'
 import { Fault, faultCode } from '#base/lib/fault.ts'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { pauseAfterPass } from '#service/repair/scrub-schedule.ts'
 

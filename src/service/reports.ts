@@ -4,7 +4,7 @@ import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { describeSelf } from '#service/runtime/about.ts'
 import { ownBuild } from '#service/runtime/release.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import { collectReports } from '#cluster/status/reports/collect.ts'
 import {
   type MemberAddress,

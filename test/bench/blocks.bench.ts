@@ -23,7 +23,7 @@ import {
   readCodes,
   type RecordedBlock,
 } from '#test/conformance/runner/recorded-block.ts'
-import { integerFlag, exitWithError } from '#tools/flags.ts'
+import { integerFlag, exitWithError } from '#tools/lib/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'
 

@@ -10,7 +10,7 @@
 import { join, resolve } from 'node:path'
 import { gethVersionOf } from '#test/support/geth-version.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
-import { exitWithError, integerFlag, numberFlag } from '#tools/flags.ts'
+import { exitWithError, integerFlag, numberFlag } from '#tools/lib/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type Burst, BURSTS, measureCalls } from './cold/calls.ts'
 import { measureMaster } from './cold/master.ts'

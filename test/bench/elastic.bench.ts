@@ -5,7 +5,7 @@
  *   --only NAME,…  `first_call`, `left` (with `node_calls`), `cold` (`cold_peer`, `mixed_peer` and `cold_node`) or `snapshot`
  */
 import { needs } from '#test/support/prerequisites.ts'
-import { exitWithError, integerFlag } from '#tools/flags.ts'
+import { exitWithError, integerFlag } from '#tools/lib/flags.ts'
 import type { Bench } from './bench.ts'
 import { measureColdCalls } from './elastic/cold-calls.ts'
 import { measureFirstCall } from './elastic/first-call.ts'

@@ -1,7 +1,7 @@
 /** The kinds of feed that a benchmark runs on. */
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { choiceFlag } from '#tools/flags.ts'
+import { choiceFlag } from '#tools/lib/flags.ts'
 import type { BenchOptions } from './bench.ts'
 
 export const FEEDS = ['embedded', 'kafka'] as const

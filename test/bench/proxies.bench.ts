@@ -10,7 +10,7 @@ import { gethVersionOf } from '#test/support/geth-version.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { exitWithError } from '#tools/flags.ts'
+import { exitWithError } from '#tools/lib/flags.ts'
 import type { Bench } from './bench.ts'
 import {
   addCapacity,

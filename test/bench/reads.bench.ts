@@ -3,7 +3,7 @@
  * all servers in turn, with the load generator on another CPU core.
  */
 import { callData } from '#test/e2e/geth/wallet.ts'
-import { numberFlag, integerFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/lib/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadGenerator, measure, median, startLoad } from './load.ts'
 import {

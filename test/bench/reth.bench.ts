@@ -8,7 +8,7 @@
  * - `copy` is the CPU time of all processes for the full state from the node's file, divided by that from geth by snap/1.
  */
 import { needs } from '#test/support/prerequisites.ts'
-import { exitWithError, integerFlag } from '#tools/flags.ts'
+import { exitWithError, integerFlag } from '#tools/lib/flags.ts'
 import type { Bench } from './bench.ts'
 import { measureBlocks } from './reth/blocks.ts'
 import { measureCopy } from './reth/copy.ts'

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterStatus } from '#cluster/status/contract.ts'
-import { httpRequest, jsonOf, openResponse } from '#service/runtime/http-request.ts'
+import { httpRequest, jsonOf, openResponse } from '#service/runtime/ports/http-request.ts'
 
 const REQUEST_TIMEOUT_MS = 5_000
 const RECONNECT_DELAY_MS = 1_000

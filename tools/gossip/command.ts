@@ -6,7 +6,7 @@
  *   --plot FILE    of `crash` and `admission`: writes the plot as SVG
  */
 import { writeFileSync } from 'node:fs'
-import { readFlags, exitWithError, integerFlag, choiceFlag } from '#tools/flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from '#tools/lib/flags.ts'
 import { svgOf } from './plot.ts'
 import { type Row, STUDIES } from './studies.ts'
 

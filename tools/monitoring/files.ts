@@ -1,5 +1,5 @@
 /** Generates the Prometheus and Grafana files in deploy/, and checks their queries against the declared metrics. */
-import { renderYaml } from '#tools/yaml.ts'
+import { renderYaml } from '#tools/lib/yaml.ts'
 import { ALERT_NAMES, ALERTS } from './alerts.ts'
 import { type Cause, causesOf, JOBS } from './causes.ts'
 import { expressionsOf, grafanaDashboard } from './grafana.ts'

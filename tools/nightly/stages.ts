@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { NODES } from '#test/differential/matrix/setups.ts'
 import { PARTLY_SKIPPED_FILES } from '#test/tiers.ts'
-import { filesOf, TIERS } from '#tools/test-tiers.ts'
+import { filesOf, TIERS } from '#tools/test/tiers.ts'
 
 /** What does not fit into one night is spread over so many. */
 export const NIGHTS = 7

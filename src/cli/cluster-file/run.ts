@@ -1,6 +1,6 @@
 /** `drover run`: supervises the processes that the cluster file assigns to this machine. */
 import { defineCommand } from '#cli/command.ts'
-import { logOptions } from '#service/runtime/logging.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
 import { runMachine } from '#service/run/run.ts'

@@ -1,7 +1,7 @@
 /** Shared code of the commands that connect to the control store, do their work and exit. */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { type Command, defineCommand } from '#cli/command.ts'
-import { loggerFor } from '#service/runtime/logging.ts'
+import { loggerFor } from '#service/runtime/output/logging.ts'
 import type { ControlClient } from '#cluster/control/client/client.ts'
 import type { Control } from '#cluster/control/control.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'

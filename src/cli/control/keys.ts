@@ -1,6 +1,6 @@
 /** `drover control get | set | delete | watch`: reads, writes and watches raw keys of the control store. */
 import { parseDuration } from '#base/lib/units.ts'
-import { runTask } from '#service/runtime/task.ts'
+import { runTask } from '#service/runtime/lifecycle/task.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Control, Put, ReadConsistency } from '#cluster/control/control.ts'
 import { clientCommand, printLines } from './client-command.ts'

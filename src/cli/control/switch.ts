@@ -1,6 +1,6 @@
 /** `drover switch`: switches a gateway group to another feed without moving the served head backwards. */
 import { defineCommand } from '#cli/command.ts'
-import { loggerFor } from '#service/runtime/logging.ts'
+import { loggerFor } from '#service/runtime/output/logging.ts'
 import { switchFeed } from '#gateway/group/store.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import type { OptionTable } from '#base/lib/options.ts'

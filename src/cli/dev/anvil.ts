@@ -15,7 +15,7 @@ import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
 import { startProxy } from './proxy.ts'
 import { reservePort } from '#base/io/node/net/reserve-port.ts'
-import { superviseChild } from '#service/runtime/supervisor.ts'
+import { superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import type { WatchdogMethods } from './watchdog.ts'
 import { replaceFile } from '#base/io/node/disk/small-file.ts'
 

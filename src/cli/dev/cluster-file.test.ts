@@ -10,7 +10,7 @@ import { silent } from '#base/io/logger.ts'
 import type { OptionSpec } from '#base/lib/options.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { parseOptions, resolveOptions } from '#service/options/parse.ts'
-import { logOptions } from '#service/runtime/logging.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
 import { freePort } from '#test/support/free-port.ts'
 import {
   type DevNode,

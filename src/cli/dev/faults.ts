@@ -4,7 +4,7 @@
  */
 import type { DevCapabilities } from '#cluster/status/contract.ts'
 import type { DevCommand } from '#cluster/status/page/dev-commands.ts'
-import type { Child } from '#service/runtime/supervisor.ts'
+import type { Child } from '#service/runtime/lifecycle/supervisor.ts'
 import type { Anvil } from './anvil.ts'
 import type { OnDemandReplica } from './on-demand-replica.ts'
 import { serveDevCommands } from '#service/dashboard/dashboard-channel.ts'

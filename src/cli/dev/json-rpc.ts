@@ -1,5 +1,5 @@
 /** A minimal JSON-RPC client over HTTP, for the dev cluster only. */
-import { httpRequest, jsonOf } from '#service/runtime/http-request.ts'
+import { httpRequest, jsonOf } from '#service/runtime/ports/http-request.ts'
 
 export type JsonRpcUrl = string
 

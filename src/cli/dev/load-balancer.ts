@@ -1,6 +1,6 @@
 /** The load balancer in front of several dev gateways: round robin by connection, with health checks on `/ready`. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { httpRequest } from '#service/runtime/http-request.ts'
+import { httpRequest } from '#service/runtime/ports/http-request.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { startProxy } from './proxy.ts'
 

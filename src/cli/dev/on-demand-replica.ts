@@ -8,7 +8,7 @@ import type { Scope } from '#base/lib/scope.ts'
 import { pick, type Process } from '#service/cluster-file/processes.ts'
 import { environmentName } from '#service/options/parse.ts'
 import { MAIN } from '#service/run/processes.ts'
-import { type Child, superviseChild } from '#service/runtime/supervisor.ts'
+import { type Child, superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import { withheldVariables } from './environment.ts'
 
 const ID = 'od1'

@@ -3,7 +3,7 @@
  * its URLs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { httpRequest } from '#service/runtime/http-request.ts'
+import { httpRequest } from '#service/runtime/ports/http-request.ts'
 import type { DevCluster } from './cluster.ts'
 import { call } from './json-rpc.ts'
 

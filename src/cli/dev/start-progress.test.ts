@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { ERASE_LINE } from '#service/runtime/terminal.ts'
+import { ERASE_LINE } from '#service/runtime/output/terminal.ts'
 import { createSteps } from './start-progress.ts'
 
 function open(isTTY: boolean) {

@@ -2,7 +2,7 @@
  * Shows the start of `drover dev`, one line for each step. A terminal also shows the step in progress, with a spinner.
  */
 import type { Step } from './cluster.ts'
-import { ERASE_LINE, isStyled } from '#service/runtime/terminal.ts'
+import { ERASE_LINE, isStyled } from '#service/runtime/output/terminal.ts'
 import { overwriteLine } from './status-line.ts'
 
 const SPINNER = '⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏'

@@ -4,8 +4,8 @@
  */
 
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { httpRequest, jsonOf } from '#service/runtime/http-request.ts'
-import { ERASE_LINE, isStyled } from '#service/runtime/terminal.ts'
+import { httpRequest, jsonOf } from '#service/runtime/ports/http-request.ts'
+import { ERASE_LINE, isStyled } from '#service/runtime/output/terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
 const NON_TERMINAL_EVERY_MS = 10_000

@@ -7,7 +7,7 @@
  */
 import { spawn } from 'node:child_process'
 import { existsSync, openSync, rmSync, writeSync } from 'node:fs'
-import { setProcessTitle } from '#service/runtime/process-title.ts'
+import { setProcessTitle } from '#service/runtime/lifecycle/process-title.ts'
 import { lockFile } from '#base/io/node/disk/directory-lock.ts'
 import { messageOf } from '#base/lib/fault.ts'
 import { Channel } from '#base/io/channel.ts'

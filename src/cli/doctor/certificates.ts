@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { isLoopback } from '#service/cluster-file/topology.ts'
-import { loadIdentity, type TlsSettings } from '#service/runtime/tls.ts'
+import { loadIdentity, type TlsSettings } from '#service/runtime/credentials/tls.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 const EXPIRY_NOTICE_MS = 30 * 86_400_000

@@ -5,7 +5,7 @@
 import { globSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSocketClient } from '#service/runtime/client-address.ts'
-import { httpRequest } from '#service/runtime/http-request.ts'
+import { httpRequest } from '#service/runtime/ports/http-request.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { redactUrl } from '#base/lib/url-format.ts'
 

@@ -6,7 +6,7 @@
 import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { formatColumns } from '#service/options/format.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
-import { resolveSecret, secretOptions } from '#service/runtime/secret.ts'
+import { resolveSecret, secretOptions } from '#service/runtime/credentials/secret.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'

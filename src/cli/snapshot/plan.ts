@@ -12,8 +12,8 @@ import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { lastTestRestore } from '#service/snapshot/test-restore.ts'
 import { repositoryOptions } from '#cluster/snapshot/options.ts'
-import { secretOptions } from '#service/runtime/secret.ts'
-import { tlsOptions } from '#service/runtime/tls.ts'
+import { secretOptions } from '#service/runtime/credentials/secret.ts'
+import { tlsOptions } from '#service/runtime/credentials/tls.ts'
 
 const YEAR_MS = 365.25 * 86_400_000
 

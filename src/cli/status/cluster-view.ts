@@ -9,7 +9,7 @@ import type {
   Reads,
 } from '#cluster/status/contract.ts'
 import { describeDifference, listNames } from '#cluster/status/problems.ts'
-import { progressBar } from '#service/runtime/progress.ts'
+import { progressBar } from '#service/runtime/output/progress.ts'
 import { medianMs } from '#ethereum/chain/header/timestamps.ts'
 
 /** Rows of one table. `--members` lifts the limit. */

@@ -1,17 +1,17 @@
 /** `drover status --watch`: redraws the status in a terminal. */
-import { allowsColor } from '#service/runtime/terminal.ts'
+import { allowsColor } from '#service/runtime/output/terminal.ts'
 import { obtainReports } from '#service/dashboard/collect.ts'
 import { createRuntime } from '#service/runtime/runtime.ts'
-import { runService } from '#service/runtime/service.ts'
-import { logOptions } from '#service/runtime/logging.ts'
+import { runService } from '#service/runtime/lifecycle/service.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { type ClusterSettings, followCluster } from '#cluster/status/follow.ts'
 import { clusterOptions } from '#cluster/status/options.ts'
 import { clusterDeps } from '#service/dashboard/cluster.ts'
 import { renderStatus } from './status.ts'
 import { LEVEL_SYMBOLS, onQuitKey, openScreen } from './screen.ts'
-import { secretOptions } from '#service/runtime/secret.ts'
-import { tlsOptions } from '#service/runtime/tls.ts'
+import { secretOptions } from '#service/runtime/credentials/secret.ts'
+import { tlsOptions } from '#service/runtime/credentials/tls.ts'
 import { wrap } from '#cli/help.ts'
 
 export const watchOptions = {

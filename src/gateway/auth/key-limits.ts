@@ -9,7 +9,7 @@ import {
   inTraceFormat,
   isSettled,
   type Settled,
-} from '#gateway/forward/calls.ts'
+} from '#gateway/calls/calls.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { queriedRange } from '#ethereum/rpc/methods/need.ts'
 import { isValidCall } from '#ethereum/rpc/methods/check-params.ts'

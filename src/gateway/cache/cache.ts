@@ -9,7 +9,7 @@
  * alone.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
-import type { MethodScan } from '#gateway/forward/method-scan.ts'
+import type { MethodScan } from '#gateway/calls/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
 import { isSameHead, type Responses } from './responses.ts'
 import { SingleFlight } from '#cluster/link/single-flight.ts'

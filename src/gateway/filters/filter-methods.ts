@@ -4,7 +4,7 @@
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
-import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/forward/calls.ts'
+import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/calls/calls.ts'
 import type { FilterLimits, FilterService, Poll } from './filters.ts'
 
 /** Total length of the filter criteria in one batch; further calls are rejected with -32003. */

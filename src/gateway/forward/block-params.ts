@@ -9,7 +9,7 @@ import { checkAlternatives, type LogFilter, logFilter } from '#ethereum/rpc/deco
 import { blockSelector, LATEST } from '#ethereum/rpc/decode/params.ts'
 import { tracedBlock } from '#ethereum/rpc/decode/traced-block.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
-import type { Call } from './calls.ts'
+import type { Call } from '#gateway/calls/calls.ts'
 import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
 import {
   type NamedHash,

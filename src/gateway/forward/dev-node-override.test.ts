@@ -9,7 +9,7 @@ import { createWaitQueue } from '#gateway/head/waits.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
 import { toForwardResponse, type ForwardResponse, type ForwardRequest } from './master-request.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import type { Call } from './calls.ts'
+import type { Call } from '#gateway/calls/calls.ts'
 import { createDevNodeOverride } from './dev-node-override.ts'
 
 const HEAD = headAt(5)

@@ -11,7 +11,8 @@ import { Endpoint, type EndpointDeps } from './endpoint.ts'
 import { Upstream } from './upstreams.ts'
 import { collectBody } from '#base/io/net/http.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { ownCall, success } from './calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
+import { success } from './success.ts'
 
 const KEY = 'n0t-a-real-key'
 

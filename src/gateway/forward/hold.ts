@@ -30,7 +30,7 @@ import {
   type Reply,
   type RouteLoop,
 } from '#gateway/routing/route-loop.ts'
-import type { Settled } from './calls.ts'
+import type { Settled } from '#gateway/calls/calls.ts'
 import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** How long a body waits for a new head before it is repeated anyway. */

@@ -5,7 +5,7 @@
 import { PASS_THROUGH, type ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { MODULES } from '#ethereum/rpc/methods/method-table.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
-import { forwardingError } from './policy.ts'
+import { forwardingError } from '#gateway/calls/policy.ts'
 
 /** Merges the namespaces of replicas with a node's. */
 export function clusterModules(

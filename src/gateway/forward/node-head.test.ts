@@ -11,7 +11,7 @@ import { METHODS, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { needOf, withParam } from '#ethereum/rpc/methods/need.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { unknownBlockResponse } from './block-params.ts'
-import { ownCall } from './calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
 
 const SERVED = 105
 const NEXT = quantityText(SERVED + 1)

@@ -4,7 +4,7 @@
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
-import type { Call } from './calls.ts'
+import type { Call } from '#gateway/calls/calls.ts'
 import {
   type EndpointLimits,
   hasSpentShare,

@@ -3,20 +3,9 @@ import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import type { Caller } from '#cluster/link/requests.ts'
+import type { Origin } from '#gateway/calls/origin.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
-
-/** Who answered a call. A call that needed a node counts as `node`, even if a replica answered it. */
-export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
-export type Source = (typeof SOURCES)[number]
-
-export interface Origin {
-  readonly source: Source
-  /** Present if the call reached a node or an upstream. */
-  readonly reason?: ForwardReason
-  /** Present if the call shares the response of one that reached a node or an upstream for this reason. */
-  readonly sharedReason?: ForwardReason
-}
 
 /** A replica's response that was only compared with a dev node's. Beside any other node, the call is not forwarded. */
 export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }

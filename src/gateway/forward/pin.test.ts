@@ -4,7 +4,7 @@ import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { ambiguousRequests } from '#ethereum/rpc/dialect/testing/ambiguous-requests.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
-import { ownCall } from './calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
 import { pin } from './pin.ts'
 
 const ref = (number: number): BlockRef => ({

@@ -11,7 +11,7 @@ import type { Caller } from '#cluster/link/requests.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { withinLogLimits } from './log-limits.ts'
 import { type ForwardResponse, readResponse, toForwardResponse } from './master-request.ts'
-import { type Call, ownCall } from './calls.ts'
+import { type Call, ownCall } from '#gateway/calls/calls.ts'
 import type { CallRoute, Served } from './call-route.ts'
 
 /** Serves a log query that no replica has served, in two parts if replicas have its newer blocks. */

@@ -20,7 +20,7 @@ import { type Need, needOf, type SelectedBlock } from '#ethereum/rpc/methods/nee
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
 import { checkAtHead, checkRange, parentSelectors, unknownBlockResponse } from './block-params.ts'
-import type { Call } from './calls.ts'
+import type { Call } from '#gateway/calls/calls.ts'
 import {
   type ForwardRequest,
   type ForwardResponse,

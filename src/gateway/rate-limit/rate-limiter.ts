@@ -3,7 +3,7 @@
  * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
  * crafted body can mislead the method scan.
  */
-import { asMessage, callsIn, rejectionTexts } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { asMessage, callsIn, rejectionTexts } from '#ethereum/rpc/server/response-texts.ts'
 import type { OriginList } from '#base/lib/origins.ts'
 import { type Body, type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
 import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'

@@ -20,20 +20,15 @@ import { compose } from './composite-methods.ts'
 import { createFilterCallHandler } from '#gateway/filters/filter-methods.ts'
 import type { FilterService } from '#gateway/filters/filters.ts'
 import { CallRoute, type CallRouteDeps } from '#gateway/forward/call-route.ts'
-import { type Call, type Calls, failure, type Settled, success } from '#gateway/forward/calls.ts'
+import { type Call, type Calls, failure, type Settled } from '#gateway/calls/calls.ts'
+import { success } from '#gateway/forward/success.ts'
 import { asIfWarm, traceWithFetchedState } from '#gateway/forward/cold-calls.ts'
 import type { DevNodeOverride } from '#gateway/forward/dev-node-override.ts'
 import type { ForwardOptions } from '#gateway/forward/forward.ts'
 import type { Hold, OpenHold } from '#gateway/forward/hold.ts'
 import { type ForwardResponse, gatewayError, isForwarded } from '#gateway/forward/master-request.ts'
-import {
-  CONFIRMED,
-  FETCHED,
-  type Origin,
-  originAtMaster,
-  originOfForward,
-  originOfItem,
-} from '#gateway/forward/origin.ts'
+import { CONFIRMED, FETCHED, originAtMaster, originOfForward, originOfItem } from '#gateway/forward/origin.ts'
+import type { Origin } from '#gateway/calls/origin.ts'
 import { reportHeadFrom } from '#gateway/forward/pin.ts'
 import { ResponseBudget } from '#gateway/forward/response-budget.ts'
 import { atServedHead } from '#gateway/forward/transaction-lookup.ts'
@@ -42,7 +37,7 @@ import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { Routed, RouteResult } from '#gateway/routing/router.ts'
 import type { Transactions } from '#gateway/transactions/transactions.ts'
 import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
-import { denialOf } from '#gateway/forward/policy.ts'
+import { denialOf } from '#gateway/calls/policy.ts'
 import { isListed } from '#gateway/forward/prefer-node.ts'
 import { nonceRequestOf } from '#gateway/transactions/next-nonce.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'

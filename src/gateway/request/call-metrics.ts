@@ -10,8 +10,8 @@ import { isSend, type Method, methodOf, METHODS } from '#ethereum/rpc/methods/me
 import { errorCodeIn } from '#ethereum/rpc/server/response-error.ts'
 import { COARSE_LATENCY_BUCKETS } from '#base/telemetry/metrics/latency-buckets.ts'
 import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
-import type { Settled } from '#gateway/forward/calls.ts'
-import { SOURCES } from '#gateway/forward/origin.ts'
+import type { Settled } from '#gateway/calls/calls.ts'
+import { SOURCES } from '#gateway/calls/origin.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { NodeLoad } from '#gateway/status/node-load.ts'
 

@@ -6,7 +6,7 @@ import type { Link } from '#cluster/link/client.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallRoute, Served } from '#gateway/forward/call-route.ts'
-import { ownCall } from '#gateway/forward/calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
 import { clusterCapabilities } from '#gateway/forward/capabilities.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import {

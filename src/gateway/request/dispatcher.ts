@@ -6,7 +6,7 @@
  * A batch is read at one block (P8 in docs/internals/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
  */
-import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { bodyOf } from '#ethereum/rpc/server/response-texts.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { type ResponseText, textOf } from '#ethereum/rpc/server/response.ts'
@@ -19,10 +19,10 @@ import {
   mapInChunks,
   readCalls,
   type Settled,
-} from '#gateway/forward/calls.ts'
+} from '#gateway/calls/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from '#gateway/filters/filter-methods.ts'
-import { deniesServedMethod } from '#gateway/forward/policy.ts'
-import type { MethodScan } from '#gateway/forward/method-scan.ts'
+import { deniesServedMethod } from '#gateway/calls/policy.ts'
+import type { MethodScan } from '#gateway/calls/method-scan.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/requirements.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
 import {

@@ -13,7 +13,7 @@ import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { collectBody } from '#base/io/net/http.ts'
 import { isExplicit, type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
-import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { bodyOf } from '#ethereum/rpc/server/response-texts.ts'
 import { errorCodeIn, hasNullResult } from '#ethereum/rpc/server/response-error.ts'
 import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { RequestLimits } from './batch-execution.ts'
@@ -25,8 +25,8 @@ import {
   mapInChunks,
   readCalls,
   type Settled,
-} from '#gateway/forward/calls.ts'
-import type { MethodScan } from '#gateway/forward/method-scan.ts'
+} from '#gateway/calls/calls.ts'
+import type { MethodScan } from '#gateway/calls/method-scan.ts'
 import type { HeadView } from '#gateway/head/head.ts'
 import { WAIT_MS } from '#gateway/routing/router.ts'
 

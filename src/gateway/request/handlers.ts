@@ -1,6 +1,6 @@
 /** Assembles what a gateway's HTTP and WebSocket servers call: the gate, admission control and `rpc-handler.ts`. */
 import type { Environment, GatewaySettings } from '#gateway/deps.ts'
-import { denialOf } from '#gateway/forward/policy.ts'
+import { denialOf } from '#gateway/calls/policy.ts'
 import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
 import type { Members } from '#gateway/members.ts'
 import type { Reads } from '#gateway/reads.ts'

@@ -3,7 +3,7 @@
  * limit and admission control before it is dispatched. The time that it waits in queues counts towards
  * its timeout.
  */
-import type { BodyHandler } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { BodyHandler } from '#ethereum/rpc/server/response-texts.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#base/io/net/http.ts'
@@ -20,8 +20,8 @@ import {
 } from '#ethereum/rpc/server/http.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
 import type { Admission } from './admission.ts'
-import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/forward/calls.ts'
-import { type MethodScan, scanMethods } from '#gateway/forward/method-scan.ts'
+import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/calls/calls.ts'
+import { type MethodScan, scanMethods } from '#gateway/calls/method-scan.ts'
 import { toCallSource } from '#gateway/forward/origin.ts'
 import { formatSources, SOURCES_HEADER } from '#ethereum/rpc/compare/sources.ts'
 import { type Pin, parsePin, type FreshnessChecker } from '#gateway/group/freshness.ts'

@@ -8,7 +8,7 @@ import type { Clock } from '#base/io/clock.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { DispatchResult } from './dispatcher.ts'
-import { failure, isSettled, readCalls } from '#gateway/forward/calls.ts'
+import { failure, isSettled, readCalls } from '#gateway/calls/calls.ts'
 
 /** Time for a batch to finish after its wait for a receipt has ended. */
 const FINISH_MS = 250

@@ -5,7 +5,7 @@
  * makes it build a huge trace (P11 in docs/internals/promises.md).
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
-import { ownCall } from '#gateway/forward/calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
 import { encodeCall, type ForwardRequest, requestMaster } from '#gateway/forward/master-request.ts'
 import { toCheck } from '#gateway/forward/pin.ts'
 import type { Clock } from '#base/io/clock.ts'

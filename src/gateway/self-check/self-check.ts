@@ -7,7 +7,7 @@
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
-import { allowsUnbounded, forwardingError } from '#gateway/forward/policy.ts'
+import { allowsUnbounded, forwardingError } from '#gateway/calls/policy.ts'
 import { isListed, mayBeUnbounded, type MethodLists } from '#gateway/forward/prefer-node.ts'
 import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'

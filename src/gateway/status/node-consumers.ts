@@ -6,8 +6,8 @@
  */
 import { CONSUMER_KINDS, mergeConsumers, type NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
-import { type Call, type Calls, isSettled, readCalls, type Settled } from '#gateway/forward/calls.ts'
-import type { MethodScan } from '#gateway/forward/method-scan.ts'
+import { type Call, type Calls, isSettled, readCalls, type Settled } from '#gateway/calls/calls.ts'
+import type { MethodScan } from '#gateway/calls/method-scan.ts'
 
 const COUNTERS_MAX = 64
 const SLOT_MS = 5_000

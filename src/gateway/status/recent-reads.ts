@@ -3,7 +3,7 @@
  * share of reads that were served without the node from it. Monitoring should use the metrics instead.
  */
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
-import type { Source } from '#gateway/forward/origin.ts'
+import type { Source } from '#gateway/calls/origin.ts'
 
 export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>

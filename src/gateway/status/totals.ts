@@ -1,5 +1,5 @@
 /** The status of a gateway of several processes: the traffic of all workers, and the view of one of them. */
-import type { Source } from '#gateway/forward/origin.ts'
+import type { Source } from '#gateway/calls/origin.ts'
 import { FORWARDED_MAX, type ReadsSummary } from './recent-reads.ts'
 import type { GatewayStatus, WorkerSummary } from './status.ts'
 import { sumSelfChecks } from '#cluster/link/self-check-report.ts'

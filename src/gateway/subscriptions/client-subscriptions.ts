@@ -16,7 +16,7 @@ import { Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcas
 import type { ClientSubscriptions, PendingReader } from '#ethereum/rpc/subscriptions/pending-events.ts'
 import { wellFormed } from '#gateway/forward/master-request.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
-import { isForwardedSubscription } from '#gateway/forward/policy.ts'
+import { isForwardedSubscription } from '#gateway/calls/policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'

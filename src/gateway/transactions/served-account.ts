@@ -3,14 +3,14 @@
  * would accept a nonce that is used, or a payment from an account that is empty by now.
  */
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
-import { ownCall } from '#gateway/forward/calls.ts'
+import { ownCall } from '#gateway/calls/calls.ts'
 import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
 import { requirementsOf } from '#gateway/routing/requirements.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { firstBlockOf } from '#gateway/routing/stored-data.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
-import { bodyOf } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { bodyOf } from '#ethereum/rpc/server/response-texts.ts'
 import { paymentOf } from './raw-transaction.ts'
 
 const READ_TIMEOUT_MS = 1_000

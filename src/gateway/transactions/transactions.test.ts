@@ -14,7 +14,7 @@ import { ENDED_MAX, TransactionTracker } from './tracker.ts'
 import { transactionHash } from './raw-transaction.ts'
 import { toGethError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
-import { forwardingError } from '#gateway/forward/policy.ts'
+import { forwardingError } from '#gateway/calls/policy.ts'
 
 const wallet = new Wallet('sender')
 const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))

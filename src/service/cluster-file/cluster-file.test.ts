@@ -13,10 +13,13 @@ import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/command.ts'
 import { type Environment, environmentName, parseOptions } from '#service/options/parse.ts'
-import { ACCEPTED_CREDENTIALS, credentialVariables } from '#service/runtime/accepted-credentials.ts'
+import {
+  ACCEPTED_CREDENTIALS,
+  credentialVariables,
+} from '#service/runtime/credentials/accepted-credentials.ts'
 import { type FeedSettings, securityOf } from '#service/runtime/feed.ts'
-import { loadJwtSecret, loadSecretFile, resolveTrimSecret } from '#service/runtime/secret.ts'
-import { loadCertificate, loadIdentity } from '#service/runtime/tls.ts'
+import { loadJwtSecret, loadSecretFile, resolveTrimSecret } from '#service/runtime/credentials/secret.ts'
+import { loadCertificate, loadIdentity } from '#service/runtime/credentials/tls.ts'
 import { silent } from '#base/io/logger.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { acceptedName } from './accepted.ts'

@@ -2,7 +2,7 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
-import { hasAcceptedVersion, loadCredentials } from '#service/runtime/accepted-credentials.ts'
+import { hasAcceptedVersion, loadCredentials } from '#service/runtime/credentials/accepted-credentials.ts'
 import { environmentName, type FileOptions } from '#service/options/parse.ts'
 import { loadControlToken } from '#service/options/roles/control.ts'
 import {
@@ -11,8 +11,8 @@ import {
   resolveSecret,
   resolveTrimSecret,
   type SecretSettings,
-} from '#service/runtime/secret.ts'
-import { loadCertificate, loadIdentity } from '#service/runtime/tls.ts'
+} from '#service/runtime/credentials/secret.ts'
+import { loadCertificate, loadIdentity } from '#service/runtime/credentials/tls.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { type Machine, mistakesFault } from './cluster-file.ts'
 import { type ClusterContext, requireMachine } from './machine.ts'

@@ -1,5 +1,5 @@
 /** The member of the built-in control store that a gateway with `--control-datadir` runs in its own process. */
-import { preparePort, type ProcessPort } from '#service/runtime/port.ts'
+import { preparePort, type ProcessPort } from '#service/runtime/ports/port.ts'
 import { identifyMember, maintainMembership } from '#cluster/control/client/bootstrap.ts'
 import { recoverMemberId } from '#cluster/control/server/disk/data-dir.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'

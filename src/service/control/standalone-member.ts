@@ -1,8 +1,8 @@
 /** Wires up a member of the control store that has a process of its own. */
-import { runService } from '#service/runtime/service.ts'
-import { isWildcard } from '#service/runtime/addresses.ts'
+import { runService } from '#service/runtime/lifecycle/service.ts'
+import { isWildcard } from '#service/runtime/ports/addresses.ts'
 import { serveReports } from '#service/reports.ts'
-import { preparePort } from '#service/runtime/port.ts'
+import { preparePort } from '#service/runtime/ports/port.ts'
 import { USUAL_PORTS } from '#cluster/net/options.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { controlLimits } from '#cluster/control/client/limits.ts'

@@ -1,9 +1,9 @@
 /** Obtains the reports of all members for `drover status`, from the members themselves or from a gateway. */
 import { resolveHost } from '#service/cluster-file/machine.ts'
 import { listNames } from '#cluster/status/problems.ts'
-import { httpRequest } from '#service/runtime/http-request.ts'
-import { resolveSecret, type SecretSettings } from '#service/runtime/secret.ts'
-import { type TlsSettings, transportFor } from '#service/runtime/tls.ts'
+import { httpRequest } from '#service/runtime/ports/http-request.ts'
+import { resolveSecret, type SecretSettings } from '#service/runtime/credentials/secret.ts'
+import { type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'
 import { COLLECT_TIMEOUT_MS, collectReports, hostOf } from '#cluster/status/reports/collect.ts'
 import { type ClusterReports, parseClusterReports } from '#cluster/status/reports/member-report.ts'
 import { createReportRequester } from '#cluster/status/reports/service.ts'

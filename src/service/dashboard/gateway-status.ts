@@ -1,7 +1,7 @@
 /** Fetches a gateway's status, and facts about the chain through the gateway. */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { httpRequest, jsonOf } from '#service/runtime/http-request.ts'
+import { httpRequest, jsonOf } from '#service/runtime/ports/http-request.ts'
 import type { ChainFacts } from '#gateway/status/chain-facts.ts'
 
 const TIMEOUT_MS = 5_000

@@ -2,11 +2,11 @@
  * Reads the feed positions of masters from their HTTP ports. Retention must keep the records that they need
  * after a restart.
  */
-import { sendAdminRequest, describeAuthFailure } from '#service/runtime/master-port.ts'
+import { sendAdminRequest, describeAuthFailure } from '#service/runtime/ports/master-port.ts'
 import { messageOf } from '#base/lib/fault.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
-import { jsonOf, type TextResponse } from '#service/runtime/http-request.ts'
+import { jsonOf, type TextResponse } from '#service/runtime/ports/http-request.ts'
 
 /** The `--master` option. */
 export const mastersOptions = {

@@ -1,5 +1,5 @@
 /** Reads a feed up to its current end, with a progress bar on a terminal. */
-import { progressBar, startProgress, timeLeft } from '#service/runtime/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#service/runtime/output/progress.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
 import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 

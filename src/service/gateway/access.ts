@@ -1,6 +1,6 @@
 /** Follows what the public port takes from outside the process: API keys and the certificate. Opens the audit log. */
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { loadCertificate } from '#service/runtime/tls.ts'
+import { loadCertificate } from '#service/runtime/credentials/tls.ts'
 import type { ApiKeys } from '#cluster/control/client/api-keys.ts'
 import { Accounts } from '#gateway/auth/accounts.ts'
 import { createAudit } from '#gateway/auth/audit.ts'

@@ -1,7 +1,7 @@
 /** Starts the part of a gateway that serves requests, in the gateway's only process or in one of its workers. */
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { tracerFor } from '#service/runtime/traces.ts'
+import { tracerFor } from '#service/runtime/telemetry/traces.ts'
 import type { GatewayDeps } from '#gateway/deps.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'

@@ -1,8 +1,8 @@
 /** Joins this process to the gossip network. Every process is a member, so any of them can be the seed of `--join`. */
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
-import { type AddressOptions, isWildcard, withHost } from '#service/runtime/addresses.ts'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import { type AddressOptions, isWildcard, withHost } from '#service/runtime/ports/addresses.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { REPORTING_ROLES } from '#cluster/status/reports/member-report.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'

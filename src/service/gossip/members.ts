@@ -1,7 +1,7 @@
 /** `drover status --members`: queries one gossip member for its settings and trends, without joining the cluster. */
 import { checkGossipAddress } from './join.ts'
-import { resolveSecret, type SecretSettings } from '#service/runtime/secret.ts'
-import { type TlsSettings, transportFor } from '#service/runtime/tls.ts'
+import { resolveSecret, type SecretSettings } from '#service/runtime/credentials/secret.ts'
+import { type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createRandom } from '#base/io/node/random/random.ts'

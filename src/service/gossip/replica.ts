@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { hasImported } from '#service/replica/synced-state.ts'
 import { openLocalChunks } from '#service/snapshot/locations.ts'

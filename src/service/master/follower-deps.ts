@@ -24,10 +24,10 @@ import {
   resolveCluster,
   resolveGeneration,
 } from '#service/runtime/feed.ts'
-import { directoryKey } from '#service/runtime/member-id.ts'
+import { directoryKey } from '#service/runtime/datadir/member-id.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { clearSpools, openWitnessSpools } from '#service/runtime/spools.ts'
-import { startThread } from '#service/runtime/worker.ts'
+import { clearSpools, openWitnessSpools } from '#service/runtime/datadir/spools.ts'
+import { startThread } from '#service/runtime/threads/worker.ts'
 import type { createMasterMember } from '#service/gossip/master.ts'
 import { restoreMaster } from '#service/snapshot/master.ts'
 import type { NodeConnections } from './node-connections.ts'

@@ -1,11 +1,11 @@
 /** The operator's side of a maintenance lease: acquires it from a master, runs a command under it, and ends it. */
-import { sendAdminRequest, describeAuthFailure } from '#service/runtime/master-port.ts'
+import { sendAdminRequest, describeAuthFailure } from '#service/runtime/ports/master-port.ts'
 import { spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
-import type { TextResponse } from '#service/runtime/http-request.ts'
+import type { TextResponse } from '#service/runtime/ports/http-request.ts'
 
 const POLL_INTERVAL_MS = 1_000
 /** Request timeout. It is generous because acquiring a lease waits for the feed. */

@@ -21,7 +21,7 @@ import { createClientSubscriptions } from '#master/pending/client-subscriptions.
 import { createPendingListener } from '#master/pending/listen.ts'
 import { clientHostOf, createSocketClient } from '#service/runtime/client-address.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { loadJwtSecret } from '#service/runtime/secret.ts'
+import { loadJwtSecret } from '#service/runtime/credentials/secret.ts'
 import { KeccakStream } from '#ethereum/revm/keccak-stream.ts'
 
 export type NodeConnections = ReturnType<typeof connectClient>

@@ -2,7 +2,7 @@
 import { availableParallelism } from 'node:os'
 import type { SenderMethods } from '#service/master/workers/senders.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import { ThreadPool } from '#service/runtime/thread-pool.ts'
+import { ThreadPool } from '#service/runtime/threads/thread-pool.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { messageOf } from '#base/lib/fault.ts'
 import type { SendersRequest } from '#master/execute/shared-senders.ts'

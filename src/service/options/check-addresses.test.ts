@@ -15,7 +15,7 @@ import { type ServiceName, PORT_OF } from '#cluster/net/handshake-machine.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
 import { checkAddresses } from './check-addresses.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
-import { httpServerFor } from '#service/runtime/http.ts'
+import { httpServerFor } from '#service/runtime/ports/http.ts'
 
 installCommittedWasm()
 const versions = { from: 1, to: 1 }

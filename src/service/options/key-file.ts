@@ -9,7 +9,7 @@ import {
 } from '#cluster/control/client/api-keys.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { checkForwardLists } from '#gateway/forward/policy.ts'
+import { checkForwardLists } from '#gateway/calls/policy.ts'
 import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
 

@@ -10,7 +10,7 @@ import type { RangeWorkers } from '#replica/backfill/backfill.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { unlessClosed } from '#base/io/channel.ts'
-import { ThreadPool } from '#service/runtime/thread-pool.ts'
+import { ThreadPool } from '#service/runtime/threads/thread-pool.ts'
 
 /** The applier needs about a sixth of their time to store the rows, and must keep most of its own for new blocks. */
 const THREADS_MAX = 4

@@ -14,7 +14,7 @@ import {
 } from '#replica/sync/read-ahead/reader.ts'
 import type { Reader, StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restart-reader.ts'
-import { openThread } from '#service/runtime/worker.ts'
+import { openThread } from '#service/runtime/threads/worker.ts'
 
 /**
  * Two readers are enough: while they work, the applier needs only a quarter of a CPU core, and while the

@@ -4,7 +4,7 @@
  */
 import type { MessagePort } from 'node:worker_threads'
 import type { Scope } from '#base/lib/scope.ts'
-import type { ThreadCommand } from '#service/runtime/worker.ts'
+import type { ThreadCommand } from '#service/runtime/threads/worker.ts'
 
 /**
  * Returns a command handler that passes the port of each new RPC thread to `onPort`. All ports are closed

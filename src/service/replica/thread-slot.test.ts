@@ -7,7 +7,7 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { THREAD_RESTART, openThreadSlot } from './thread-slot.ts'
-import type { Thread } from '#service/runtime/worker.ts'
+import type { Thread } from '#service/runtime/threads/worker.ts'
 
 const FIRST_PAUSE_MS = 50
 const MAX = replicaRpcLimits.threadRestartsMax.value

@@ -9,7 +9,7 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import type { Thread } from '#service/runtime/worker.ts'
+import type { Thread } from '#service/runtime/threads/worker.ts'
 import type { RestartPolicy } from '#base/lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */

@@ -5,7 +5,7 @@
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { spawnThread, type Thread, type ThreadSpec } from '#service/runtime/worker.ts'
+import { spawnThread, type Thread, type ThreadSpec } from '#service/runtime/threads/worker.ts'
 import { usesSnapshots } from '#service/snapshot/locations.ts'
 import { wantsBackfill } from '#replica/backfill/options.ts'
 import { hasImported, isStateSyncEnabled } from './synced-state.ts'

@@ -7,15 +7,19 @@ import type { ChildProcess } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { requestDrain } from '#service/replica/drain-request.ts'
 import { environmentName } from '#service/options/parse.ts'
-import { type Child, superviseChild } from '#service/runtime/supervisor.ts'
+import { type Child, superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { parseDuration } from '#base/lib/units.ts'
 import { acceptedName } from '#service/cluster-file/accepted.ts'
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import type { Process } from '#service/cluster-file/processes.ts'
 import { isOneHost } from '#service/cluster-file/topology.ts'
-import { credentialVariables } from '#service/runtime/accepted-credentials.ts'
-import type { JobReporterMethods, JobState, JobSupervisorMethods } from '#service/runtime/failing-jobs.ts'
+import { credentialVariables } from '#service/runtime/credentials/accepted-credentials.ts'
+import type {
+  JobReporterMethods,
+  JobState,
+  JobSupervisorMethods,
+} from '#service/runtime/telemetry/failing-jobs.ts'
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
 

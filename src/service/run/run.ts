@@ -4,9 +4,9 @@
  */
 import { isatty } from 'node:tty'
 import { readChainId } from '#service/runtime/expected-chain.ts'
-import { writeLogLine } from '#service/runtime/fatal.ts'
-import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
-import { runService, STOP_ALL_MS } from '#service/runtime/service.ts'
+import { writeLogLine } from '#service/runtime/output/fatal.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
+import { runService, STOP_ALL_MS } from '#service/runtime/lifecycle/service.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { saveAccepted } from '#service/cluster-file/accepted.ts'

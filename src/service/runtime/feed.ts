@@ -20,10 +20,15 @@ import { createResolver } from '#base/io/node/net/resolver.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
-import { loadCredentials } from './accepted-credentials.ts'
+import { loadCredentials } from './credentials/accepted-credentials.ts'
 import { readChainId } from './expected-chain.ts'
-import { resolveSecret, secretOptions, resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
-import { tlsOptions, transportFor } from './tls.ts'
+import {
+  resolveSecret,
+  secretOptions,
+  resolveTrimSecret,
+  type TrimSecretSettings,
+} from './credentials/secret.ts'
+import { tlsOptions, transportFor } from './credentials/tls.ts'
 
 /** Ends the address of a feed, unless that is of generation 1. */
 const GENERATION = /\?generation=(\d+)$/

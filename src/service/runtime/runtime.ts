@@ -9,11 +9,11 @@
  * needs belongs here.
  */
 import { installCommittedWasm, loadAddon } from './wasm.ts'
-import { httpServerFor, type HttpSettings } from './http.ts'
-import { loggerFor, type LogSettings } from './logging.ts'
-import { resolveSecret, type SecretSettings } from './secret.ts'
-import { createProcessPeers } from './thread-peers.ts'
-import { type TlsSettings, transportFor } from './tls.ts'
+import { httpServerFor, type HttpSettings } from './ports/http.ts'
+import { loggerFor, type LogSettings } from './output/logging.ts'
+import { resolveSecret, type SecretSettings } from './credentials/secret.ts'
+import { createProcessPeers } from './threads/thread-peers.ts'
+import { type TlsSettings, transportFor } from './credentials/tls.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { returnFreedMemory } from '#base/io/node/memory/allocator.ts'
 import { reserveDescriptors } from '#base/io/node/process/descriptors.ts'
@@ -26,7 +26,7 @@ import type { Transport } from '#base/io/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import type { PeerTable } from '#cluster/net/peers.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
-import { measureProcess } from './process-metrics.ts'
+import { measureProcess } from './telemetry/process-metrics.ts'
 
 /** Grace period for in-flight HTTP requests when the process stops. */
 const CLOSE_GRACE_MS = 2_000

@@ -1,13 +1,13 @@
 /** Starts a role as a child process of a command, and waits for a replica to finish syncing. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { superviseChild } from '#service/runtime/supervisor.ts'
+import { superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
-import { httpRequest } from '#service/runtime/http-request.ts'
+import { httpRequest } from '#service/runtime/ports/http-request.ts'
 
 const [POLL_INTERVAL_MS, REQUEST_TIMEOUT_MS] = [1_000, 5_000]
 const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))

@@ -1,5 +1,5 @@
 /** Metrics of the snapshot commands that run on a schedule, served on `--metrics-port`. */
-import { httpServerFor } from '#service/runtime/http.ts'
+import { httpServerFor } from '#service/runtime/ports/http.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Meter, ScrapableMeter } from '#base/io/meter.ts'

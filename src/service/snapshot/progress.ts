@@ -3,12 +3,12 @@
  * results.
  */
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
-import { progressBar, startProgress, timeLeft } from '#service/runtime/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#service/runtime/output/progress.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import { ERASE_LINE, isStyled } from '#service/runtime/terminal.ts'
+import { ERASE_LINE, isStyled } from '#service/runtime/output/terminal.ts'
 
 const LOG_EVERY_MS = 10_000
 const WORK_MS_MIN = 10

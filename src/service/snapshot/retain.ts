@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { datadirOption } from '#service/options/datadir.ts'
 import { requireTrimSecret } from '#service/runtime/feed.ts'
-import { trimSecretOptions } from '#service/runtime/secret.ts'
+import { trimSecretOptions } from '#service/runtime/credentials/secret.ts'
 import { replayAsMaster } from './master.ts'
 import { openLocalChunks } from './locations.ts'
 import { printLine, formatDuration } from './progress.ts'

@@ -1,8 +1,8 @@
 /** Entry point of the process that performs one run of a scheduled job (forked-run.ts). */
-import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#service/runtime/exit.ts'
-import { reportFatal } from '#service/runtime/fatal.ts'
-import { setProcessTitle } from '#service/runtime/process-title.ts'
-import { assertRelease } from '#service/runtime/worker-entry.ts'
+import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#service/runtime/lifecycle/exit.ts'
+import { reportFatal } from '#service/runtime/output/fatal.ts'
+import { setProcessTitle } from '#service/runtime/lifecycle/process-title.ts'
+import { assertRelease } from '#service/runtime/threads/worker-entry.ts'
 import type { RunFailure, RunRequest } from './forked-run.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createAndPrune } from './create.ts'

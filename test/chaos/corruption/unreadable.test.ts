@@ -11,7 +11,7 @@ import { readCheckedFile } from '#base/io/node/disk/small-file.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
-import { resolveId } from '#service/runtime/member-id.ts'
+import { resolveId } from '#service/runtime/datadir/member-id.ts'
 import { KINDS } from './kinds.ts'
 
 async function create(t: TestContext, kind: string) {

@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createDocument } from './ajv.ts'
-import { parseYaml } from '#tools/yaml.ts'
+import { parseYaml } from '#tools/lib/yaml.ts'
 
 export interface ResultSchemas {
   /**

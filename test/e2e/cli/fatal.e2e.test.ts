@@ -84,7 +84,8 @@ for (const [stage, flags, code] of [
   })
 
 test('reportFatal silences a thread that logs without pause, and escapes its message', () => {
-  const from = (file: string): string => JSON.stringify(import.meta.resolve(`#service/runtime/${file}.ts`))
+  const from = (file: string): string =>
+    JSON.stringify(import.meta.resolve(`#service/runtime/output/${file}.ts`))
   const [main, worker] = [join(dir, 'main.mjs'), join(dir, 'worker.mjs')]
   writeFileSync(
     worker,

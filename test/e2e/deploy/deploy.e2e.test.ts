@@ -13,7 +13,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { KUBERNETES, needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
-import { parseYaml } from '#tools/yaml.ts'
+import { parseYaml } from '#tools/lib/yaml.ts'
 import { startControlPlane } from './api-server.ts'
 
 interface Pod {

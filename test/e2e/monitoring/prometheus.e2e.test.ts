@@ -15,7 +15,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { parseYaml, renderYaml } from '#tools/yaml.ts'
+import { parseYaml, renderYaml } from '#tools/lib/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy', 'prometheus')
 const SCRAPED_MS = 60_000

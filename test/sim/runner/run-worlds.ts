@@ -10,7 +10,7 @@ import { SEARCHES } from '#sim/head-switch/explore.ts'
 import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
-import { exitWithError } from '#tools/flags.ts'
+import { exitWithError } from '#tools/lib/flags.ts'
 import { createDriver } from './in-process.ts'
 
 const TRACE_LINES = 30

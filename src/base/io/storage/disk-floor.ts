@@ -1,6 +1,6 @@
 /**
  * The disk floor: the free space that each writer must leave, so that Drover never fills the disk of a node
- * (docs/production/requirements.md#disk-space). base/io/node/disk/free-space.ts enforces it, and tools/disk-writers.test.ts fails for a
+ * (docs/production/requirements.md#disk-space). base/io/node/disk/free-space.ts enforces it, and tools/check/disk-writers.test.ts fails for a
  * writer that names no row of the table.
  */
 import { faultCode } from '#base/lib/fault.ts'

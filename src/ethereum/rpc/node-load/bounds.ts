@@ -162,6 +162,6 @@ function bytesPerGasOf({ tracer, tracerConfig }: TraceOptions): number {
   if (tracer === 'prestateTracer' && isPlainObject(tracerConfig) && 'disableCode' in tracerConfig)
     if (structFields(tracerConfig, DISABLE_CODE).every(([, value]) => value === true))
       return KEYS_BYTES_PER_GAS
-  // Any other tracer gets here only if the operator has enabled it (gateway/forward/policy.ts).
+  // Any other tracer gets here only if the operator has enabled it (gateway/calls/policy.ts).
   return Object.hasOwn(BYTES_PER_GAS, tracer as string) ? (BYTES_PER_GAS[tracer as string] as number) : 0
 }

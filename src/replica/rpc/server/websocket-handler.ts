@@ -3,7 +3,7 @@
  * serves.
  */
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
-import type { BodyHandler } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { BodyHandler } from '#ethereum/rpc/server/response-texts.ts'
 import { createChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'
 import type { SocketDeps } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'

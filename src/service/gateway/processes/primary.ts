@@ -6,7 +6,7 @@
 import { type Access, openAccess } from '#service/gateway/access.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import type { ClusterAccess, MemberSources, Serving } from '#service/gateway/serving.ts'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import { ownRelease } from '#service/runtime/release.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { mergeConsumers, type NodeConsumer } from '#cluster/link/node-consumers.ts'

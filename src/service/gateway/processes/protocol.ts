@@ -1,7 +1,7 @@
 /** The calls between a gateway's primary and its workers. Both run the same release, so they are not versioned. */
 import type { Socket } from 'node:net'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
-import type { ProcessPort } from '#service/runtime/port.ts'
+import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { ApiKeys } from '#cluster/control/client/api-keys.ts'
 import type { Claim, ClaimReply, Spending } from '#gateway/auth/shared-limits.ts'
 import type { Usage } from '#gateway/rate-limit/usage.ts'

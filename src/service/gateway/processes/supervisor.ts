@@ -12,7 +12,7 @@ import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { processLimits } from './limits.ts'
 import type { PrimaryMethods, WorkerMethods, WorkerReport } from './protocol.ts'
-import { credentialVariables } from '#service/runtime/accepted-credentials.ts'
+import { credentialVariables } from '#service/runtime/credentials/accepted-credentials.ts'
 
 const ENTRY = new URL('../workers/gateway-worker.ts', import.meta.url)
 const HEARTBEAT_MS = 250

@@ -1,10 +1,10 @@
 /** Entry point of a gateway's worker process (../processes/primary.ts). */
 import { Channel } from '#base/io/channel.ts'
 import { type PrimaryChannel, runWorker } from '#service/gateway/processes/worker.ts'
-import { exitWhenIdle, raiseSignal } from '#service/runtime/exit.ts'
-import { reportFatal } from '#service/runtime/fatal.ts'
-import { setProcessTitle } from '#service/runtime/process-title.ts'
-import { assertRelease } from '#service/runtime/worker-entry.ts'
+import { exitWhenIdle, raiseSignal } from '#service/runtime/lifecycle/exit.ts'
+import { reportFatal } from '#service/runtime/output/fatal.ts'
+import { setProcessTitle } from '#service/runtime/lifecycle/process-title.ts'
+import { assertRelease } from '#service/runtime/threads/worker-entry.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 

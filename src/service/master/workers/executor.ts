@@ -1,7 +1,7 @@
 /** Entry file of a master's executor thread. It executes blocks on the local store, or on the state that comes with them. */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
-import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
 import { createSenderThread } from '#service/master/sender-thread.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
@@ -14,7 +14,7 @@ import { localStorePath } from '#service/master/local-store-path.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
 import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
-import { runThread } from '#service/runtime/worker-entry.ts'
+import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import type { ChannelMailbox } from '#base/io/channel.ts'
 
 export interface ExecutorThreadData {

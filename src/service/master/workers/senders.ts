@@ -2,7 +2,7 @@
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
-import { runThread } from '#service/runtime/worker-entry.ts'
+import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { Channel } from '#base/io/channel.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
 import { recoverShared, type SendersRequest } from '#master/execute/shared-senders.ts'

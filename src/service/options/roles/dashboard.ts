@@ -2,8 +2,8 @@
  * Access control of the dashboard. On a loopback address it may be open to every local user; any other
  * address requires TLS and a token.
  */
-import { loadSecretFile, secretOptions } from '#service/runtime/secret.ts'
-import { httpsOptions, loadCertificate, tlsOptions } from '#service/runtime/tls.ts'
+import { loadSecretFile, secretOptions } from '#service/runtime/credentials/secret.ts'
+import { httpsOptions, loadCertificate, tlsOptions } from '#service/runtime/credentials/tls.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ServerCertificate } from '#base/io/net/http.ts'
 import { isLocal } from '#base/io/net/transport.ts'
@@ -11,7 +11,7 @@ import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { listenOptions } from '#cluster/net/options.ts'
 import { dashboardOptions } from '#cluster/status/options.ts'
 import { gossipOptions } from '#cluster/gossip/options.ts'
-import { logOptions } from '#service/runtime/logging.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
 
 export const accessOptions = {
   ...httpsOptions,

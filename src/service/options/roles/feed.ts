@@ -1,9 +1,9 @@
 /** Options of the feed host, and the `--feed` and `--chain` options of the commands that read a feed. */
 import type { OptionTable } from '#base/lib/options.ts'
-import { logOptions } from '#service/runtime/logging.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
 import { listenOptionsOf } from '#cluster/net/options.ts'
-import { secretOptions, trimSecretOptions } from '#service/runtime/secret.ts'
-import { tlsOptions } from '#service/runtime/tls.ts'
+import { secretOptions, trimSecretOptions } from '#service/runtime/credentials/secret.ts'
+import { tlsOptions } from '#service/runtime/credentials/tls.ts'
 import { feedHostOptions } from '#cluster/feed/server/options.ts'
 import { gossipOptions } from '#cluster/gossip/options.ts'
 

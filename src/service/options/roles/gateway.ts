@@ -1,8 +1,8 @@
 /** The option table of `drover gateway`. */
-import { logOptions } from '#service/runtime/logging.ts'
-import { secretOptions } from '#service/runtime/secret.ts'
-import { httpsOptions, tlsOptions } from '#service/runtime/tls.ts'
-import { traceOptions } from '#service/runtime/traces.ts'
+import { logOptions } from '#service/runtime/output/logging.ts'
+import { secretOptions } from '#service/runtime/credentials/secret.ts'
+import { httpsOptions, tlsOptions } from '#service/runtime/credentials/tls.ts'
+import { traceOptions } from '#service/runtime/telemetry/traces.ts'
 import { routeOptions } from '#gateway/forward/options.ts'
 import type { MaxLag } from '#gateway/group/freshness.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'

@@ -3,9 +3,9 @@
  * at a low priority, at which a busy machine would stall it inside a read transaction.
  */
 import { workerData } from 'node:worker_threads'
-import { loggerFor, type LogSettings } from '#service/runtime/logging.ts'
+import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
-import { runThread } from '#service/runtime/worker-entry.ts'
+import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { scanChunks, scanStoreAt, scrub } from '#service/repair/scrub.ts'
 import { type Pass, repeatPasses } from '#service/repair/scrub-schedule.ts'
 import { localChunksPath, openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'

@@ -1,6 +1,6 @@
 /** Starts the exchange of old blocks with other replicas and snapshots, in a replica's state sync thread. */
 import type { MessagePort } from 'node:worker_threads'
-import { resolveSecret } from '#service/runtime/secret.ts'
+import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { locationKind } from '#service/options/roles/snapshot.ts'
 import { openRepository } from '#service/snapshot/locations.ts'
 import type { Logger } from '#base/io/logger.ts'

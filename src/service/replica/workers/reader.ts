@@ -6,7 +6,7 @@ import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { readAhead, type ReaderBatch, type ReaderAck } from '#replica/sync/read-ahead/reader.ts'
 import type { FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
-import { runThread } from '#service/runtime/worker-entry.ts'
+import { runThread } from '#service/runtime/threads/worker-entry.ts'
 
 export interface ReaderThreadData {
   readonly options: FeedSettings & { readonly feed: string }

@@ -8,7 +8,7 @@
 import type { BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
 import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
-import type { SocketResponse } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import type { SocketResponse } from '#ethereum/rpc/server/response-texts.ts'
 import { isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
 
 export interface MessageResponses {

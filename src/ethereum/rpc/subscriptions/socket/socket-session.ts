@@ -25,7 +25,7 @@ import {
   type MessageText,
   rejectionTexts,
   textsOf,
-} from '#ethereum/rpc/subscriptions/response-texts.ts'
+} from '#ethereum/rpc/server/response-texts.ts'
 import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
 import type { ChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
 import type { CloseReason, EventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'

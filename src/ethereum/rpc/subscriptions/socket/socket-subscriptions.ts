@@ -40,7 +40,7 @@ import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { tooManyBlocks } from '#ethereum/rpc/server/size-errors.ts'
-import { asMessage } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { asMessage } from '#ethereum/rpc/server/response-texts.ts'
 
 /** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
 export const HELD_BYTES_MAX = 1024 * 1024

@@ -18,7 +18,7 @@ import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { tooManyBlocks } from '#ethereum/rpc/server/size-errors.ts'
 import { collectBody } from '#base/io/net/http.ts'
 import { readThrough } from '#base/lib/byte-stream.ts'
-import { asMessage, type MessageText } from '#ethereum/rpc/subscriptions/response-texts.ts'
+import { asMessage, type MessageText } from '#ethereum/rpc/server/response-texts.ts'
 
 const RETRY_PAUSE_MS = 250
 const UNREAD_PAUSE_MS = 20

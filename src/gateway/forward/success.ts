@@ -1,0 +1,18 @@
+/** Turns the response of a node or an upstream into that of the caller's call. */
+import { concatStreams } from '#base/lib/byte-stream.ts'
+import type { Call as RpcCall } from '#ethereum/rpc/server/envelope.ts'
+import type { Settled } from '#gateway/calls/calls.ts'
+import type { ForwardResponse } from './master-request.ts'
+
+/** Builds the response to a forwarded call from the master's result and the caller's id. */
+export function success(call: RpcCall, response: ForwardResponse): Settled {
+  const { stream } = response.streamed ?? {}
+  if (call.notification) {
+    stream?.cancel()
+    return {}
+  }
+  const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
+  const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
+  const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`
+  return { json, clientHead, wasIncluded, isMissing, retryLater }
+}

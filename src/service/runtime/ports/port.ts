@@ -1,0 +1,138 @@
+/**
+ * Opens the internal port of a process from `--listen` and `--advertise` (docs/reference/ports.md).
+ *
+ * The main thread listens and serves gossip. It diverts the sockets of other services to the threads or worker processes
+ * that serve them, each of which has a port of its own that binds nothing.
+ */
+import type { Clock } from '#base/io/clock.ts'
+import type { Logger } from '#base/io/logger.ts'
+import { isLocal } from '#base/io/net/transport.ts'
+import { findOwnAddress, isOnlyIpv6, resolvesToLoopback } from '#base/io/node/net/own-address.ts'
+import {
+  createSocketReceiver,
+  type SocketReceiver,
+  createTransport,
+  type Divert,
+  parseSocketAddress,
+} from '#base/io/node/net/transport.ts'
+import type { Random } from '#base/io/random.ts'
+import type { ReportPart } from '#cluster/status/reports/member-report.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import {
+  openPort,
+  type PortSettings,
+  requireSecretUnlessLocal,
+  type ServicePort,
+} from '#cluster/net/listen.ts'
+import {
+  absolute,
+  type AddressOptions,
+  isWildcard,
+  localAddressOf,
+  parseAdvertise,
+  withHost,
+} from './addresses.ts'
+import { followIdentity, type TlsSettings } from '#service/runtime/credentials/tls.ts'
+
+export interface ProcessPort extends ServicePort {
+  /** The address at which this process, its threads and its workers reach the port, whatever it advertises. */
+  readonly localAddress: string
+  /** Sets the function that passes sockets to other threads or processes. */
+  divert(divert: Divert): void
+  /** Each component that serves at this port adds its part of the process's report. */
+  readonly reportParts: ReportPart[]
+}
+
+export interface PortOptions extends AddressOptions, TlsSettings {
+  readonly join?: readonly string[]
+}
+
+type PortRole = Pick<PortSettings, 'kind' | 'name' | 'services'>
+
+interface PortRuntime {
+  readonly log: Logger
+  readonly clock: Clock
+  readonly random: Random
+  readonly scope: Pick<Scope, 'defer'>
+}
+
+/**
+ * Validates the options, and returns a function that opens the port until the scope closes. The port offers `gossip` and `status`
+ * besides the role's services.
+ *
+ * @throws Fault options/invalid, options/tls, handshake/secret-required, net/bad-address; the returned function throws
+ *   net/port-in-use, net/listen-failed
+ */
+export function preparePort(
+  role: PortRole,
+  options: PortOptions,
+  runtime: PortRuntime & { readonly secret: string | undefined },
+): () => Promise<ProcessPort> {
+  const { log, secret, scope } = runtime
+  const { host } = parseSocketAddress(options.listen, role.kind)
+  const advertise = parseAdvertise(options)
+  requireSecretUnlessLocal(options.listen, secret, role.kind)
+  requireSecretUnlessLocal(advertise?.(options.listen) ?? options.listen, secret, role.kind)
+  let divert: Divert | undefined
+  const transport = createTransport(
+    followIdentity(options),
+    undefined,
+    (arrival) => divert?.(arrival) === true,
+  )
+  return async () => {
+    // Other machines resolve this machine's name to an address that they can reach, so listen there too.
+    const isLoopbackName = host !== undefined && !isLocal(options.listen) && (await resolvesToLoopback(host))
+    // An IPv4 wildcard would refuse everyone who dials an advertised IPv6 address.
+    const advertised = advertise && parseSocketAddress(advertise(options.listen)).host
+    const needsIpv6 = host === '0.0.0.0' && advertised !== undefined && (await isOnlyIpv6(advertised))
+    const listen =
+      isLoopbackName || needsIpv6 ? withHost(options.listen, needsIpv6 ? '::' : '0.0.0.0') : options.listen
+    const ownHost = isLoopbackName ? host : advertise ? undefined : await findWildcardHost(options)
+    let bound = listen
+    const port = await openPort(
+      {
+        ...role,
+        services: [...role.services, 'gossip', 'status'],
+        listen,
+        advertise(address) {
+          bound = address
+          return advertise?.(address) ?? (ownHost ? withHost(address, ownHost) : absolute(address))
+        },
+      },
+      { ...runtime, transport, logger: log },
+    )
+    scope.defer(() => port.close())
+    log.info('internal port opened', { listen: bound, advertise: port.address })
+    return {
+      ...port,
+      localAddress: localAddressOf(bound),
+      reportParts: [],
+      divert: (next) => void (divert = next),
+    }
+  }
+}
+
+/**
+ * Opens the port of a thread or worker process until the scope closes. It serves the sockets that are passed to
+ * `receive`.
+ *
+ * @param role its `listen` is the address of the process's port, which decides whether sockets use TLS
+ * @throws Fault options/tls
+ */
+export async function openDivertedPort(
+  role: PortSettings,
+  options: TlsSettings,
+  runtime: PortRuntime,
+): Promise<ServicePort & Pick<SocketReceiver, 'receive'>> {
+  const transport = createSocketReceiver(followIdentity(options))
+  const port = await openPort(role, { ...runtime, transport, logger: runtime.log })
+  runtime.scope.defer(() => port.close())
+  return { ...port, receive: transport.receive }
+}
+
+/** Returns the address to advertise in place of a wildcard, or undefined if `--listen` has none. */
+async function findWildcardHost({ listen, join = [] }: PortOptions): Promise<string | undefined> {
+  if (!isWildcard(listen)) return undefined
+  const peers = join.flatMap((contact) => parseSocketAddress(contact).host ?? [])
+  return findOwnAddress(peers, listen.startsWith('0.0.0.0') ? 4 : 'any')
+}

@@ -1,0 +1,78 @@
+/**
+ * The child side of a worker thread (see worker.ts): runs the thread's code in a scope, reports its startup
+ * or failure to the parent, and stops on request.
+ */
+import { parentPort } from 'node:worker_threads'
+import { assert } from '#base/lib/assert.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { collectAfterLoading } from '#base/io/node/memory/memory.ts'
+import { openScope, type Scope } from '#base/lib/scope.ts'
+import { ownRelease } from '#service/runtime/release.ts'
+import type { ThreadMessage, ThreadCommand } from './worker.ts'
+
+/** What `runThread` provides to a thread's entry file. */
+export interface ThreadContext {
+  readonly scope: Scope
+  /** Sets the handler for all commands except `stop`. Commands that arrived earlier are replayed to it. */
+  onCommand(handler: (command: ThreadCommand) => void): void
+  /** Stops the thread gracefully, like a `stop` from the parent. */
+  stop(): void
+}
+
+/**
+ * Calls `start`, and keeps the thread running until it is stopped or its scope fails. Errors are sent to the
+ * parent, not thrown.
+ */
+export async function runThread(
+  name: string,
+  start: (context: ThreadContext) => Promise<void>,
+): Promise<void> {
+  const parent = parentPort
+  assert(parent !== null, 'runThread must be called in a worker thread')
+  const scope = openScope(name)
+  const stopRequested = Promise.withResolvers<void>()
+  const buffered: ThreadCommand[] = []
+  let handler = (command: ThreadCommand): void => void buffered.push(command)
+  parent.on('message', (command: ThreadCommand) =>
+    command.kind === 'stop' ? stopRequested.resolve() : handler(command),
+  )
+  const post = (message: ThreadMessage): void => parent.postMessage(message)
+  try {
+    assertRelease(process.argv[3])
+    await start({
+      scope,
+      stop: () => stopRequested.resolve(),
+      onCommand(next) {
+        handler = next
+        for (const command of buffered) next(command)
+      },
+    })
+    collectAfterLoading()
+    post({ kind: 'started' })
+    await Promise.race([stopRequested.promise, scope.failed])
+    await scope.close()
+  } catch (error) {
+    const code = faultCode(error)
+    const reason =
+      code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
+    const task = scope.failedTask()
+    const message = task === undefined ? reason : `${task}: ${reason}`
+    post({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
+    await scope.close().catch(() => {})
+  } finally {
+    parent.close()
+  }
+}
+
+/**
+ * Checks that this thread loaded the same release as its process. Threads share memory and a store, whose
+ * layouts may change between releases.
+ *
+ * @throws Fault thread/release-mismatch
+ */
+export function assertRelease(running: string | undefined): void {
+  const installed = ownRelease()
+  if (installed === running) return
+  const message = `release ${installed} was installed over the files of this running process (${running}): restart it`
+  throw new Fault('thread/release-mismatch', message)
+}

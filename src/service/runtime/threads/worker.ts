@@ -1,0 +1,119 @@
+/**
+ * The parent side of a worker thread (see worker-entry.ts). A thread starts from an entry file with plain
+ * data, receives commands, and can be stopped gracefully or killed.
+ */
+import { type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
+import { Fault } from '#base/lib/fault.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import { ownRelease } from '#service/runtime/release.ts'
+import { YOUNG_GENERATION_MB } from './young-generation.ts'
+
+export interface ThreadSpec {
+  readonly name: string
+  readonly entry: URL
+  readonly data: object
+  readonly transfer?: readonly MessagePort[]
+  readonly resourceLimits?: ResourceLimits
+}
+
+export interface Thread {
+  /** Resolves when the thread has started, and rejects with its error if it fails first. */
+  readonly started: Promise<void>
+  /** Resolves when the thread has stopped on request. Rejects with its Fault, or thread/failed, otherwise. */
+  readonly stopped: Promise<void>
+  /** Resolves when the thread has exited, for any reason. */
+  readonly exited: Promise<void>
+  send(send: ThreadCommand, transfer?: readonly MessagePort[]): void
+  /** Requests a graceful stop. */
+  stop(): void
+  /** Terminates the thread immediately, which counts as a failure. */
+  kill(): void
+}
+
+export type ThreadMessage =
+  | { readonly kind: 'started' }
+  | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
+export type ThreadCommand =
+  | { readonly kind: 'stop' }
+  /**
+   * To an RPC thread: stop accepting requests from gateways, and after `noticeMs` from anyone. The thread
+   * exits once all open requests are served.
+   */
+  | { readonly kind: 'drain'; readonly noticeMs: number }
+  /** To the applier and the state sync thread: the port of a new RPC thread. */
+  | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
+
+const MAIN_FILE = new URL('../../../cli/main.ts', import.meta.url)
+/** A thread loads whichever files are installed when it starts, and compares their release with this one. */
+const RELEASE = ownRelease()
+
+/** Starts a worker thread. The caller must watch it and stop it. */
+export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadSpec): Thread {
+  const worker = new Worker(MAIN_FILE, {
+    argv: [entry.href, RELEASE],
+    workerData: data,
+    transferList: transfer as never,
+    name,
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB, ...resourceLimits },
+  })
+  const started = Promise.withResolvers<void>()
+  const stopped = Promise.withResolvers<void>()
+  const exited = Promise.withResolvers<void>()
+  let stopping = false
+  const fail = (error: unknown): void => {
+    started.reject(error)
+    stopped.reject(error)
+  }
+  worker.on('message', (msg: ThreadMessage) => {
+    if (msg.kind === 'started') started.resolve()
+    else fail(new Fault(msg.code ?? 'thread/failed', msg.message, { thread: name }))
+  })
+  worker.on('error', (error) =>
+    fail(
+      new Fault(
+        'thread/failed',
+        `thread ${name} failed: ${String(error)}`,
+        { thread: name },
+        { cause: error },
+      ),
+    ),
+  )
+  worker.on('exit', (code) => {
+    exited.resolve()
+    if (stopping) stopped.resolve()
+    else
+      fail(new Fault('thread/failed', `thread ${name} exited unexpectedly (code ${code})`, { thread: name }))
+  })
+  // Nobody has to await these promises, so suppress unhandled rejections.
+  for (const one of [started, stopped]) one.promise.catch(() => {})
+  const send: Thread['send'] = (command, ports = []) => {
+    if (command.kind === 'stop' || command.kind === 'drain') stopping = true
+    worker.postMessage(command, ports as never)
+  }
+  return {
+    started: started.promise,
+    stopped: stopped.promise,
+    exited: exited.promise,
+    send,
+    stop: () => send({ kind: 'stop' }),
+    kill: () => void worker.terminate(),
+  }
+}
+
+/** Starts a thread that is tied to the scope: its failure fails the scope, and closing the scope stops it. */
+export function spawnThread(scope: Scope, spec: ThreadSpec): Thread {
+  const thread = openThread(spec)
+  scope.spawn(spec.name, () => thread.stopped)
+  scope.defer(async () => {
+    thread.stop()
+    await thread.stopped.catch(() => {}) // the scope has the error already
+  })
+  return thread
+}
+
+/** Starts a thread like `spawnThread`, and waits until it is running. */
+export async function startThread(scope: Scope, spec: ThreadSpec): Promise<Thread> {
+  const thread = spawnThread(scope, spec)
+  await thread.started
+  return thread
+}
