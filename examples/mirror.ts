@@ -39,7 +39,8 @@ async function apply(change: StateChange): Promise<void> {
 
 /** The state trie has no zero values, and stores the others as RLP without leading zeros. */
 function write(slotHash: Hex, value: Hex): Promise<void> {
-  const [key, number] = [hexToBytes(slotHash), BigInt(value)]
+  const key = hexToBytes(slotHash)
+  const number = BigInt(value)
   return number === 0n ? trie.del(key) : trie.put(key, toRlp(hexToBytes(toHex(number)), 'bytes'))
 }
 

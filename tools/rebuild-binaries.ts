@@ -33,7 +33,8 @@ function rebuild(binary: Binary): string | undefined {
 
   const path = join(binary.folder, binary.file)
   if (readFileSync(join(copy, path)).equals(readFileSync(join(ROOT, path)))) return undefined
-  const [recorded, local] = [readManifest(binary).cCompiler, localCompilers(binary).cCompiler]
+  const recorded = readManifest(binary).cCompiler
+  const local = localCompilers(binary).cCompiler
   return recorded === local
     ? `differs from its sources: run npm run build -- ${binary.name}`
     : `differs, but was built with ${recorded} and rebuilt with ${local}: retry with the same C compiler`

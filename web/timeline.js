@@ -82,7 +82,8 @@ function sharedRow(gateways) {
     .reduce((common, others) =>
       common.flatMap((a) =>
         others.flatMap((b) => {
-          const [from, to] = [Math.max(a.from, b.from), Math.min(a.to ?? Infinity, b.to ?? Infinity)]
+          const from = Math.max(a.from, b.from)
+          const to = Math.min(a.to ?? Infinity, b.to ?? Infinity)
           return from < to ? { ...a, from, to: to === Infinity ? null : to } : []
         }),
       ),

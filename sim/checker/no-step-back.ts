@@ -23,7 +23,8 @@ export function createNoStepBackChecker({ world, consensus, cluster }: CheckerDe
   consensus.onUpdate((node) => {
     const view = consensus.view(node)
     for (const track of tracks) {
-      const [last, tip] = [track.tips[node] as BuiltBlock, view[track.tag]]
+      const last = track.tips[node] as BuiltBlock
+      const tip = view[track.tag]
       // A safe block that a reorg removes gives way to the finalized one, until a master has polled the next.
       const isVoid = track.tag === 'safe' && !isOnChain(view.head, last)
       for (

@@ -69,7 +69,8 @@ export function createNothingLostChecker(
         cluster.replicas.some((replica) => replica.trie === trie)
           ? rebuildFromFeed(records, identity, { genesis, trie, horizonBlocks: cluster.horizonBlocks })
           : undefined
-      const [plain, proven] = [rebuild(false), rebuild(true)]
+      const plain = rebuild(false)
+      const proven = rebuild(true)
       // A block that the feed has lost may be proven in another way the second time, and a store keeps the first frame:
       // its source, whether it had rules, and its preimages.
       let lost: readonly Dump[] | undefined

@@ -286,7 +286,8 @@ function checkSafe(
   }
   for (const later of tagged)
     for (const earlier of tagged) {
-      const [before, after] = [earlier.safe as BuiltBlock, later.safe as BuiltBlock]
+      const before = earlier.safe as BuiltBlock
+      const after = later.safe as BuiltBlock
       if (earlier.receivedMs >= later.sentMs || after.number >= before.number) continue
       if (wasNotLowered(positions.get(earlier) as number, later.receivedMs))
         return fail(

@@ -25,7 +25,8 @@ export function createSkippedFailuresChecker(
   const withdrawn = new Set<number | undefined>()
   for (const [i, { settings, process }] of cluster.masters.entries())
     settings.onStop = ({ block: { hash }, isInconclusive }) => {
-      const [block, run] = [consensus.block(hash), process.incarnations()]
+      const block = consensus.block(hash)
+      const run = process.incarnations()
       // A wrong config explains the failure of a Prague block, and false contents prove nothing.
       const isEvidence = !isInconclusive && plan.fork.change !== 'prague' && plan.offers[i]?.lie === undefined
       if (block?.breaksOldRules && isEvidence)

@@ -86,7 +86,8 @@ export class StatusChecker {
       const note = (isReady: boolean): void =>
         void (isReady ? this.#readyMs : this.#unreadyMs).set(name, nowMs)
       const incarnation = process.isUp() && !process.isPaused() ? process.incarnation() : undefined
-      const [gateway, health] = [cluster.runningGateway(i), cluster.health.get(name)]
+      const gateway = cluster.runningGateway(i)
+      const health = cluster.health.get(name)
       if (incarnation === undefined) note(false)
       else if (gateway === undefined) note(health?.isReady() === true)
       else void Promise.resolve(gateway.handle(READY)).then(({ status }) => note(status === 200))

@@ -26,11 +26,14 @@ function onEtcd(t: TestContext) {
 
 test('watchApiKeys reloads the keys after etcd is restored from a backup', async (t) => {
   const { world, incarnation, open } = onEtcd(t)
-  const [first, restored] = [new EtcdModel(world), new EtcdModel(world)]
-  const [before, after] = [open(first), open(restored)]
+  const first = new EtcdModel(world)
+  const restored = new EtcdModel(world)
+  const before = open(first)
+  const after = open(restored)
   for (const name of 'abcde') await addApiKey(before, name, KEY)
   for (const name of 'ab') await addApiKey(after, name, KEY)
-  let [etcd, names] = [first, '']
+  let etcd = first
+  let names = ''
   const control = open({ post: (...call) => etcd.post(...call), close() {} })
   const stop = new AbortController()
   const following = watchApiKeys(

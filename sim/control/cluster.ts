@@ -147,7 +147,8 @@ export class ControlCluster {
 
   /** Injects one random fault, which heals by itself. */
   injectFault(): void {
-    const [random, network] = [this.#random, this.network]
+    const random = this.#random
+    const network = this.network
     const machine = (random.chance(0.5) ? this.leader() : undefined) ?? random.pick(this.machines)
     const { process, disk } = machine
     const temporary = (begin: () => unknown, end: () => unknown) => (): void => {

@@ -57,7 +57,8 @@ export class EtcdModel implements EtcdGateway {
   ): AsyncGenerator<object> {
     if (path === 'watch') return yield* this.#watch((body as Body).create_request, signal)
     const delayMs = (): number => this.#random.unit() * (this.#random.chance(this.faultChance) ? 600 : 5)
-    const [requestMs, responseMs] = [delayMs(), delayMs()]
+    const requestMs = delayMs()
+    const responseMs = delayMs()
     let response: object | undefined
     if (!this.#random.chance(this.faultChance))
       this.#world.scheduler.after(requestMs, undefined, () => (response = this.#handle(path, body as Body)))
@@ -113,7 +114,8 @@ export class EtcdModel implements EtcdGateway {
   #commit(steps: readonly Step[]): object {
     if (steps.some(({ request_put: put }) => put?.lease !== undefined && !this.#leases.has(put.lease)))
       return NO_LEASE
-    const [state, mod_revision] = [new Map(this.#states.at(-1)), String(this.#states.length)]
+    const state = new Map(this.#states.at(-1))
+    const mod_revision = String(this.#states.length)
     const responses = steps.map(
       ({ request_put: put, request_delete_range: deleted, request_range: read }) => {
         if (put) state.set(put.key, { ...put, mod_revision })

@@ -85,7 +85,9 @@ async function runWorkload(
     const incarnation = startIdleProcess(world, name)
     return { ...incarnation, control: store.client(incarnation) }
   }
-  const [first, second, third] = [userOf('user1'), userOf('user2'), userOf('user3')]
+  const first = userOf('user1')
+  const second = userOf('user2')
+  const third = userOf('user3')
   let isSettled = false
   void workload.watch(first)
   void Promise.all([

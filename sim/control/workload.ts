@@ -202,7 +202,8 @@ export class Workload {
 
   async #write({ control, random }: User, session: Session, key: string): Promise<void> {
     const value = random.chance(0.15) ? null : `v${++this.#values}`
-    const [known, isGuarded] = [session.items.get(key), random.chance(0.4)]
+    const known = session.items.get(key)
+    const isGuarded = random.chance(0.4)
     const needs = (found: string): boolean => !isGuarded || found === (known?.value ?? '')
     const call = { key, calledAt: this.#options.nowMs(), text: `the write of ${value}` }
     const effect = { needs, makes: () => value ?? '' }

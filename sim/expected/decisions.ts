@@ -270,7 +270,8 @@ class ReferenceForkChoice {
   }
 
   #movesSafe(id: string, event: HeadEvent, head: BuiltBlock): boolean {
-    const [from, to] = [this.current.safe.number, event.safe?.number ?? 0]
+    const from = this.current.safe.number
+    const to = event.safe?.number ?? 0
     const own = this.#producers.get(id) as Producer
     const serving = this.#serving().map(([, producer]) => producer)
     if (to > from)

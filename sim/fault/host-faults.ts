@@ -239,7 +239,8 @@ function withoutGateway(stage: Stage, host: number, lose: (side: Side) => Heal):
 }
 
 function partition(stage: Stage, a: Side, b: Side, loss = 1): Heal {
-  const [isForward, isBackward] = [between(a, b), between(b, a)]
+  const isForward = between(a, b)
+  const isBackward = between(b, a)
   return drop(stage, (packet) => isForward(packet) || isBackward(packet), loss)
 }
 
@@ -273,7 +274,8 @@ function both(...heals: readonly Heal[]): Heal {
 function between(from: Side, to: Side): (packet: Packet) => boolean {
   const namesOf = (side: Side) =>
     new Set(side.map(({ name }) => name).filter((name) => !name.startsWith('caller')))
-  const [sources, targets] = [namesOf(from), namesOf(to)]
+  const sources = namesOf(from)
+  const targets = namesOf(to)
   return (packet) => sources.has(packet.from) && targets.has(packet.to)
 }
 

@@ -392,7 +392,8 @@ function sourceFaults({ world, consensus, cluster }: Deps): Effects {
     },
     clientLies(random) {
       if (clients.some(({ offer }) => offer.lie !== undefined)) return
-      const [lie, ms] = [random.pick(LIES), random.between(200, 1_200)]
+      const lie = random.pick(LIES)
+      const ms = random.between(200, 1_200)
       for (const { name, offer } of drawClients(random)) {
         world.trace.line(name, `lies for ${ms} ms: ${lie}`)
         offer.lie = lie

@@ -116,7 +116,9 @@ export class ForkPlan {
   }
 
   #change(index: number, { consensus, cluster }: OperatorDeps): void {
-    const [master, client, offer] = [cluster.masters[index], cluster.clients[index], this.offers[index]]
+    const master = cluster.masters[index]
+    const client = cluster.clients[index]
+    const offer = this.offers[index]
     if (master === undefined || client === undefined || offer === undefined) return
     if (this.#action === 'trust') {
       const at = cluster.masters[0]?.settings.trustRulesAt ?? consensus.canonical().head.number

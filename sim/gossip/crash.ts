@@ -34,7 +34,8 @@ export function crash(
   const order = grown.map((_, node) => ({ node, rank: prng.unit() })).sort((a, b) => a.rank - b.rank)
   const survivors = order.map(({ node }) => node)
   const victims = survivors.splice(0, Math.round(share * grown.length))
-  const [origin, contact] = [prng.pick(survivors), prng.pick(survivors)]
+  const origin = prng.pick(survivors)
+  const contact = prng.pick(survivors)
   const copies = grown.map((node, self) => nodeWith(self, node, prng))
   const world = new World(copies, prng, rejoins ? { contact: () => contact } : {})
   world.broadcast(origin).runUntilIdle()

@@ -206,7 +206,8 @@ function hashOf([state, messages]: ReturnType<Spec<unknown>['essence']>): number
 }
 
 function hashOfValue(root: unknown): number {
-  let [low, high] = [0x811c9dc5, 0x9747b28c]
+  let low = 0x811c9dc5
+  let high = 0x9747b28c
   const mix = (word: number): void => {
     low = Math.imul(low ^ word, 0x85ebca6b) ^ (low >>> 15)
     high = Math.imul(high ^ word, 0x5bd1e995) ^ (high >>> 13)

@@ -125,7 +125,8 @@ export class GroupHarness {
   /** Sends a request now. A paused gateway handles it after resuming, and a dead one never responds. */
   request({ process, group }: HarnessGateway): Promise<GroupHead | undefined> {
     const { promise, resolve } = Promise.withResolvers<GroupHead | undefined>()
-    const [incarnation, before] = [process.incarnation(), this.lastServed]
+    const incarnation = process.incarnation()
+    const before = this.lastServed
     const onResponse = (head: GroupHead | undefined): void => {
       this.counts[head === undefined ? 'rejections' : 'responses']++
       if (

@@ -129,7 +129,8 @@ export function createNetwork(world: World): Network {
       const target = listeners.get(address)?.incarnation.name ?? ''
       const syn = { from: incarnation.name, to: target, isReply: false }
       const synAck = reversed(syn)
-      const [synMs, synAckMs] = [topology.delayMs(syn, 'syn'), topology.delayMs(synAck, 'syn')]
+      const synMs = topology.delayMs(syn, 'syn')
+      const synAckMs = topology.delayMs(synAck, 'syn')
       if (synMs + synAckMs > timeoutMs || topology.isBlocked(syn) || topology.isBlocked(synAck)) {
         incarnation.after(timeoutMs, () => fail('connection timed out'))
         return promise

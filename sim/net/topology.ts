@@ -81,7 +81,8 @@ export class Topology {
 
   /** Draws the one-way delay of a packet, including its retransmissions. */
   delayMs(packet: Packet, kind: 'data' | 'syn' = 'data'): number {
-    const [source, target] = [this.#hosts.get(packet.from), this.#hosts.get(packet.to)]
+    const source = this.#hosts.get(packet.from)
+    const target = this.#hosts.get(packet.to)
     if (source === undefined || target === undefined || source.name === target.name) return 0
     const roundTripMs = source.zone === target.zone ? 0 : this.roundTripMs
     let delayMs = roundTripMs / 2

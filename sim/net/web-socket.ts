@@ -28,7 +28,8 @@ export function createWebSocketClient(incarnation: Incarnation, network: Network
         other.send(PING, PING.length)
       }
       const watch = (): Scheduled => {
-        const [before, wasSending] = [received, end.queuedBytes() > 0]
+        const before = received
+        const wasSending = end.queuedBytes() > 0
         return incarnation.after(COMPARE_MS, () => {
           const isSilent = (): boolean => received === before
           if (wasSending && isSilent()) compare(isSilent).catch(() => {}) // unreachable: the next one may succeed

@@ -71,7 +71,8 @@ export function createCheckers(
   const { world, consensus, cluster } = deps
   const fetchedState = createFetchedStateChecker(deps)
   const localProving = createLocalProvingChecker(deps, { canHeal: scenario === 'gaps' })
-  const [exact, neverInvented] = [createExactChecker(deps), createNeverInventedChecker(deps)]
+  const exact = createExactChecker(deps)
+  const neverInvented = createNeverInventedChecker(deps)
   const nothingLost = createNothingLostChecker(deps, genesis)
   const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
   const named = { address: [toHex(contractAddress), toHex(sender(0))] }
@@ -105,7 +106,8 @@ export function createCheckers(
   let framesWithoutRules = 0
   for (const master of cluster.masters.filter(({ local }) => local ?? forkPlan))
     master.settings.onFrame = ({ block: { hash }, bytes }) => {
-      const [frame, block] = [decodeFrame(bytes, noCompression), consensus.block(hash)]
+      const frame = decodeFrame(bytes, noCompression)
+      const block = consensus.block(hash)
       if (block === undefined)
         return world.violate('P2', `${master.process.name} proved a block that was never built`)
       if (frame.withoutRules) framesWithoutRules++

@@ -29,7 +29,9 @@ export function createStateSubscriptionChecker(
   /** The consumer's copy and its place. Undefined before the first event. */
   let mirror: { readonly copy: StateMirror; readonly block: BuiltBlock; readonly cursor: Cursor } | undefined
   let current: Gateway | undefined
-  let [connections, events, awaySamples] = [0, 0, 0]
+  let connections = 0
+  let events = 0
+  let awaySamples = 0
   const headOf = (gateway: Gateway | undefined) => consensus.block(gateway?.status().head?.hash ?? '')
 
   const receive = (gateway: Gateway, change: StateChange, cursor: Cursor): void => {

@@ -45,7 +45,8 @@ test('drover --help fits in 30 lines of 80 columns, names every command and load
 test('every command shows examples and at most 15 options, and the rest with --help-all', async () => {
   for (const [i, { name, options, featured = [] }] of commands.entries()) {
     assert.equal(name, registry[i]?.name)
-    const [short, all] = [await output(`${name} --help`), await output(`${name} --help-all`)]
+    const short = await output(`${name} --help`)
+    const all = await output(`${name} --help-all`)
     const flags = Object.values(options).map(({ flag }) => flag)
     assertFits(short + all)
     assert.match(short, /^Examples:\n {2}\S/m, name)

@@ -23,7 +23,8 @@ test('a path that cannot be opened is reported without a stack trace', async () 
 
 test('the check of a reload accepts a genesis file under each key that takes one, and rejects a damaged one', async () => {
   using scratch = mkdtempDisposableSync(join(tmpdir(), 'drover-reload-'))
-  const [file, genesis] = [join(scratch.path, 'drover.yaml'), join(scratch.path, 'genesis.json')]
+  const file = join(scratch.path, 'drover.yaml')
+  const genesis = join(scratch.path, 'genesis.json')
   const master = { client: 'ws://127.0.0.1:9' }
   const machines = { a: { address: '127.0.0.1', roles: ['master', 'replica', 'gateway'] } }
   const base = {

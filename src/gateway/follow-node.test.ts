@@ -229,7 +229,8 @@ test('under load the head is held, and a pending nonce does not wait for it', as
   await using stage = await open()
   for (let i = 0; i < 10; i++) await stage.post(Array.from({ length: 800 }, () => balanceAt('latest')))
   await stage.moveNode(106, 1_500)
-  const [first, second] = [await stage.post(NONCE), await stage.post(NONCE)]
+  const first = await stage.post(NONCE)
+  const second = await stage.post(NONCE)
   assert.deepEqual([first.json.result, first.ms > 400 && first.ms < 700, second.ms < 50], ['0x7', true, true])
   await stage.clock.advance(5_500)
   assert.deepEqual([await stage.read('latest'), stage.has('gateway/head-held')], ['replica', true])
@@ -262,7 +263,8 @@ test('a node that has forked below the finalized block holds up no call', async 
   forked.client = { ...forked.client, chain: undefined }
   forked.conditions = ['master/reorg-too-deep']
   await stage.clock.advance(10_000)
-  const [read, syncing] = [await stage.post(pending), await stage.post(rpc('eth_syncing'))]
+  const read = await stage.post(pending)
+  const syncing = await stage.post(rpc('eth_syncing'))
   assert.deepEqual([read.json.result, read.ms < 50, syncing.json.result], ['0x1', true, false])
 
   other.client = { ...other.client, state: 'unreachable' }

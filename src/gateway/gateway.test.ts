@@ -600,7 +600,10 @@ test('/status keeps the name of an unreachable member', async () => {
 
 test('subscribers are notified of every head of the cluster, and never before it is served', async () => {
   const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
-  const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
+  const base = block(105)
+  const b106 = block(106)
+  const b107 = block(107)
+  const other107 = block(107, 1)
   const socket = createTestSocket()
   new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), sessionDeps(gateway.sockets), () => {})
   const subscribe = { jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }

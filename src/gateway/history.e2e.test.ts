@@ -438,7 +438,8 @@ test("responses equal the served chain's while nodes reorg, rewind, prune and ar
     const draw = (below: number): number => prng.between(0, below - 1)
     await using stage = await rig(2)
     const truth = new Node()
-    let [hits, errors] = [0, 0]
+    let hits = 0
+    let errors = 0
     for (let step = 0; step < 60; step++) {
       if (step % 6 === 5) {
         const node = stage.nodes[draw(2)] as Node

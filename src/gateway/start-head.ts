@@ -42,7 +42,8 @@ export function startHead(
         head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
     },
   })
-  const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
+  const newHeads = new Listeners<DecidedHead>()
+  const feedMoves = new Listeners<HeadMove>()
   const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const load = new NodeLoad()
   const headDeps: HeadDeps = {

@@ -12,7 +12,8 @@ import { openHarness, rpc } from './testing/harness.ts'
 import { block } from './testing/stub-replica.ts'
 
 const DIFFER = ['feed/masters-differ']
-const [ADDRESS, HASH] = [`0x${'1a'.repeat(20)}`, `0x${'2b'.repeat(32)}`]
+const ADDRESS = `0x${'1a'.repeat(20)}`
+const HASH = `0x${'2b'.repeat(32)}`
 const BLOCK = {
   number: '0x69',
   hash: block(0x69).hash,
@@ -31,7 +32,8 @@ async function openStage() {
     cacheBytes: 1_000_000,
     timeoutMs: 20_000,
   })
-  const [replica, master] = [stage.replicas[0] ?? assert.fail(), stage.masters[0] ?? assert.fail()]
+  const replica = stage.replicas[0] ?? assert.fail()
+  const master = stage.masters[0] ?? assert.fail()
   const report = async (member: { conditions?: readonly string[] }): Promise<void> => {
     member.conditions = DIFFER
     await stage.clock.advance(3_000)

@@ -208,7 +208,8 @@ export function buildHeartbeat(session: Session): Heartbeat {
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
   const forks = session.rules?.now().forks ?? []
   const rules = session.rules?.record()
-  const [settings, suggestedTip] = [session.settings?.now() ?? {}, session.settings?.suggestedTip(head)]
+  const settings = session.settings?.now() ?? {}
+  const suggestedTip = session.settings?.suggestedTip(head)
   return {
     kind: 'heartbeat',
     phase,
@@ -242,7 +243,8 @@ export async function pollClient(
   let finality: Finality = { safe: undefined, finalized: undefined }
   for (let poll = 0; !signal.aborted; poll++) {
     try {
-      const [known, reader] = [session.clientHead, session.onFinality]
+      const known = session.clientHead
+      const reader = session.onFinality
       // A consensus client moves finality together with the head. It rarely does so in a separate call.
       const isDue =
         last === undefined ||

@@ -85,7 +85,8 @@ export class DamageMonitor {
 
   #set(damage: Fault | undefined): void {
     if (damage?.message === this.#damage?.message) return
-    const [{ log }, directory] = [this.#runtime, this.#directory]
+    const { log } = this.#runtime
+    const directory = this.#directory
     if (damage) log.error('files are damaged', { directory, code: damage.code, error: damage.message })
     else log.info('files are intact again', { directory })
     this.#damage = damage

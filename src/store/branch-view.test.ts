@@ -83,7 +83,8 @@ test('branchView returns the same data as a store in which the branch is canonic
       const sideChain = grown(branch, 'beside')
       apply(store, [...shared, ...grown(chain, 'chain')])
       apply(reference, [...shared, ...sideChain])
-      const [storeView, twin] = [store.view(), reference.view()]
+      const storeView = store.view()
+      const twin = reference.view()
       const last = leaves.block.header.number + branch.length
       assert.deepEqual(dumpView(branchView(storeView, sideChain), last), dumpView(twin, last))
       storeView.release()

@@ -277,10 +277,8 @@ function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8
 function valueBefore(frames: readonly Frame[], tagged: Uint8Array): Uint8Array | undefined {
   const { delta, before } = frames.find((frame) => valueIn(frame.delta, tagged) !== undefined) ?? {}
   if (delta === undefined || before === undefined) return undefined
-  const [accounts, slots] = [
-    { ...delta.accounts, ...before },
-    { ...delta.slots, values: before.slotValues },
-  ]
+  const accounts = { ...delta.accounts, ...before }
+  const slots = { ...delta.slots, values: before.slotValues }
   return valueIn({ ...delta, accounts, slots, cleared: new Uint8Array(0) }, tagged)
 }
 

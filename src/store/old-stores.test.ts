@@ -28,7 +28,8 @@ import { stored } from './testing/stored.ts'
 
 const FOLDER = new URL('./testdata/', import.meta.url)
 const NEWEST = `store-${SCHEMA}.txt`
-const [ALICE, CONTRACT] = [makeAddress(1), makeAddress(2)]
+const ALICE = makeAddress(1)
+const CONTRACT = makeAddress(2)
 const KEY = bigintTo(3n, 32)
 const CODE = utf8('contract')
 const account = (balance: bigint, codeHash = fromHex(EMPTY_CODE_HASH)) => ({ nonce: 1n, balance, codeHash })

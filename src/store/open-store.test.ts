@@ -41,7 +41,8 @@ function builtDirectly({ frames, genesis, identity, historyFrom }: Outcome): Key
 
 test('a reorg is atomic: readers see either the old branch or the new one', () => {
   const { store, builder } = started()
-  const [a1, a2] = [builder.next({ extra: 'a' }), builder.next({ extra: 'a' })]
+  const a1 = builder.next({ extra: 'a' })
+  const a2 = builder.next({ extra: 'a' })
   const b1 = builder.next({ parent: builder.genesis, extra: 'b' })
   store.commit((writer) => {
     writer.apply(a1)
@@ -150,7 +151,8 @@ test('StoreView.receipt agrees with StoreView.receipts for logs of any length', 
 
 test('transactions with the same hash prefix are both found, and undo removes only one', () => {
   const { store, builder } = started()
-  const [first, second] = [builder.next({ logs: [[]] }), builder.next({ logs: [[]] })]
+  const first = builder.next({ logs: [[]] })
+  const second = builder.next({ logs: [[]] })
   const firstHash = first.block.transactions[0]?.hash ?? new Uint8Array()
   const hash = firstHash.slice()
   hash[31] = (hash[31] as number) ^ 1

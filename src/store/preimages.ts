@@ -19,7 +19,8 @@ import { rowIn } from './history/runs.ts'
 import { historyKey, valueBefore } from './history/segments.ts'
 import { ACCOUNT_KEY_BYTES, accountIn, SLOT_KEY_BYTES, Tag, withTag } from './rows/rows.ts'
 
-const [KNOWN, UNKNOWN] = [0, 1]
+const KNOWN = 0
+const UNKNOWN = 1
 const CURSOR_KEY = Uint8Array.of(2)
 /** Rows that pruning visits for each deleted slot. At this rate, about a third of the table at most is obsolete. */
 export const VISITS_PER_DELETION = 3

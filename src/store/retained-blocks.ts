@@ -113,7 +113,8 @@ export function forgetRetained(tx: WriteTx): void {
 function removeNewest(tx: WriteTx, compress: Compressor): void {
   const [top, ...older] = readRetained(tx)
   assert(top !== undefined, 'a block must be retained')
-  const [header, receipts] = [readHeader(tx, top.to), readStoredReceipts(tx, top.to, { compress })]
+  const header = readHeader(tx, top.to)
+  const receipts = readStoredReceipts(tx, top.to, { compress })
   assertStored(header !== undefined && receipts !== undefined, 'a retained block must be stored in full')
   if (top.to <= top.indexed) unindexBlock(tx, top.to)
   removeBlock(tx, header, receipts)

@@ -19,6 +19,7 @@ const LEAVES = new Map([['mainnet', 2e9]])
  */
 export function estimateStore(chain: string, sampledLeaves = 0) {
   const leaves = LEAVES.get(presetNameOf(chain) ?? chain) ?? sampledLeaves
-  const [stateBytes, trieBytes] = [leaves * STATE_BYTES_PER_LEAF, leaves * TRIE_BYTES_PER_LEAF]
+  const stateBytes = leaves * STATE_BYTES_PER_LEAF
+  const trieBytes = leaves * TRIE_BYTES_PER_LEAF
   return { leaves, stateBytes, trieBytes, bytes: stateBytes + trieBytes }
 }

@@ -4,7 +4,8 @@ interface Line {
   readonly ys: readonly number[]
 }
 
-const [WIDTH, HEIGHT] = [640, 360]
+const WIDTH = 640
+const HEIGHT = 360
 const AREA = { left: 56, right: 616, top: 40, bottom: 308 }
 /** Distinguishable with any colour vision (Okabe and Ito). */
 const COLOURS = ['#d55e00', '#0072b2', '#009e73']
@@ -53,7 +54,9 @@ export function drawRatios(
   bars: readonly { readonly name: string; readonly ratio: number }[],
   title: string,
 ): string {
-  const [left, top, step] = [200, 32, 24]
+  const left = 200
+  const top = 32
+  const step = 24
   const bottom = top + step * bars.length
   const x = axis([1, ...bars.map(({ ratio }) => ratio)], left, AREA.right - 24)
   return [
@@ -90,7 +93,8 @@ export function breakEven(
 ): number | undefined {
   const points = xs.map((x, i) => ({ x, excess: (ys[i] as number) - (baseline[i] as number) }))
   const last = points.findLastIndex(({ excess }) => excess > 0)
-  const [above, below] = [points[last], points[last + 1]]
+  const above = points[last]
+  const below = points[last + 1]
   if (above === undefined || below === undefined) return below?.x
   return Math.round(above.x + ((below.x - above.x) * above.excess) / (above.excess - below.excess))
 }

@@ -36,9 +36,12 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { idleDeps, liveStore, step, withRoots } from '#test/e2e/snapshot/live-store.ts'
 
 /** As on mainnet, an account has about three slots, and one in 200 has code of its own. */
-const [SLOTS, CODE_EVERY, CODE_BYTES] = [3, 200, 6_000]
+const SLOTS = 3
+const CODE_EVERY = 200
+const CODE_BYTES = 6_000
 /** One in this many accounts changes, with all its slots, in blocks of about mainnet's size. */
-const [CHANGED_EVERY, ACCOUNTS_PER_BLOCK] = [100, 400]
+const CHANGED_EVERY = 100
+const ACCOUNTS_PER_BLOCK = 400
 const WEEK_MS = 7 * 86_400_000
 
 /** Returns the CPU time of a snapshot without the full check ÷ that of one with it, as the median over the rounds. */
@@ -49,11 +52,10 @@ export async function measureSnapshotCost({ isQuick }: { readonly isQuick: boole
   scope.defer(() => rmSync(dataPath, { recursive: true, force: true }))
   const location = join(dataPath, 'snapshots')
   const repository = new Repository([openDirectoryStorage(location)], { sha256, checksum })
-  const [kv, scratch] = [
-    openScratch(join(dataPath, 'kv'), scope),
-    openScratch(join(dataPath, 'scratch'), scope),
-  ]
-  const [chunks, compress] = [openChunkReader({ dataPath, snapshots: [location] }, scope), createZstd()]
+  const kv = openScratch(join(dataPath, 'kv'), scope)
+  const scratch = openScratch(join(dataPath, 'scratch'), scope)
+  const chunks = openChunkReader({ dataPath, snapshots: [location] }, scope)
+  const compress = createZstd()
 
   // A small chain supplies the join point. Only the last block's state root is compared with the generated state.
   const small = await liveStore(1)
@@ -103,7 +105,8 @@ export async function measureSnapshotCost({ isQuick }: { readonly isQuick: boole
 }
 
 function accountAt(i: number, version: bigint) {
-  const [address, amount] = [makeAddress(i + 1), version * 10n ** 18n + BigInt(i)]
+  const address = makeAddress(i + 1)
+  const amount = version * 10n ** 18n + BigInt(i)
   const code = i % CODE_EVERY === 0 ? createPrng(i).bytes(CODE_BYTES) : undefined
   const after = {
     nonce: version,

@@ -149,7 +149,8 @@ function allShapes(): Shape[] {
 
 /** The contract reverts if the precompile does not succeed or fail as the shape says. */
 function requestOf({ address, input, failsWithGas }: Shape, gas: number): string {
-  const [LT, EQ] = ['.10', '.14']
+  const LT = '.10'
+  const EQ = '.14'
   const loop = code(`CALLDATASIZE 0 0 CALLDATACOPY 0
     JUMPDEST POP 0 0 CALLDATASIZE 0 ${address} ${failsWithGas ?? 'GAS'} STATICCALL GAS ${gas - loopGasOf(address)} ${LT} 8 JUMPI
     ${failsWithGas === undefined ? 1 : 0} ${EQ}`)

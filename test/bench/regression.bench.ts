@@ -35,8 +35,10 @@ export const bench: Bench = {
     const { skip } = needs('geth')
     if (skip !== undefined) exitWithError('bench regression', skip)
     const size = quick ? 'quick' : 'full'
-    const [plan, rounds] = [PLANS[size], integerFlag(flags, 'rounds', 5)]
-    const [bed, dir] = [await openBed(size, log), createRunDir(undefined)]
+    const plan = PLANS[size]
+    const rounds = integerFlag(flags, 'rounds', 5)
+    const bed = await openBed(size, log)
+    const dir = createRunDir(undefined)
     const other = flags['project'] && bundleCheckout(resolve(flags['project']), join(dir, 'checkout'))
     await using stack = new AsyncDisposableStack()
 

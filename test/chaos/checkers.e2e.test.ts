@@ -22,7 +22,8 @@ test('HeadWatch objects to a head that moves backwards', async (t) => {
 })
 
 test("the comparisons after a fault object to a replica whose state is not the node's", async (t) => {
-  const [right, wrong] = [await serve(t, () => '0x1'), await serve(t, () => '0x2')]
+  const right = await serve(t, () => '0x1')
+  const wrong = await serve(t, () => '0x2')
   const chain = { height: 0, senders: [], blocks: [], network: { builder: { http: right } } }
   const clusterWith = (url: string) =>
     ({ chain, url: (name: string) => (name === 'node2' ? url : right) }) as never

@@ -127,11 +127,9 @@ async function snapshotAndTrim({ network, cluster, locationArgs, log }: Scene): 
 }
 
 async function replaceMaster({ network, cluster, locationArgs, ends }: Scene, blocks: number) {
-  const [client, old, port] = [
-    network.clients[0] as DrivenClient,
-    cluster.masters[1] as DroverProcess,
-    `${cluster.operators[1]}`,
-  ]
+  const client = network.clients[0] as DrivenClient
+  const old = cluster.masters[1] as DroverProcess
+  const port = `${cluster.operators[1]}`
   const { node } = client
   client.hold()
   const restoreNode = await backUpNode(node, port, ends)
@@ -160,10 +158,8 @@ async function replaceMaster({ network, cluster, locationArgs, ends }: Scene, bl
 async function replaceReplicas({ network, cluster, locationArgs, ends }: Scene): Promise<number> {
   const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
   const restored = old.args.with(old.args.indexOf('--datadir') + 1, join(cluster.dir, 'restored'))
-  const [withTrie, tooOld] = [
-    new DroverProcess(...restored, '--trie'),
-    new DroverProcess(...old.args, ...locationArgs),
-  ]
+  const withTrie = new DroverProcess(...restored, '--trie')
+  const tooOld = new DroverProcess(...old.args, ...locationArgs)
   const head = network.chain.length
   let compared = 0
   for (const replica of [withTrie, tooOld]) {

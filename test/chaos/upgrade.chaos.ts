@@ -100,7 +100,8 @@ class Trial {
   }
 
   onFailed(client: number, reason: string | undefined): void {
-    const [gateway, { id, isDown }] = [GATEWAYS[client % GATEWAYS.length], this.#step]
+    const gateway = GATEWAYS[client % GATEWAYS.length]
+    const { id, isDown } = this.#step
     if (gateway !== id || !isDown)
       this.violations.push(`a request to ${gateway} failed at the restart of ${id}: ${reason}`)
   }

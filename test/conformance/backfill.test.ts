@@ -127,7 +127,8 @@ function attached() {
         members = undefined as BackfillDeps['members'],
       } = {},
     ) {
-      const [meter, abort] = [createMeterRegistry(), new AbortController()]
+      const meter = createMeterRegistry()
+      const abort = new AbortController()
       const { config } = parseGenesis(readFileSync(join(SUITE, 'genesis.json'), 'utf8'))
       const logged: string[] = []
       const note = (message: string): void => void logged.push(message)
@@ -356,7 +357,8 @@ test('backfill tells an unreachable or syncing node from a pruned one', skip, as
 test('backfill goes as far as the best source, and continues when a better one appears', skip, async () => {
   const source = attached()
   await source.run(8_000, { blocks: BASE - 4 })
-  let [isPeerUp, firstClientFrom] = [false, 30]
+  let isPeerUp = false
+  let firstClientFrom = 30
   const { clock, store, runWith: run, members: peer } = backfillingFrom(source)
   const members: typeof peer = { ...peer, fetch: async (range) => (isPeerUp ? peer.fetch(range) : undefined) }
   const lies = [

@@ -10,7 +10,8 @@ const returning = (...pieces: string[]): Hex =>
   `0x${pieces.map((piece, i) => `${piece}61${word(32 * i).slice(-4)}52`).join('')}61${word(32 * pieces.length).slice(-4)}5ff3`
 
 export const PAYER = new Wallet('payer')
-export const [COUNTER, OTHER] = [address(0xc0de01), address(0xbeef)]
+export const COUNTER = address(0xc0de01)
+export const OTHER = address(0xbeef)
 const [BLOCK, FEES, BALANCES, HASHES, REVERTER, FACTORY, DESTROYED, POOR] = [2, 3, 4, 5, 6, 7, 8, 9].map(
   (n) => address(0xc0de00 + n),
 ) as [Hex, Hex, Hex, Hex, Hex, Hex, Hex, Hex]
@@ -41,12 +42,10 @@ const many = (transactions: readonly object[], ...rest: unknown[]): Request => [
   ...rest,
 ]
 const bundles = (...list: unknown[]): Request => ['eth_callMany', list]
-const [count, block, balances, hashes] = [
-  { to: COUNTER },
-  { to: BLOCK },
-  { from, to: BALANCES },
-  { to: HASHES },
-]
+const count = { to: COUNTER }
+const block = { to: BLOCK }
+const balances = { from, to: BALANCES }
+const hashes = { to: HASHES }
 const fees = (fields: object): object => ({ from, to: FEES, ...fields })
 const reverting = (hex: string): object => ({ to: REVERTER, input: `0x${hex}` })
 const errorString = (text: Buffer): string =>

@@ -100,7 +100,8 @@ for (const node of ['base-reth', 'reth'] as const) {
 }
 
 test("reth's prestate diff goes by whether an account is really deleted", needs('reth'), async () => {
-  const [factory, reverter] = [`0x${'f1'.repeat(20)}`, `0x${'f2'.repeat(20)}`] as const
+  const factory = `0x${'f1'.repeat(20)}` as const
+  const reverter = `0x${'f2'.repeat(20)}` as const
   const child = getContractAddress({ from: factory, nonce: 1n }).toLowerCase()
   const callTo = (address: string) => `0 0 0 0 0 ${address} GAS CALL`
   const chain = createExecutedChain(genesisOf('reth'))

@@ -93,7 +93,8 @@ test(
 )
 
 test('calls that are traced together see the effects of the preceding calls', needed, async () => {
-  const [from, to] = [`0x${'7'.repeat(40)}`, `0x${'8'.repeat(40)}`]
+  const from = `0x${'7'.repeat(40)}`
+  const to = `0x${'8'.repeat(40)}`
   const traces = (await send('trace_block', quantity(HEAD))) as readonly { readonly action: Json }[]
   const sender = traces[0]?.action['from']
   const calls = [

@@ -73,7 +73,8 @@ test('a replica without state traces through its node', needs('execution-apis'),
       ['trace_replayTransaction', transactions[0], ['trace']],
       ['trace_call', {}, ['trace'], at],
     ] as const) {
-      let [calls, lost] = [0, 0]
+      let calls = 0
+      let lost = 0
       const ours = await statelessReplica(full, (name, result) =>
         calls++ === lost ? NO_RESPONSE : CLIENTS['without trace_*'](name, result),
       )

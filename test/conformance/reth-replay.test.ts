@@ -41,7 +41,8 @@ test(
     await untilServed('latest', replay.chain()[0])
     const subscriber = stack.adopt(await subscribe(url), (one) => one.close())
     const shown: string[] = []
-    let [reorgs, logs] = [0, 0]
+    let reorgs = 0
+    let logs = 0
     for (let left = replay.steps.length - 1; left > 0; left--) {
       const { head, finalized, dropped } = replay.advance()
       await untilServed('latest', head.hash)

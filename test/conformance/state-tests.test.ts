@@ -36,7 +36,8 @@ test('runStateTests fails on any outcome but the expected or the listed one', ne
   const [valid] = readFixtures({ dir, files: ['v5.4.0/shanghai.jsonl.zst'], every: 1 })
   assert.ok(valid !== undefined)
   const invalid = valid.blocks.slice(0, 1).map(({ rlp }) => ({ rlp, expectException: 'InvalidDifficulty' }))
-  const [listed, blocks] = ['wrongDifficulty_Berlin', [...invalid, ...valid.blocks]]
+  const listed = 'wrongDifficulty_Berlin'
+  const blocks = [...invalid, ...valid.blocks]
   const cases: [Partial<Fixture>, RegExp][] = [
     [{}, /^$/],
     [{ blocks }, /accepted the invalid block 0/],

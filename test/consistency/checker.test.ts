@@ -9,11 +9,9 @@ import {
   VIOLATIONS,
 } from './checker.ts'
 
-const [five, six, sibling] = [
-  { number: 5, hash: 'a' },
-  { number: 6, hash: 'b' },
-  { number: 6, hash: 'c' },
-]
+const five = { number: 5, hash: 'a' }
+const six = { number: 6, hash: 'b' }
+const sibling = { number: 6, hash: 'c' }
 const latest = (block: Block): Observation => ({ of: 'latest', block })
 const balance = (value: string): Observation => ({ of: 'balance', value })
 const exchange = (...observations: Observation[]): Entry[] => [

@@ -105,11 +105,13 @@ export async function runCycles(rig: AttachedGeth, options: CycleOptions): Promi
   }
   const run = { left: options.cycles, isOver: false, newest: await rig.mine() }
   const senders = rig.wallets.splice(0, options.senders).map(async (wallet, i) => {
-    const [ask, prng] = [open(), createPrng(`sender ${i}`)]
+    const ask = open()
+    const prng = createPrng(`sender ${i}`)
     while (!run.isOver && run.left-- > 0) await runCycle(wallet, { ask, prng, run })
   })
   const observers = Array.from({ length: revealingQueries(run.newest).length }, async (_, i) => {
-    const [ask, prng] = [open(), createPrng(`observer ${i}`)]
+    const ask = open()
+    const prng = createPrng(`observer ${i}`)
     while (!run.isOver) {
       await ask(revealingQueries(run.newest)[i] as Query)
       await ask(NUMBER)
@@ -152,7 +154,8 @@ async function runCycle(
     return [raw, { hash: keccak256(raw), sender, nonce }]
   }
   // The rival pays the same, so no pool accepts it as a replacement.
-  const [own, rival] = [await sign(1n), await sign(2n)]
+  const own = await sign(1n)
+  const rival = await sign(2n)
   const send = ([raw, transaction]: typeof own): Query => [
     'eth_sendRawTransaction',
     [raw],

@@ -54,7 +54,8 @@ export class NonceChecker {
     const { sender, nonce } = 'transaction' in observation ? observation.transaction : observation
     const floors = this.#senders.get(sender) ?? { used: new Floor(), taken: new Floor() }
     this.#senders.set(sender, floors)
-    const [used, taken] = [floors.used.at(sentAt, now), floors.taken.at(sentAt, now)]
+    const used = floors.used.at(sentAt, now)
+    const taken = floors.taken.at(sentAt, now)
     const markUsed = (count: number): void => {
       floors.used.raise(count, now)
       floors.taken.raise(count, now)

@@ -31,7 +31,8 @@ export async function startCallers(url: string, chain: Chain) {
   let head = Number(await ask('eth_blockNumber'))
   let subscriber: Subscriber = await subscribe(url, 'cursors')
   void repeat(async () => {
-    const [before, slot] = [head, randomInt(SLOTS)]
+    const before = head
+    const slot = randomInt(SLOTS)
     head = Number(await ask('eth_blockNumber'))
     if (head < before) throw new Error(`the head went back from ${before} to ${head}`)
     expectSlot(slot, await ask('eth_getStorageAt', TABLE, wordOf(slot), 'latest'))

@@ -14,7 +14,8 @@ export const IMAGE = `registry.example.com/drover:${ownRelease()}`
 /** Writes `drover.tar` and `pause.tar` to `dir`. */
 export function buildImages(dir: string): void {
   console.log('building the image (about two minutes)')
-  const [cwd, base] = [join(dir, 'build'), join(dir, 'build/base')]
+  const cwd = join(dir, 'build')
+  const base = join(dir, 'build/base')
   cpSync(join(KUBERNETES, 'base-image'), base, { recursive: true, verbatimSymlinks: true })
   for (const folder of ['tmp', 'root', 'var/lib']) mkdirSync(join(base, folder), { recursive: true })
   writeFileSync(join(base, 'etc/passwd'), 'root:x:0:0::/root:/bin/sh\nnode:x:1000:1000::/home/node:/bin/sh\n')

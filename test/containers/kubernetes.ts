@@ -63,7 +63,8 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
 
   async roll({ callers }) {
     const uids = async () => (await sh('kubectl get pods -o jsonpath={..metadata.uid}')).split(' ')
-    const [before, { resumed }] = [await uids(), callers.counts]
+    const before = await uids()
+    const { resumed } = callers.counts
     await upgrade('config.logFormat=json,config.gateway.port=9545')
     assert.ok(
       (await uids()).every((uid) => !before.includes(uid)),
@@ -102,7 +103,8 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
 /** Installs the chart and runs these steps, as far as they can run. Returns whether all have passed. */
 export async function runKubernetes(images: string, steps: readonly string[]): Promise<boolean> {
   const [chain] = await Promise.all([startChain(), startNode(images)])
-  const [crashes, s3] = [watchCrashes(), startS3()]
+  const crashes = watchCrashes()
+  const s3 = startS3()
   if (!(await runStep('kubernetes/install', () => install(chain).then(() => [...crashes])))) return false
   const address = await sh('kubectl get service drover -o jsonpath={.spec.clusterIP}')
   const trial = { callers: await startCallers(`http://${address}:8545`, chain), s3 }

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DeletedSideBlocks } from './deleted-side-blocks.ts'
 
-const [SIDE, CANONICAL] = [`0x${'51'.repeat(32)}`, `0x${'ca'.repeat(32)}`]
+const SIDE = `0x${'51'.repeat(32)}`
+const CANONICAL = `0x${'ca'.repeat(32)}`
 const rawBlock = (hash: string) => ({ method: 'debug_getRawBlock', params: [hash] })
 const notFound = (hash: string) => ({ error: { code: -32_000, message: `block ${hash} not found` } })
 

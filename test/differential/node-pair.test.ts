@@ -13,7 +13,8 @@ const trace: ReplyAt = (version) => ({ result: [{ blockHash: version }] })
  * node rebuilds that block between the two responses.
  */
 async function compare(t: TestContext, rebuilds: number, ...sides: ReplyAt[]): Promise<Outcome['kind']> {
-  let [version, reads] = [0, 0]
+  let version = 0
+  let reads = 0
   const [geth = '', gateway = ''] = await Promise.all(
     sides.map(async (replyAt) => {
       const server = await startRpcServer('http', ({ method, params }) => {

@@ -8,7 +8,8 @@ import type { Judged } from './extended/storage.ts'
 import type { Request } from './requests.ts'
 import { ALL_TYPES } from './parity/compare.ts'
 
-const [OUTER, INNER] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
+const OUTER = `0x${'c0'.repeat(20)}`
+const INNER = `0x${'c1'.repeat(20)}`
 const ONE = `0x${'1'.padStart(64, '0')}`
 const INTRINSIC_GAS = 21_000
 const PROGRAMS = {
@@ -149,11 +150,9 @@ function invalidCallsTo(precompile: number): Request[] {
 /** Lists calls, with their overrides, in which accounts appear, disappear or cannot be created. */
 async function accountEdges(): Promise<Record<string, readonly unknown[]>> {
   const [authorized] = (await authorizing()).params as [{ readonly to: string }]
-  const [empty, lastNonce, identity] = [
-    { balance: '0x0' },
-    `0x${'f'.repeat(16)}`,
-    `0x${'4'.padStart(40, '0')}`,
-  ]
+  const empty = { balance: '0x0' }
+  const lastNonce = `0x${'f'.repeat(16)}`
+  const identity = `0x${'4'.padStart(40, '0')}`
   const running = (code: string, more = {}) => [{ to: OUTER }, { [OUTER]: { code, balance: '0x5' }, ...more }]
   const callsInner = `0x5f5f5f5f5f73${INNER.slice(2)}5af1`
   const funds = { [OUTER]: { balance: '0xffffffffffffffffffff' } }

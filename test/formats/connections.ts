@@ -145,7 +145,8 @@ export function openLoop() {
 }
 
 async function startBeating() {
-  const [loop, clock] = [openLoop(), createVirtualClock()]
+  const loop = openLoop()
+  const clock = createVirtualClock()
   const peer = { direction: 'inbound', service: 'link', role: 'gateway', name: 'g1', address: 'a:1' } as const
   const connection = startHeartbeats(loop.connection, peer, { clock, onSilent() {} })
   connection.onMessage(() => assert.fail('a heartbeat must not reach the service'))

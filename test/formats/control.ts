@@ -42,10 +42,8 @@ import {
   type Sample,
 } from './sample.ts'
 
-const [last, committed] = [
-  { index: 4, term: 2 },
-  { index: 3, term: 1 },
-]
+const last = { index: 4, term: 2 }
+const committed = { index: 3, term: 1 }
 const mark = { ...last, membership: { voters: [1], outgoing: [2], learners: [3], leavesByItself: true } }
 const FILE = { name: 'snapshot-4-0123456789abcdef.full', bytes: 5 }
 const raft = (body: Body): PeerMessage => ({ message: { from: 1, to: 2, term: 3, body }, address: 'a:1' })
@@ -213,10 +211,8 @@ const member = files('member', {
     const { journal, snapshots } = (await openMember(dir)).dataDir
     const store = new Store(snapshots.manifest)
     for (const [i, operations] of OPERATIONS.entries()) {
-      const [id, quota] = [
-        { index: 2 + i, term: 2 },
-        { bytesMax: 1e6, leasesMax: 9, sessionsMax: 9, firstId: 100 },
-      ]
+      const id = { index: 2 + i, term: 2 }
+      const quota = { bytesMax: 1e6, leasesMax: 9, sessionsMax: 9, firstId: 100 }
       const data = entryData(
         quota,
         operations.map((one) => JSON.stringify(one)),

@@ -116,7 +116,9 @@ const RECORDS = messages(
   },
 )
 
-const [address, deleted, code] = [bytesOf(1, 20), bytesOf(2, 20), bytesOf(2)]
+const address = bytesOf(1, 20)
+const deleted = bytesOf(2, 20)
+const code = bytesOf(2)
 const chain = createChainBuilder()
 const empty = chain.next()
 const full: Frame = {
@@ -282,7 +284,8 @@ const checkpoint = files('checkpoint', {
     )
   },
   async check(dir) {
-    const [readBack, { before, after, head }] = [readBackOf(), await sampleFeed()]
+    const readBack = readBackOf()
+    const { before, after, head } = await sampleFeed()
     const { state: saved, ...at } = (await readCheckpoint(diskDeps(dir).disk)) ?? assert.fail()
     assertSame(at, {
       identity: 'feed',

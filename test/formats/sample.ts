@@ -125,7 +125,9 @@ function plain(value: unknown): unknown {
  */
 export function membersOf<M extends string = never>(file: string, start: string): M[] {
   const text = sourceAfter(file, start).replaceAll(/\/\/.*|\/\*[^]*?\*\//g, '')
-  let [end, depth, outer] = [1, 1, '']
+  let end = 1
+  let depth = 1
+  let outer = ''
   for (; depth > 0; end++) {
     const character = text[end] ?? assert.fail(`the table after "${start}" in ${file} does not end`)
     depth += Number('([{'.includes(character)) - Number(')]}'.includes(character))

@@ -43,7 +43,8 @@ const state: Sample = {
     const { found, faults } = await repository.list()
     assertSame([found.map(({ layers }) => layers.length).sort((a, b) => a - b), faults], [[1, 2], []])
     for (const manifest of found) {
-      const [kv, block] = [memoryKeyValue(), blocks[manifest.block.number] ?? assert.fail()]
+      const kv = memoryKeyValue()
+      const block = blocks[manifest.block.number] ?? assert.fail()
       await verifySnapshot(manifest, { repository, compress: stored, step })
       await restoreStore(
         manifest,

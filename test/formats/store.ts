@@ -70,7 +70,8 @@ function rows(name: string, write: (kv: KeyValue) => unknown, check: (kv: KeyVal
   return {
     name,
     write() {
-      const [kv, lines] = [memoryKeyValue(), [] as string[]]
+      const kv = memoryKeyValue()
+      const lines = [] as string[]
       write(kv)
       reading(kv, (tx) => {
         for (const table of TABLES)
@@ -115,7 +116,9 @@ const isBusy = (i: number): boolean => i <= 9 || i > BLOCKS - 5
 
 /** Builds a chain whose first and last blocks each change an account, or delete it with its storage. */
 function sampleChain() {
-  const [builder, worlds, frames] = [worldBuilder(), [genesisWorld], [] as Frame[]]
+  const builder = worldBuilder()
+  const worlds = [genesisWorld]
+  const frames = [] as Frame[]
   for (let i = 1; i <= BLOCKS + 1; i++) {
     const before = worlds[i - 1] ?? assert.fail()
     const world = isBusy(i)
@@ -147,7 +150,8 @@ const open = (kv: KeyValue): Store =>
 const chain = rows(
   'chain',
   (kv) => {
-    const [store, { builder, frames }] = [open(kv), sampleChain()]
+    const store = open(kv)
+    const { builder, frames } = sampleChain()
     store.initialise(builder.identity, { ...builder.genesis, codes: [{ hash: keccak256(CODE), code: CODE }] })
     for (const frame of frames.slice(0, BLOCKS))
       store.commit((writer) => {
@@ -161,7 +165,8 @@ const chain = rows(
       })
   },
   (kv) => {
-    const [store, { builder, worlds, frames }] = [open(kv), sampleChain()]
+    const store = open(kv)
+    const { builder, worlds, frames } = sampleChain()
     assertSame(store.identity(), builder.identity)
     assertState(store, BLOCKS)
     withView(store, (view) => {
@@ -172,10 +177,8 @@ const chain = rows(
         for (const [index, one] of block.transactions.entries())
           assertSame(view.transaction(one.hash), { number, index })
       }
-      const [search, found] = [
-        new LogSearch({ addresses: [LOG.address], topics: [LOG.topics] }),
-        [] as number[],
-      ]
+      const search = new LogSearch({ addresses: [LOG.address], topics: [LOG.topics] })
+      const found = [] as number[]
       for (const [from, to] of epochsOf(FIRST, view.indexed))
         view.indexedLogs(search, { from, to }, (number) => found.push(number) > 0)
       assertSame(found, [FIRST + 1, FIRST + BLOCKS])
@@ -190,7 +193,8 @@ const chain = rows(
     function assertState(from: Store, blocks: number): void {
       for (const [i, world] of [...worlds.entries()].filter(([at]) => at <= blocks && isBusy(at + 1)))
         withView(from, (view) => {
-          const [state, out] = [view.stateAt(FIRST + i), new Uint8Array(ACCOUNT_BYTES)]
+          const state = view.stateAt(FIRST + i)
+          const out = new Uint8Array(ACCOUNT_BYTES)
           const proofs = view.proofsAt(FIRST + i) ?? assert.fail(`block ${FIRST + i} has no proofs`)
           for (const [who, address] of ADDRESSES.slice(0, 9).entries()) {
             const expected = world.get(who)
@@ -244,7 +248,8 @@ const progress = rows(
     kv.write((tx) => retainBlocks(tx, meta.readStatus(tx), 0))
   },
   (kv) => {
-    const [store, lastDigest] = [openStore(kv, { compress: stored }), keccak256(PROGRESS.lastRecord)]
+    const store = openStore(kv, { compress: stored })
+    const lastDigest = keccak256(PROGRESS.lastRecord)
     assertSame([store.forks(), reading(kv, readRetained)], [FORKS, [{ from: 5, to: 5, indexed: 5 }]])
     withView(store, (view) => {
       assertSame([view.position, readPlan(view), removedFrame(view, hashOf(8))], [5_000, PLAN, bytesOf(10)])
@@ -263,10 +268,8 @@ const progress = rows(
 const sideChain = rows(
   'sideChain',
   (kv) => {
-    const [store, side] = [
-      openStore(kv, { compress: stored }),
-      new SideChainStore({ side: () => undefined }, [], new Map()),
-    ]
+    const store = openStore(kv, { compress: stored })
+    const side = new SideChainStore({ side: () => undefined }, [], new Map())
     store.initialise(identity, genesis)
     side.putFrame(hashOf(1), bytesOf(2))
     side.reject(hashOf(3), 'wrong root')
@@ -421,10 +424,8 @@ const synced = rows(
     }),
 )
 
-const [ACCOUNT, SLOT] = [
-  bytesOf(5, ACCOUNT_BYTES),
-  { address: LOG.address, slot: bytesOf(6, 32), value: bytesOf(7, 32) },
-]
+const ACCOUNT = bytesOf(5, ACCOUNT_BYTES)
+const SLOT = { address: LOG.address, slot: bytesOf(6, 32), value: bytesOf(7, 32) }
 const fetched = rows(
   'fetched',
   (kv) =>
@@ -434,11 +435,9 @@ const fetched = rows(
       { kind: 'code', hash: keccak256(CODE), code: CODE },
     ]),
   (kv) => {
-    const [view, account, value] = [
-      baseView(openBaseStore(kv).reader(hashOf(1))),
-      new Uint8Array(ACCOUNT_BYTES),
-      new Uint8Array(32),
-    ]
+    const view = baseView(openBaseStore(kv).reader(hashOf(1)))
+    const account = new Uint8Array(ACCOUNT_BYTES)
+    const value = new Uint8Array(32)
     view.account(SLOT.address, account)
     view.slot(SLOT.address, SLOT.slot, value)
     assertSame([account, value, view.code(keccak256(CODE))], [ACCOUNT, SLOT.value, CODE])

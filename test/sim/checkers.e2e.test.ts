@@ -136,7 +136,8 @@ testChecker(
 )
 
 testChecker('checker/fetched-state', /^P1: .* incorrect state in its base store/, (deps, isWrong) => {
-  const [base, first] = [createStoreDisk(), decisions.after(0).head]
+  const base = createStoreDisk()
+  const first = decisions.after(0).head
   createFetchedStateChecker(withCluster(deps, { replicas: [{ ...replica, base }] }))
   const account = new Uint8Array(ACCOUNT_BYTES)
   account.set(bigintTo((first.model.balances.get(address) as bigint) + BigInt(isWrong), 32), 8)
@@ -230,7 +231,8 @@ testChecker('checker/response-latency', /^P7: user waited/, (deps, isWrong) =>
 )
 
 testChecker('checker/skipped-failures', /^P2: master-0 skips block/, (deps, isWrong) => {
-  const [failed, settings] = [{ ...head, breaksOldRules: true }, { ...master.settings }]
+  const failed = { ...head, breaksOldRules: true }
+  const settings = { ...master.settings }
   const feed = withMonitor(deps, { records: () => [{ position: 0, bytes: rebaseRecord() }] })
   const checker = createSkippedFailuresChecker(
     {

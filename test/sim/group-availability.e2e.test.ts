@@ -388,7 +388,8 @@ test('the last of three gateways carries on, whether or not it was the coordinat
 
 test('a group recovers by itself when it is killed and restarted, or replaced at once or one by one', async () => {
   const { all, run, assertServing } = await setup({ gateways: 6, running: 3 })
-  const [old, fresh] = [all.slice(0, 3), all.slice(3)]
+  const old = all.slice(0, 3)
+  const fresh = all.slice(3)
   for (const { process } of old) process.kill('is killed')
   for (const { process } of old.slice(1)) process.start()
   await run(4_000, [])

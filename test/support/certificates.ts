@@ -23,7 +23,8 @@ const KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-node
 
 export function makeAuthority(dir: string, name: string): Authority {
   const fileOf = (kind: string): string => join(dir, `${name}.${kind}`)
-  const [ca, caKey] = [fileOf('pem'), fileOf('key')]
+  const ca = fileOf('pem')
+  const caKey = fileOf('key')
   openssl('req', '-x509', ...KEY, '-keyout', caKey, '-out', ca, '-subj', `/CN=${name}`, '-days', '2')
   return {
     issue(holder, days = 2, keyType = 'ec') {

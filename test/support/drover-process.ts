@@ -188,7 +188,8 @@ export class DroverProcess {
 
 /** Returns the arguments with which Node runs a drover command. */
 export function commandLine(args: readonly string[], project = PROJECT): string[] {
-  const [bundle, source] = [join(project, 'dist', 'main.js'), join(project, 'src', 'cli', 'main.ts')]
+  const bundle = join(project, 'dist', 'main.js')
+  const source = join(project, 'src', 'cli', 'main.ts')
   // A clone of another release runs from its sources, because its bundle may be stale.
   const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)
   return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]

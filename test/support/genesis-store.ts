@@ -41,13 +41,15 @@ export function genesisStore(
     start() {
       const scope = openScope('local store')
       const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
-      const [metrics, rpcThreads] = [createApplierMetrics(createMeterRegistry()), createRpcThreadMux().all]
+      const metrics = createApplierMetrics(createMeterRegistry())
+      const rpcThreads = createRpcThreadMux().all
       const all = { ...deps, store, genesis, sharedStatus, metrics, rpcThreads, compress: stored }
       scope.spawn('follow the feed', (signal) => runApplier(OPTIONS, all, signal))
       return {
         poll() {
           scope.signal.throwIfAborted()
-          const [progress, isCaughtUp] = [sharedStatus.sequence(), sharedStatus.isReady()]
+          const progress = sharedStatus.sequence()
+          const isCaughtUp = sharedStatus.isReady()
           return { isOpen: progress > 0, isCaughtUp, isHalted: false, filled: 1, progress }
         },
         stop: () => scope.close().catch(() => {}),

@@ -27,7 +27,8 @@ export interface Installation {
 
 /** Starts `drover dev`, and resolves when the cluster has served three blocks. */
 export async function startDev({ drover, cwd, env, waitMs }: Installation, ...more: readonly string[]) {
-  const [port, pagePort] = [await freePort(), await freePort()]
+  const port = await freePort()
+  const pagePort = await freePort()
   const [command, ...words] = [...drover, 'dev', '--replicas=1', `--port=${port}`]
   const child = spawn(command, [...words, `--dashboard-port=${pagePort}`, ...more], {
     cwd,

@@ -191,10 +191,8 @@ function settingsOf(
   more: readonly string[],
 ): Record<string, string> {
   const bound = endpoint.host === undefined ? '127.0.0.1' : ''
-  const [plain, controller] = [
-    `PLAINTEXT://${bound}:${endpoint.port}`,
-    `CONTROLLER://${bound}:${endpoint.controllerPort}`,
-  ]
+  const plain = `PLAINTEXT://${bound}:${endpoint.port}`
+  const controller = `CONTROLLER://${bound}:${endpoint.controllerPort}`
   const copies = String(Math.min(3, all.length))
   return {
     'process.roles': 'broker,controller',

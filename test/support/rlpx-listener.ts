@@ -43,13 +43,15 @@ async function accept(socket: Socket, own: ReturnType<typeof keyPair>): Promise<
   const size = await wire.read(2)
   const auth = await wire.read(size.readUInt16BE())
   const body = decrypt(auth, size, own)
-  const [remoteId, remoteNonce] = [body.subarray(71, 135), body.subarray(136, 168)]
+  const remoteId = body.subarray(71, 135)
+  const remoteNonce = body.subarray(136, 168)
   const remoteEphemeral = await recoverPublicKeyAsync(
     concatBytes(body.subarray(68, 69), body.subarray(4, 68)),
     xor(sharedSecret(own, remoteId), remoteNonce),
     { prehash: false },
   )
-  const [ephemeral, nonce] = [keyPair(), randomBytes(32)]
+  const ephemeral = keyPair()
+  const nonce = randomBytes(32)
   const ack = encrypt(encodeRlp([ephemeral.getPublicKey().subarray(1), nonce, Uint8Array.of(4)]), remoteId)
   wire.write(ack)
   const { egress, ingress, ...keys } = secretsOf(

@@ -111,7 +111,9 @@ function transactionOf(
   shape: TransactionShape,
   index: number,
 ): { type: number; raw: Uint8Array; json: JsonObject } {
-  const [none, id, from] = [rlpOf(0), rlpOf(index + 1), toHex(shape.from)]
+  const none = rlpOf(0)
+  const id = rlpOf(index + 1)
+  const from = toHex(shape.from)
   const made = (type: number, raw: Uint8Array, fields: JsonObject, hasOwnHash = shape.hasOwnHash) => {
     const hash = toHex(keccak256(hasOwnHash ? keccak256(raw) : raw))
     return { type, raw, json: { type: quantity(type), from, hash, ...fields, ...shape.transactionFields } }
@@ -164,7 +166,8 @@ function receiptOf(
   const items = logs.map(
     ({ address, topics, data }): RlpItem => [address, topics, data, ...(isLonger ? [data] : [])],
   )
-  const [status, gas] = [rlpOf(1), rlpOf(shape.cumulativeGas)]
+  const status = rlpOf(1)
+  const gas = rlpOf(shape.cumulativeGas)
   const bloom = shape.receipt === 'other bloom' ? new Uint8Array(256).fill(1) : logsBloom(logs)
   const fields: Record<TransactionShape['receipt'], RlpItem> = {
     plain: [status, gas, bloom, items],

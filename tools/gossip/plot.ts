@@ -8,7 +8,10 @@ export interface Plot {
 }
 
 const COLOURS = ['#d55e00', '#e69f00', '#0072b2', '#009e73']
-const [LEFT, RIGHT, TOP, BOTTOM] = [50, 520, 45, 265]
+const LEFT = 50
+const RIGHT = 520
+const TOP = 45
+const BOTTOM = 265
 
 export function svgOf({ title, xTitle, xs, lines }: Plot): string {
   const x = (index: number): number => Math.round(LEFT + (index * (RIGHT - LEFT)) / (xs.length - 1))

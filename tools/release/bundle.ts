@@ -48,7 +48,8 @@ const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.
  */
 export async function bundle(root = ROOT): Promise<string> {
   const dist = join(root, 'dist')
-  const [main, digestFile] = [join(dist, 'main.js'), join(dist, DIGEST_FILE)]
+  const main = join(dist, 'main.js')
+  const digestFile = join(dist, DIGEST_FILE)
   const inputs = readInputs(root)
   const digest = `${hash('sha256', [...inputs].flat().join('\0'))}\n`
   if (!hasText(digestFile, digest)) {

@@ -20,7 +20,8 @@ export function graphSvg({ nodes, sent }, selected) {
   // Each node gets its own half of a link, because the two ends can briefly disagree about its state.
   const links = nodes.flatMap(({ active, lazy, state }, node) =>
     (state === 'dead' ? [] : active).map((peer) => {
-      const [a, b] = [position(node), position(peer)]
+      const a = position(node)
+      const b = position(peer)
       return `<path class="link ${lazy.includes(peer) ? 'lazy' : ''}" d="M${a.x} ${a.y}L${(a.x + b.x) / 2} ${(a.y + b.y) / 2}"/>`
     }),
   )

@@ -38,7 +38,8 @@ test('Channel gives each call its own reply, in both directions and in any order
 
 test('Channel keeps a Fault a Fault and a bug a bug, whether it is thrown or rejected', async () => {
   const { near, far } = connect()
-  const [fault, bug] = [new Fault('feed/lost', 'lost', { position: 7 }), new TypeError('wrong')]
+  const fault = new Fault('feed/lost', 'lost', { position: 7 })
+  const bug = new TypeError('wrong')
   for (const raise of [(error: Error) => assert.fail(error), (error: Error) => Promise.reject(error)]) {
     far.serve({ echo: (value) => raise(value === 0 ? fault : bug) })
     await assert.rejects(unlessClosed(near.request('echo', 0)), fault)

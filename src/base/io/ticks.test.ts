@@ -28,7 +28,8 @@ test('onTick waits for between half of the interval and all of it, however the w
   await fc.assert(
     fc.asyncProperty(fc.array(step), async (steps) => {
       const virtual = createVirtualClock()
-      let [offsetMs, runs] = [0, 0]
+      let offsetMs = 0
+      let runs = 0
       const clock = { ...virtual, wallMs: () => virtual.wallMs() + offsetMs }
       for (const [intervalMs, jumpMs, pauseMs, isKept] of steps) {
         offsetMs = jumpMs
@@ -48,7 +49,8 @@ test('onTick waits for between half of the interval and all of it, however the w
 })
 
 test('waitForTick rejects on an abort, which leaves the other tasks of its tick', async () => {
-  const [clock, stop] = [createVirtualClock(), new AbortController()]
+  const clock = createVirtualClock()
+  const stop = new AbortController()
   const kept = waitForTick(clock, 100, new AbortController().signal)
   const stopped = waitForTick(clock, 100, stop.signal)
   stop.abort()

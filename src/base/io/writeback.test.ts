@@ -13,7 +13,8 @@ for (const source of MEMORY_SOURCES)
     await using scope = openScope('test')
     const clock = createVirtualClock()
     const countsFiles = source === 'cgroup v1' || source === 'cgroup v2'
-    let [dirtyBytes, flushes] = [0, 0]
+    let dirtyBytes = 0
+    let flushes = 0
     const memory = { read: () => [{ source, limitBytes: 1_024 * MIB, usedBytes: 400 * MIB + dirtyBytes }] }
     const flush = async (): Promise<void> => {
       dirtyBytes = 0

@@ -3,7 +3,8 @@ import test from 'node:test'
 import { anySignal } from './abort.ts'
 
 test('anySignal aborts with the reason of the first signal that aborts', () => {
-  const [a, b] = [new AbortController(), new AbortController()]
+  const a = new AbortController()
+  const b = new AbortController()
   const both = anySignal(a.signal, b.signal)
   assert.equal(both.aborted, false)
   b.abort('b')

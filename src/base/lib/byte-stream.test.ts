@@ -26,7 +26,9 @@ test('concatStreams reads parts and streams in order', async () => {
 
 test('concatStreams cancels only unfinished streams on cancellation or failure', async () => {
   for (const breaks of [false, true]) {
-    const [ended, open, later] = [streamOf([]), streamOf(['1'], breaks), streamOf(['2'])]
+    const ended = streamOf([])
+    const open = streamOf(['1'], breaks)
+    const later = streamOf(['2'])
     const row = concatStreams([ended.stream, open.stream, later.stream])
     assert.deepEqual(await row.next(), ['1'])
     if (breaks) await assert.rejects(async () => row.next(), /broke off/)

@@ -16,8 +16,10 @@ import { DEFAULT_DATADIR, PROCESS_OPTIONS } from '#service/cluster-file/layout.t
 import { renderSchema, SCHEMA_FILE } from '#service/cluster-file/schema.ts'
 import { checkRendered, inline, writeAll, requireAbsent } from '#service/cluster-file/create.ts'
 
-const [PRIVATE, PUBLIC] = [0o600, 0o644]
-const [RPC_PORT, SPARE_RPC_PORT] = [8545, 8547]
+const PRIVATE = 0o600
+const PUBLIC = 0o644
+const RPC_PORT = 8545
+const SPARE_RPC_PORT = 8547
 
 const options = {
   clientUrl: {

@@ -122,7 +122,8 @@ test('judgeOutcomes ignores the wording and the code of an error, but no differe
   })
   const reasonData = (reason: string) =>
     encodeErrorResult({ abi: parseAbi(['error Error(string)']), args: [reason] })
-  const [no, yes] = [reasonData('no'), reasonData('yes')]
+  const no = reasonData('no')
+  const yes = reasonData('yes')
   const undefinedOpcode = halt('invalid opcode: opcode 0xe6 not defined')
   const cases: [string, Reply, Reply, string][] = [
     ['equal halts', undefinedOpcode, undefinedOpcode, 'same'],

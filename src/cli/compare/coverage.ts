@@ -33,7 +33,8 @@ export class Coverage {
   }
 
   record(call: Call, verdict: Outcome): void {
-    const [name, reason] = [nameOf(call), whyNotCompared(verdict)]
+    const name = nameOf(call)
+    const reason = whyNotCompared(verdict)
     if (reason === undefined) this.#reasons.delete(name)
     else if (this.#reasons.has(name)) this.#reasons.set(name, reason)
   }

@@ -135,7 +135,8 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
   const report = new Report(coverage)
   const offload = path === undefined || values.untrustedRules ? undefined : new Offload()
   const invalid = { count: 0, firstLine: 0 }
-  let [requests, clientFailures] = [0, 0]
+  let requests = 0
+  let clientFailures = 0
   let abortReason: string | undefined
   const mode = { ...values, isGenerated }
   const comparison = new Comparison(mode, {

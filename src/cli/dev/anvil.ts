@@ -65,7 +65,8 @@ export async function startAnvil(
 ): Promise<Anvil> {
   const blockSeconds = options.blockTimeMs / 1_000
   const files = chainFiles(options.dir)
-  const [port, proxyPort] = [await reservePort(scope), options.proxyPort]
+  const port = await reservePort(scope)
+  const proxyPort = options.proxyPort
   scope.signal.throwIfAborted()
   const http = `http://127.0.0.1:${port}`
   checkChainSaved(options.dir, files.unsaved)

@@ -163,7 +163,8 @@ function optionOf(file: ClusterFile, role: string, flag: string): string | undef
 }
 
 test('the first file already has the preferred ports, or the next free ones', async () => {
-  const [port, other] = [await freePort(), await freePort()]
+  const port = await freePort()
+  const other = await freePort()
   const portsWith = async (dashboard: number) => {
     const file = await write([`--port=${port}`, `--dashboard-port=${dashboard}`])
     return ['gateway', 'dashboard'].map((role) => Number(optionOf(file, role, 'port')))

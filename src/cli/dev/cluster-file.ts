@@ -159,7 +159,8 @@ export function writeClusterFile(
 function renderMachine(layout: Layout, i: number): string[] {
   const roles = ROLES.filter((role) => i < layout[role].length)
   const entryOf = (role: Role): Section => {
-    const [id, ports] = [`${role.charAt(0)}${i + 1}`, layout[role][i]]
+    const id = `${role.charAt(0)}${i + 1}`
+    const ports = layout[role][i]
     if (role === 'dashboard') return { ...ports }
     if (role !== 'gateway') return { id, datadir: id, ...ports }
     return { id: layout.gateway.length > 1 ? id : role, ...ports, adminPort: ports?.port }

@@ -144,11 +144,9 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
 
   const of = (role: Member) => processes.filter(({ process }) => process.role === role)
   const rpc = `http://127.0.0.1:${port}`
-  const [gateways, replicas, [dashboard]] = [
-    of('gateway').map(urlOf),
-    of('replica').map(urlOf),
-    of('dashboard'),
-  ]
+  const gateways = of('gateway').map(urlOf)
+  const replicas = of('replica').map(urlOf)
+  const [dashboard] = of('dashboard')
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
   const example = `curl -s ${rpc} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
   const served = await Promise.all(

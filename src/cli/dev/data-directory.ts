@@ -34,7 +34,8 @@ const PROBE_EVERY_MS = 25
 export async function prepareDataDirectory(values: DevOptions, scope: Scope): Promise<string> {
   const dir = openDataDirectory(values.dataPath, scope)
   await waitForPreviousCluster(dir, scope.signal)
-  const [genesis, secret] = [join(dir, DEV_GENESIS_FILE), join(dir, SECRET_FILE)]
+  const genesis = join(dir, DEV_GENESIS_FILE)
+  const secret = join(dir, SECRET_FILE)
   if (values.clientUrl === undefined && !existsSync(genesis)) {
     if (existsSync(join(dir, 'feed')))
       throw new Fault(
@@ -50,7 +51,8 @@ export async function prepareDataDirectory(values: DevOptions, scope: Scope): Pr
 
 /** Returns the cluster ID in the directory's feed, or a new one if that is empty. @throws Fault feed/*, codec/* */
 export async function resolveClusterId(dir: string, log: Logger): Promise<string> {
-  const [path, newId] = [join(dir, 'feed'), `dev-${randomBytes(4).toString('hex')}`]
+  const path = join(dir, 'feed')
+  const newId = `dev-${randomBytes(4).toString('hex')}`
   if (!existsSync(path)) return newId
   await using scope = openScope('read the cluster ID')
   scope.defer(lockDirectory(path, { code: 'feed/locked', what: 'feed' }))

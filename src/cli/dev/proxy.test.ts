@@ -16,7 +16,8 @@ async function serve(scope: Scope, onConnection: (socket: Socket) => void): Prom
 
 test('startProxy skips a target that is down, and delivers a large response after a half-close', async () => {
   await using scope = openScope('test')
-  const [port, down] = [await reservePort(scope), await reservePort(scope)]
+  const port = await reservePort(scope)
+  const down = await reservePort(scope)
   const echo = await serve(scope, (socket) => socket.pipe(socket))
   scope.defer(await startProxy(port, () => [down, echo]))
   const request = 'x'.repeat(8 << 20)

@@ -21,7 +21,8 @@ test('createSteps counts the finished tasks on a terminal, and erases a step tha
   t.mock.property(process, 'env', {})
   t.mock.timers.enable({ apis: ['setInterval'] })
   const { writes, step } = open(true)
-  const [first, second] = [Promise.resolve(), Promise.withResolvers<void>()]
+  const first = Promise.resolve()
+  const second = Promise.withResolvers<void>()
   const shown = step('replicas', [first, second.promise])
   await first
   t.mock.timers.tick(100)

@@ -14,7 +14,8 @@ export function createSteps(out: NodeJS.WriteStream | undefined): Step {
   if (out === undefined) return (_, tasks) => Promise.all(tasks)
   const redraws = isStyled(out)
   return async (name, tasks, detail) => {
-    let [done, frame] = [0, 0]
+    let done = 0
+    let frame = 0
     const count = (): string => (tasks.length > 1 ? `${done} of ${tasks.length}` : '')
     const line = (mark: string, text: string): string =>
       `  ${mark} ${name.padEnd(NAME_COLUMNS)}${text}`.trimEnd()

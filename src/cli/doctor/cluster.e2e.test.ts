@@ -183,7 +183,8 @@ test('judgeGreeting reports another process, release, clock or file, but not a s
 
 test('judgeEtcd accepts only three members of one cluster that is compacted', () => {
   const member = (memberId: string, clusterId = 'x') => ({ address: 'e', memberId, clusterId, readMs: 1 })
-  const [a, b] = [member('a'), member('b')]
+  const a = member('a')
+  const b = member('b')
   assert.doesNotMatch(linesOf(judgeEtcd([a, b, member('c')])), /^(failed|limited)/m)
   assert.match(linesOf(judgeEtcd([a, b, { address: 'e', error: 'down' }])), /^limited etcd: e: down$(?!\n)/m)
   assert.match(linesOf(judgeEtcd([a, b, member('c', 'y')])), /^failed control: .*different etcd clusters/m)

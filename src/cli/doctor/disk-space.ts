@@ -23,7 +23,8 @@ export function checkDiskSpace(
   localStoreBytes = 0,
 ): Finding & { readonly code?: string } {
   const { path, copies } = plan
-  const [free, floor] = [freeDiskBytes(path), floorOf('stateCopy', plan)]
+  const free = freeDiskBytes(path)
+  const floor = floorOf('stateCopy', plan)
   const text = `${path} has ${inGb(free)} free`
   const short = (status: Finding['status'], but: string): Finding => ({
     topic: 'disk',

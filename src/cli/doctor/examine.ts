@@ -85,7 +85,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
   await requireClient(url)
   const scope = openScope('examine node')
   try {
-    const [clock, http] = [createClock(), createHttpClient()]
+    const clock = createClock()
+    const http = createHttpClient()
     scope.defer(() => http.close())
     const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
     const connect = async (): Promise<ExecutionClient> => {

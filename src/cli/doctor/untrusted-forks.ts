@@ -13,7 +13,8 @@ export function describeUntrustedForks(
   head: ChainPoint,
 ): { readonly text: string; readonly remedy: string } | undefined {
   const isActive = (fork: ScheduledFork): boolean => hasReached(head, fork)
-  const [unknown, untested] = [unknownForks.filter(isActive), untestedForks.findLast(isActive)]
+  const unknown = unknownForks.filter(isActive)
+  const untested = untestedForks.findLast(isActive)
   const upcoming = [...unknownForks, ...untestedForks].filter((fork) => !isActive(fork))
   const names = (forks: readonly ScheduledFork[]): string => forks.map(describeFork).join(', ')
   const ahead = `the node schedules ${names(upcoming)}, for which this release has no trusted rules`

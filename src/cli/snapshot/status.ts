@@ -21,8 +21,10 @@ export async function snapshotStatusLines(
 ): Promise<string[]> {
   await using scope = openScope('status')
   const repository = await openRepository(values, scope.signal)
-  const [{ found, faults }, testRestore] = [await repository.list(), await lastTestRestore(repository)]
-  const [[newest], { feed }] = [found, values]
+  const { found, faults } = await repository.list()
+  const testRestore = await lastTestRestore(repository)
+  const [newest] = found
+  const { feed } = values
   const ago = (atMs: number): string => `${formatDuration(Date.now() - atMs)} ago`
   const joining =
     newest && feed !== undefined
@@ -40,7 +42,8 @@ export async function snapshotStatusLines(
 }
 
 async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<string> {
-  const [identity, { first }] = [await feed.identity(), await feed.bounds()]
+  const identity = await feed.identity()
+  const { first } = await feed.bounds()
   if (first === 0) return 'new replicas and masters can join at any time: the feed has not been trimmed'
   const own = all.filter((one) => one.feed === identity && one.position >= first)
   const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)

@@ -12,7 +12,8 @@ const LONG_MS = 600_000
  * @param open returns a new client of the same, initially empty store
  */
 export async function controlContract(t: TestContext, open: () => Control): Promise<void> {
-  const [one, other] = [open(), open()]
+  const one = open()
+  const other = open()
   t.after(() => [one, other].forEach((client) => client.close()))
   for (const [name, check] of Object.entries(CASES)) await t.test(name, () => check(one, other))
 }

@@ -69,7 +69,8 @@ function connectToFirst([first = '', ...others]: readonly string[], links: Links
 }
 
 function reportOf(copy: Result<'fullSync'>, responses: QueryResponses) {
-  const [table, settings] = [new Table(), new Settings()]
+  const table = new Table()
+  const settings = new Settings()
   for (const entry of copy.entries) table.merge(entry, 0)
   for (const setting of copy.settings) settings.merge(setting)
   const known = assessHealth(table.rows, Number(settings.get('votes')), 0)

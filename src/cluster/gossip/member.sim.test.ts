@@ -98,7 +98,8 @@ test('partitioned members are marked failing within three seconds, and both side
   const { clock, startMany, partition } = createTestCluster()
   const all = await startMany(18)
   assert.equal(verdicts(all, all), 'alive')
-  const [few, many] = [all.slice(0, 6), all.slice(6)]
+  const few = all.slice(0, 6)
+  const many = all.slice(6)
   partition(few)
   await clock.advance(3_000)
   assert.deepEqual([verdicts(many, few), verdicts(many, many)], ['failing', 'alive'])
@@ -330,7 +331,8 @@ test('fetchGenesis rejects a genesis file with the wrong hash', async () => {
 test('four of six replicas sync state from one server concurrently, and the others follow when those finish', async () => {
   const { clock, startMany } = createTestCluster()
   const [server, ...clients] = await startMany(7)
-  const [syncing, done] = [new Set<string>(), new Set<string>()]
+  const syncing = new Set<string>()
+  const done = new Set<string>()
   server.member.announce({ state: 'full' })
   for (const { member, address, signal } of clients) {
     const takeFrom = ([link]: readonly string[]) =>

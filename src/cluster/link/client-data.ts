@@ -41,7 +41,8 @@ export function keepsMore(
   read: Read,
 ): boolean {
   if (other?.profile === undefined || lacking === undefined) return false
-  const [others, own] = [oldestAt(other, read), oldestAt(lacking, read)]
+  const others = oldestAt(other, read)
+  const own = oldestAt(lacking, read)
   const { from, to } = read.range ?? { from: others, to: others + 1 }
   const isLonger = other.number - others > lacking.number - own + SKEW_BLOCKS
   return isLonger && others <= from && from < own && to <= other.number

@@ -30,7 +30,8 @@ export function splitByDistance<T>(
   peers: readonly T[],
   roundTripOf: (peer: T) => RoundTripView | undefined,
 ): readonly [near: readonly T[], far: readonly T[]] {
-  let [limitMs, farthestMs] = [Number.POSITIVE_INFINITY, 0]
+  let limitMs = Number.POSITIVE_INFINITY
+  let farthestMs = 0
   for (const peer of peers) {
     limitMs = Math.min(limitMs, nearLimitMs(roundTripOf(peer)))
     farthestMs = Math.max(farthestMs, distanceMs(roundTripOf(peer)))

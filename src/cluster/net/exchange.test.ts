@@ -60,7 +60,8 @@ test('an exchange sends nothing after a timeout, so a late response is never mis
 })
 
 test('a request ends with its signal, and a caller that pipelines is disconnected', async () => {
-  const [first, second] = [await connected(never), await connected(never)]
+  const first = await connected(never)
+  const second = await connected(never)
   const pending = first.request(Uint8Array.of(1))
   first.closing.abort()
   await assert.rejects(pending, { code: 'net/lost' })

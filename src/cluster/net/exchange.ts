@@ -12,7 +12,9 @@ import { STATE_VERSIONS } from './versions.ts'
 import { dial, type DialDeps, type Target } from './dial.ts'
 import { afterNoProgress } from './heartbeat.ts'
 
-const [RESULT, REJECTION, NO_SOURCE] = [0, 1, 2]
+const RESULT = 0
+const REJECTION = 1
+const NO_SOURCE = 2
 /** Time in which a response must arrive or make progress, after which the connection is closed. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** Largest request, which may contain a whole block. */

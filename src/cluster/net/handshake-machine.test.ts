@@ -49,10 +49,8 @@ function runHandshake(
   }: { readonly calling?: ServiceRequest; readonly hosting?: ServerIdentity } = {},
   tamper: (message: Uint8Array, index: number) => Uint8Array = (message) => message,
 ): HandshakeRun {
-  const [near, far] = [
-    createCallerHandshake(calling, nonce(1)),
-    createServerHandshake(() => hosting, nonce(2)),
-  ]
+  const near = createCallerHandshake(calling, nonce(1))
+  const far = createServerHandshake(() => hosting, nonce(2))
   const messages: Uint8Array[] = []
   let [host, caller]: [ServerInfo | undefined, Caller | undefined] = [undefined, undefined]
   for (let next = near.first; next !== undefined; ) {

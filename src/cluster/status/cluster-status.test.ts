@@ -87,7 +87,8 @@ test('a gateway that lacks masters or a part of the chain is not healthy', () =>
 const between =
   (left: string, right: string) =>
   (from: string, to: string): boolean => {
-    const [a, b] = [new RegExp(left), new RegExp(right)]
+    const a = new RegExp(left)
+    const b = new RegExp(right)
     return (a.test(from) && b.test(to)) || (b.test(from) && a.test(to))
   }
 const hostCut = (host: number) => between(`${host}$`, `[^${host}]$`)

@@ -131,7 +131,8 @@ export function isStalled(report: GatewayReport): boolean {
 
 /** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */
 export function meanBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number | null {
-  const [newest, oldest] = [heads[0], heads.at(-1)]
+  const newest = heads[0]
+  const oldest = heads.at(-1)
   if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
   // A gateway that has just started may have advanced through many heads at once.
   return Math.round((oldest.ageMs - newest.ageMs) / (newest.number - oldest.number)) || null

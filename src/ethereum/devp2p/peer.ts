@@ -14,10 +14,16 @@ import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#base/io/net/peer.ts'
 
-const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
+const HELLO = 0
+const DISCONNECT = 1
+const PING = 2
+const PONG = 3
 /** The message codes of eth start here, and those of snap follow. A response's code is its request's plus one. */
 const STATUS = 16
-const [GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS] = [3, 5, 15, 18]
+const GET_HEADERS = 3
+const GET_BODIES = 5
+const GET_RECEIPTS = 15
+const GET_ACCESS_LISTS = 18
 /** BNB Smart Chain's second handshake message, whose code eth leaves unused. */
 const UPGRADE_STATUS = 11
 /** The supported versions of eth, newest first, with the number of message codes that each occupies. */
@@ -35,8 +41,10 @@ const P2P_VERSION = 5
 /** Timeout of the handshake and of each request; the connection is then reopened. */
 const TIMEOUT_MS = 30_000
 /** A Hello ends up in log lines, so only this much of it is kept. */
-const [NAME_BYTES_MAX, CAPABILITIES_MAX] = [80, 32]
-const [REQUESTED, TOO_MANY_PEERS] = [0, 4]
+const NAME_BYTES_MAX = 80
+const CAPABILITIES_MAX = 32
+const REQUESTED = 0
+const TOO_MANY_PEERS = 4
 const REASONS: Readonly<Record<number, string>> = {
   [REQUESTED]: 'disconnect requested',
   2: 'breach of protocol',
@@ -120,7 +128,8 @@ export async function dialSnap(
   })
   return async (what, fields) => {
     failed.signal.throwIfAborted()
-    const [id, code] = [++lastId, snapFrom + SNAP_REQUESTS[what]]
+    const id = ++lastId
+    const code = snapFrom + SNAP_REQUESTS[what]
     const request = { ...Promise.withResolvers<readonly RlpItem[]>(), code: code + 1 }
     pending.set(id, request)
     send(connection, code, [rlpOf(id), ...fields])
@@ -210,10 +219,12 @@ function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain
       'peer/other-chain',
       `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
     )
-  const [number, hash] = [rlpOf(header.number), fromHex(header.hash)]
+  const number = rlpOf(header.number)
+  const hash = fromHex(header.hash)
   // A minimal total difficulty keeps the peer from trying to sync from us.
   const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))
-  const [chainFields, blockRange] = [[difficulty, hash].slice(0, forkIdAt - 3), [number, number, hash]]
+  const chainFields = [difficulty, hash].slice(0, forkIdAt - 3)
+  const blockRange = [number, number, hash]
   return theirs.map(
     (field, at) => (at > forkIdAt ? blockRange[at - forkIdAt - 1] : chainFields[at - 2]) ?? field,
   )

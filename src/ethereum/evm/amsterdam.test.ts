@@ -72,7 +72,8 @@ test('the block access list has every touched account, and each write under its 
 })
 
 test('intrinsic gas covers touched accounts and each access list byte (EIP-2780, 7976, 7981, 8038)', () => {
-  const [from, to] = [address(1), address(2)]
+  const from = address(1)
+  const to = address(2)
   const none = { from, to, value: 0n, data: new Uint8Array() }
   const gas = (more: object): bigint => intrinsicGas({ ...none, ...more }, SPEC.amsterdam)
   assert.equal(gas({}), 15_000n)

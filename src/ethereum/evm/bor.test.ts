@@ -19,7 +19,8 @@ const [USER, CONTRACT, PRODUCER, BURNT] = [1, 2, 3, 4].map((n) => toHex(address(
 /** The contract's slot 0x77 holds 1. */
 const storage = { [toHex(bigintTo(0x77n, 32))]: toHex(bigintTo(1n, 32)) }
 const FUNDS = 10n ** 18n
-const [BASE_FEE, TIP] = [7n, 2n]
+const BASE_FEE = 7n
+const TIP = 2n
 
 /** Block 1, in which the user sends 100 wei to a contract with this code. */
 function execute(code: string, bor: object = {}, last: readonly Transaction[] = []) {
@@ -28,7 +29,8 @@ function execute(code: string, bor: object = {}, last: readonly Transaction[] = 
   const genesis = parseGenesis(
     JSON.stringify({ config, alloc, difficulty: 21, gasLimit: 45e6, baseFeePerGas: String(BASE_FEE) }),
   )
-  const [view, rules] = [MapState.fromGenesis(genesis), genesis.config.rulesAt(1, 0)]
+  const view = MapState.fromGenesis(genesis)
+  const rules = genesis.config.rulesAt(1, 0)
   const block = nextBlock({ ...genesis, view, rules }, [
     { from: fromHex(USER), to: fromHex(CONTRACT), nonce: 0, value: 100n, gas: 30_000_000n },
   ])
@@ -133,7 +135,8 @@ test('the first block of a sprint is rejected before Madhugiri, because no recei
 })
 
 testBothBuilds('Chicago reprices storage, and the refunds for it (PIP-88)', () => {
-  const [load, store] = ['607754', (value: number) => `600${value}607755`]
+  const load = '607754'
+  const store = (value: number) => `600${value}607755`
   const cases: [name: string, code: string, before: number, after: number][] = [
     ['cold SLOAD', load, 2_100, 5_460],
     ['warm SLOAD', load + load, 2_100 + 100, 5_460 + 100],
@@ -188,7 +191,9 @@ testBothBuilds('Chicago reprices BN254, BLAKE2 F and BLS12-381, and no other pre
             chicagoBlock: 2 - i,
           },
         )
-      const [exact, short, ample] = [call(price), call(price - 1), call(price + 1_000)]
+      const exact = call(price)
+      const short = call(price - 1)
+      const ample = call(price + 1_000)
       assert.deepEqual(
         [exact.stored, short.stored, ample.gas],
         [1n, undefined, exact.gas],
@@ -223,7 +228,8 @@ test('an event of a state sync inherits transient storage before Austin, and sta
 
 test('an event of a state sync inherits warm keys before Austin, and has those of a new transaction from then on', () => {
   const balanceOf = (account: string) => `73${account.slice(2).padStart(40, '0')}3150`
-  const [warm, cold] = [100n, 2_600n]
+  const warm = 100n
+  const cold = 2_600n
   const cases: [name: string, code: string, before: bigint, after: bigint][] = [
     ['a slot', '60775450', warm, 5_460n],
     ['an account', balanceOf('0xaa'), warm, cold],

@@ -55,7 +55,8 @@ const evm = createEvm()
 
 for (const fork of FORKS)
   testFastPath(`random code has the same outcome with and without the fast loop in ${fork}`, () => {
-    const [world, prng] = [createWorld({}, fork), createPrng(fork)]
+    const world = createWorld({}, fork)
+    const prng = createPrng(fork)
     let returned = 0
     for (let i = 0; i < PROGRAMS; i++) {
       const program = randomCode(prng)
@@ -89,7 +90,8 @@ testFastPath('the fast loop computes arithmetic on words of every length as BigI
   const program = code(
     `64 CALLDATALOAD 32 CALLDATALOAD 0 CALLDATALOAD ${steps.join(' ')} ${32 * steps.length} 0 RETURN`,
   )
-  const [prng, call] = [createPrng('arithmetic'), deploy(createWorld({}), program)]
+  const prng = createPrng('arithmetic')
+  const call = deploy(createWorld({}), program)
   const digit = (): bigint => (prng.chance(0.7) ? prng.pick(DIGITS) : bigintFrom(prng.bytes(4)))
   const word = (): bigint =>
     prng.chance(0.1)
@@ -119,7 +121,8 @@ testFastPath('the fast loop reads the data of an inner call, also if it is empty
 })
 
 testFastPath('the fast loop fails at the same point for lack of gas or stack, also around a jump', () => {
-  const [world, noData] = [createWorld({}), new Uint8Array()]
+  const world = createWorld({})
+  const noData = new Uint8Array()
   const sequences = ['5 ADD', '0 MLOAD', '1 MLOAD', 'POP POP', 'SWAP1 POP', '.91 POP'].concat(
     ['0x0900', '0x0901'].flatMap((to) => [
       `${to} JUMP`,

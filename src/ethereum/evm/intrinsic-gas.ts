@@ -43,7 +43,8 @@ type Costs = Pick<Message, 'from' | 'data' | 'value'> &
 export function intrinsicGas(message: Costs, spec: Spec, nonZeroBytes = countNonZero(message.data)): bigint {
   const { to, data, accessList = [], authorizations = [] } = message
   const creates = to === undefined
-  const [zeros, others] = [BigInt(data.length - nonZeroBytes), BigInt(nonZeroBytes)]
+  const zeros = BigInt(data.length - nonZeroBytes)
+  const others = BigInt(nonZeroBytes)
   const isAmsterdam = spec >= SPEC.amsterdam
   let gas = isAmsterdam
     ? baseGasOfAmsterdam(message)
@@ -75,7 +76,8 @@ export function floorDataGas(message: Costs, spec: Spec, nonZeroBytes = countNon
     const tokens = TOKENS_PER_BYTE * BigInt(data.length) + ofList
     return baseGasOfAmsterdam(message) + AMSTERDAM.floorToken * tokens
   }
-  const [zeros, others] = [BigInt(data.length - nonZeroBytes), BigInt(nonZeroBytes)]
+  const zeros = BigInt(data.length - nonZeroBytes)
+  const others = BigInt(nonZeroBytes)
   return TRANSACTION_GAS + FLOOR_TOKEN_GAS * (zeros + TOKENS_PER_BYTE * others)
 }
 

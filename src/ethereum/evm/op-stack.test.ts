@@ -61,7 +61,9 @@ test("deriveBlock rejects a deposit with a mismatched sender or under Ethereum's
 })
 
 const GAS_CAP = 2n ** 24n
-const [USER, CLZ, GREEDY] = [address(1), address(2), address(3)]
+const USER = address(1)
+const CLZ = address(2)
+const GREEDY = address(3)
 const KARST_TIME = 12
 
 /** Returns a genesis state whose next block is the first of Karst, with the rules of that fork or of Jovian. */
@@ -81,7 +83,8 @@ function worldAt(fork: 'jovian' | 'karst'): World {
 
 const runner = createCallRunner()
 const contextOf = (at: World) => ({ ...at, gasMax: 50_000_000n, pace: unpaced })
-const [JOVIAN, KARST] = [worldAt('jovian'), worldAt('karst')]
+const JOVIAN = worldAt('jovian')
+const KARST = worldAt('karst')
 
 /** Returns the output of a call as a number, or how it failed, under Jovian and under Karst. */
 function callBoth(input: CallInput): (bigint | string)[] {

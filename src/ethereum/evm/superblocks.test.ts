@@ -43,7 +43,8 @@ testBothBuilds('random programs have the same outcomes with and without superblo
 testBothBuilds('a run halts at the same instruction with superblocks, whichever gas it has', () => {
   const program = code(`CALLDATASIZE 7 ADD 64 MSTORE 2 160 EXP 64 32 KECCAK256 SLOAD @function JUMP
     :back 33 0 900 CALLDATACOPY 2000 MLOAD GAS ADD 0 MSTORE 32 0 RETURN :function DUP2 ADD @back JUMP`)
-  const [plain, forced] = [createTestEvm('never'), createTestEvm('always')]
+  const plain = createTestEvm('never')
+  const forced = createTestEvm('always')
   for (const evm of [plain, forced]) bind(evm, program)
 
   const whole = plain.call(CALL)
@@ -53,7 +54,8 @@ testBothBuilds('a run halts at the same instruction with superblocks, whichever 
 })
 
 testBothBuilds('every opcode has the same outcome with superblocks at both limits of the stack', () => {
-  const [plain, forced] = [createTestEvm('never'), createTestEvm('always')]
+  const plain = createTestEvm('never')
+  const forced = createTestEvm('always')
   for (let opcode = 0; opcode < 256; opcode++)
     for (const height of [0, 1, 2, 16, 1_023, 1_024]) {
       // A superblock begins after the computed jump.
@@ -118,7 +120,8 @@ testBothBuilds('a timeout ends a call that loops in superblocks', () => {
 testBothBuilds(
   'the superblocks of hostile code stay within the limits of a contract and of the code cache',
   () => {
-    const [large, small] = [createTestEvm('always'), createTestEvm('always', MIB / 2)]
+    const large = createTestEvm('always')
+    const small = createTestEvm('always', MIB / 2)
     for (const evm of [large, small]) {
       bind(evm, HOSTILE)
       evm.call({ ...CALL, gas: 21_000n })
@@ -147,7 +150,8 @@ function translatedBytes(
   run: (evm: TestEvm) => unknown,
   changes?: Partial<EvmEnvironment>,
 ): number {
-  const [translating, plain] = [createTestEvm(mode), createTestEvm('never')]
+  const translating = createTestEvm(mode)
+  const plain = createTestEvm('never')
   for (const evm of [translating, plain]) {
     bind(evm, LOOP, changes)
     run(evm)

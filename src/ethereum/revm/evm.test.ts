@@ -384,7 +384,8 @@ testBothBuilds(
       assert.ok(Number(steps.next().value) > 1_000_000)
       return steps
     }
-    const [abandoned, failing] = [start(), start()]
+    const abandoned = start()
+    const failing = start()
     abandoned.return(undefined as never)
     isOver = true
     assert.throws(() => failing.next(), over)

@@ -137,8 +137,10 @@ export function createHost(getInstance: () => EvmInstance): Host {
 }
 
 const GAS_USED_BYTES = 4
-const [MODEXP, BLAKE2F] = [5, 9]
-const [SHA256, RIPEMD160] = [2, 3]
+const MODEXP = 5
+const BLAKE2F = 9
+const SHA256 = 2
+const RIPEMD160 = 3
 /** The exponent's length times the square of the operands' length, in bytes: 256 for each. */
 const MODEXP_WORK_MAX = 2 ** 24
 
@@ -155,7 +157,9 @@ function isLongPrecompile(address: number, input: Uint8Array): boolean {
 function modexpWork(input: Uint8Array): number {
   const lengthAt = (at: number): number =>
     input.subarray(at, at + 32).reduce((sum, byte) => 256 * sum + byte, 0)
-  const [base, exponent, modulus] = [lengthAt(0), lengthAt(32), lengthAt(64)]
+  const base = lengthAt(0)
+  const exponent = lengthAt(32)
+  const modulus = lengthAt(64)
   // RSA verifiers pad a short exponent with zeros.
   const digits = input.subarray(96 + base, 96 + base + exponent)
   const first = digits.findIndex((byte) => byte !== 0)

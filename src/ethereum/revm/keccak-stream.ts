@@ -29,7 +29,8 @@ export class KeccakStream {
   /** Returns the 32-byte hash of all bytes so far. */
   digest(): Uint8Array {
     const memory = this.#memory
-    const [end, last] = [INPUT_AT + this.#buffered, INPUT_AT + RATE_BYTES - 1]
+    const end = INPUT_AT + this.#buffered
+    const last = INPUT_AT + RATE_BYTES - 1
     const saved = memory.slice(0, end)
     memory.fill(0, end, last)
     memory[end] = 0x01

@@ -33,7 +33,9 @@ export interface EvmAddon {
 
 /** The same limit as the address space of a WebAssembly instance. */
 const MEMORY_BYTES_MAX = 2 ** 32
-const [KEY, SECOND_KEY, OUT] = [32, 64, 96]
+const KEY = 32
+const SECOND_KEY = 64
+const OUT = 96
 const RESULT_BYTES = 1_028
 /** The index among the window's numbers of the id under which the run's state is selected. */
 const SELECTION = 7

@@ -239,7 +239,9 @@ export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
 }
 
 function readEntered(r: FlatReader): EnteredFrame {
-  const [opcode, from, to] = [r.u8(), r.bytes(20), r.bytes(20)]
+  const opcode = r.u8()
+  const from = r.bytes(20)
+  const to = r.bytes(20)
   const hasValue = r.u8() === 1
   const value = r.u256()
   return {
@@ -257,9 +259,12 @@ function readExited(r: FlatReader): ExitedFrame {
   const kind = ENDS[r.u8()]
   assert(kind !== undefined, 'unknown frame outcome from the WebAssembly module')
   const gasUsed = r.u64()
-  const [regularGasUsed, stateGasUsed] = [gasUsed - r.u64(), BigInt.asIntN(64, r.u64())]
+  const regularGasUsed = gasUsed - r.u64()
+  const stateGasUsed = BigInt.asIntN(64, r.u64())
   const reason = r.text()
-  const [opcode, immediate, stackItems] = [r.u8(), r.u8(), r.u32()]
+  const opcode = r.u8()
+  const immediate = r.u8()
+  const stackItems = r.u32()
   const operands = readOperands(r)
   return {
     kind,
@@ -323,7 +328,10 @@ function touchOf(flags: number): Touch {
 
 /** @param earlier values whose code is shared, rather than copied again, if it has not changed */
 function readValues(r: FlatReader, earlier = NO_ACCOUNT): AccountValues {
-  const [nonce, balance, codeHash, length] = [r.u64(), r.u256(), r.bytes(32), r.u32()]
+  const nonce = r.u64()
+  const balance = r.u256()
+  const codeHash = r.bytes(32)
+  const length = r.u32()
   if (length !== earlier.code.length || !equalBytes(codeHash, earlier.codeHash))
     return { nonce, balance, codeHash, code: r.bytes(length) }
   r.skip(length)

@@ -408,7 +408,8 @@ test('a transaction is submitted even if its WebSocket closes right after it', a
 })
 
 test("a key's origins replace the gateway's, over HTTP and WebSocket, and exclude requests without an Origin", async () => {
-  const [ours, theirs] = ['https://ours.example', 'https://theirs.example']
+  const ours = 'https://ours.example'
+  const theirs = 'https://theirs.example'
   await using edge = await rig({}, 'alone', [ours])
   const shop = { digest: hashApiKey(KEY), origins: [theirs] }
   edge.accounts.set(new Map(Object.entries({ shop, bank: { digest: hashApiKey(OTHER_KEY) } })))

@@ -209,7 +209,8 @@ test('without rules, a repeated call reaches neither a replica nor the node agai
     return { batch: false, items: [{ kind: 'forward', reason: 'no_rules', blocks, otherwise }], block: head }
   }
   const repeat = async (method: string, ...params: unknown[]) => {
-    const [nodeBefore, replicaBefore] = [atNode.length, replica.received.length]
+    const nodeBefore = atNode.length
+    const replicaBefore = replica.received.length
     const responses = new Set<unknown>()
     for (let id = 0; id < 5; id++) {
       const { json } = await stage.post(rpc(method, params, id))

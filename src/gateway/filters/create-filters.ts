@@ -20,7 +20,9 @@ interface Deps extends Omit<FiltersDeps, 'known' | 'heads' | 'records' | 'newId'
 
 export function createFilters(deps: Deps) {
   const { peers, clock, random } = deps
-  const [known, heads, records] = [new FilterCache(deps), createServedHeads(), createFilterRecords(deps)]
+  const known = new FilterCache(deps)
+  const heads = createServedHeads()
+  const records = createFilterRecords(deps)
   const newId = (): string => {
     const id = randomId(random)
     return peers === undefined || ownerOf(id, peers.count) === peers.index ? id : newId()

@@ -302,7 +302,8 @@ test('a filter survives the loss of its gateway and of a replica, and two gatewa
   await replicas[0]?.port.close()
   replicas[0] = await startReplica(addresses[0] as string)
   await grow()
-  const [second, third] = [await open(), await open()]
+  const second = await open()
+  const third = await open()
   assert.deepEqual(await second.poll(id), [107, 108])
   await grow()
   assert.deepEqual(await third.poll(id), [109])
@@ -579,7 +580,8 @@ test('a log filter reports only the blocks from its fromBlock to its toBlock', a
 
 test('gateways share old and new filters through a master while no replica runs', async () => {
   const { open, replicas, announce } = await rig()
-  const [first, second] = [await open(), await open()]
+  const first = await open()
+  const second = await open()
   const ids = [(await first.call('eth_newPendingTransactionFilter')).result]
   for (const { port } of replicas) await port.close()
   await announce(1)
@@ -595,7 +597,8 @@ test('gateways share old and new filters through a master while no replica runs'
 
 test('a gateway that cannot reach the members that store a filter does not report it as not found', async () => {
   const { open, replicas, master, clock } = await rig()
-  const [first, second] = [await open(), await open()]
+  const first = await open()
+  const second = await open()
   const { result: id } = await first.call('eth_newBlockFilter')
   for (const { port } of [...replicas, master]) await port.close()
   const [{ error }] = await Promise.all([second.call('eth_getFilterChanges', [id]), clock.advance(2_000)])

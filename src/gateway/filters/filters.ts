@@ -36,7 +36,8 @@ const LATE_MS_MAX = 1_000
 /** How long a filter survives while all members serve, and none has the block that it needs. */
 const STALLED_TIMEOUT_MS = 60_000
 /** How long a poll waits for one at another gateway, whose response may never be sent, and how often it checks. */
-const [SENDING_MS_MAX, SENDING_CHECK_MS] = [500, 10]
+const SENDING_MS_MAX = 500
+const SENDING_CHECK_MS = 10
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -87,7 +88,8 @@ export class Filters {
       await pending.whenStarted()
       const at = await bound()
       if (at === undefined) throw retryFailure('no_replica')
-      const [from, atMs] = [servedPositionOf(at), clock.nowMs()]
+      const from = servedPositionOf(at)
+      const atMs = clock.nowMs()
       const offsets = wanted.kind === 'transactions' ? pending.position([]) : []
       const filter = {
         ...wanted,
@@ -249,7 +251,8 @@ export class Filters {
     }
     // Until then, one that another gateway has reported could pass for new.
     if (pending.isBehind(offsets)) return { texts: [], end: from }
-    const [all, ends] = [pending.from(transaction), new Map(offsets)]
+    const all = pending.from(transaction)
+    const ends = new Map(offsets)
     const recent = all.filter(
       (one) =>
         one.offsets.every(([stream, offset]) => offset >= (ends.get(stream) ?? 0)) &&

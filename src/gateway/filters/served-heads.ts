@@ -25,7 +25,8 @@ export function createServedHeads(): ServedHeads {
   const firstAfter = (from: ServedPosition): number => {
     const { number, hash } = from.head
     const at = behind(from)
-    const [before, next] = [heads[at - 1]?.head, heads[at]?.head]
+    const before = heads[at - 1]?.head
+    const next = heads[at]?.head
     const fits =
       before?.hash === hash || ((before?.number ?? 0) <= number && number <= (next?.number ?? number))
     return fits ? at : heads.findLastIndex(({ head }) => head.number <= number) + 1

@@ -96,7 +96,8 @@ export class EarlierHead {
         { holder, head: at, how: 'unhedged' },
         limits,
       )
-      const [item, from] = [value?.response.items[0], holder.link]
+      const item = value?.response.items[0]
+      const from = holder.link
       const isLack = item?.kind === 'forward'
       sources = sources.filter(({ id }) =>
         isLack ? mayHaveMore(id, { ...item, from }, read) : !value && id.group !== from.group,
@@ -122,7 +123,8 @@ export class EarlierHead {
     const { forwarder, router, clock } = this.#deps
     const limits = { untilMs: clock.nowMs() + CHECK_TIMEOUT_MS, caller: new AbortController() }
     const hashIn = (json = 'null'): unknown => JSON.parse(json)?.hash
-    let [common, above] = [own.finalized, own.head.number + 1]
+    let common = own.finalized
+    let above = own.head.number + 1
     for (let number = own.head.number; number > common.number; number = (common.number + above) >>> 1) {
       const call = { method: 'eth_getBlockByNumber', params: [quantityText(number), false] }
       const response = await forwarder.request(

@@ -17,10 +17,12 @@ import { createTestForwarder } from '#gateway/testing/forwarder.ts'
 
 /** Sets up two masters. Only the first is available, and it never responds. */
 async function setUp(t: TestContext) {
-  const [clock, scope] = [createVirtualClock(), openScope('test')]
+  const clock = createVirtualClock()
+  const scope = openScope('test')
   t.after(() => scope.close())
   const deps = { clock, transport: createMemoryTransport(clock) }
-  const [first, second] = [await startStubMaster('m1:1', deps), await startStubMaster('m2:1', deps)]
+  const first = await startStubMaster('m1:1', deps)
+  const second = await startStubMaster('m2:1', deps)
   first.respond = () => new Promise(() => {})
   second.respond = () => ({ result: '0x1' })
   second.client = { ...second.client, state: 'silent' }

@@ -345,7 +345,8 @@ function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number):
 }
 
 function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['kind'] {
-  const [{ method }, { errorKind }] = [call, response]
+  const { method } = call
+  const { errorKind } = response
   // Only the other nodes can tell whether the transaction exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks

@@ -48,11 +48,9 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
 
 /** Returns true if a node has pruned the blocks of a read, and another one has pruned as much. */
 export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boolean {
-  const [from, oldest, others] = [
-    read.range?.from ?? 0,
-    oldestAt(clientOf(pruned), read),
-    oldestAt(clientOf(other), read),
-  ]
+  const from = read.range?.from ?? 0
+  const oldest = oldestAt(clientOf(pruned), read)
+  const others = oldestAt(clientOf(other), read)
   return oldest > from && others > from && others + SKEW_BLOCKS >= oldest
 }
 

@@ -99,7 +99,8 @@ export class InternalReader {
     return async (body, signal, callerKey, part) => {
       const avoided = servedBy.get(body)
       const caller = { signal, callerKey, isShared }
-      const [needs, untilMs] = [part ? { ...BLOCK_READS, part } : BLOCK_READS, clock.nowMs() + timeMaxMs]
+      const needs = part ? { ...BLOCK_READS, part } : BLOCK_READS
+      const untilMs = clock.nowMs() + timeMaxMs
       const { from, response } =
         (await this.read(body, { minBlock: 0, untilMs, caller, needs, avoided })) ?? {}
       // Once all holders have responded, start over.

@@ -110,7 +110,8 @@ export class MasterSelector {
   /** Brings the states up to date. Call it for each status or loss of any member. */
   refresh(): readonly Node[] {
     const { links, clock } = this.#deps
-    const [connected, nowMs] = [links.all('master'), clock.nowMs()]
+    const connected = links.all('master')
+    const nowMs = clock.nowMs()
     const gapMs = nowMs - this.#refreshedMs
     const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
     this.#refreshedMs = nowMs
@@ -138,7 +139,8 @@ export class MasterSelector {
 
   /** @param isHeld whether any node has the served head. If none has, the head is about to follow the highest. */
   #stateOf(link: Link | undefined, last: Node | undefined, isHeld: boolean): Pick<Node, 'state' | 'had'> {
-    const [state, served] = [this.#availability(link), this.#served]
+    const state = this.#availability(link)
+    const served = this.#served
     if (state === 'down') return { state, had: undefined }
     if (this.hasHead(link as Link)) return { state, had: served }
     const had = isHeld ? undefined : last?.had
@@ -211,7 +213,8 @@ export class MasterSelector {
 
   /** Returns true if a master's node has the served head. A dev node may replace any block, so only its number counts. */
   hasHead(link: Link): boolean {
-    const [client, served] = [clientOf(link), this.#served]
+    const client = clientOf(link)
+    const served = this.#served
     if (client === undefined || served === undefined) return client !== undefined
     return link.member.isDevNode ? client.number >= served.number : hasHead(client, served)
   }

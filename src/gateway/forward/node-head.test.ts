@@ -160,7 +160,8 @@ test('the denial is prompt if the node or its master does not respond', async ()
 test('while the head is stalled, a block of the node gets a retryable error, and only one lookup waits', async () => {
   await using stage = await rig(SERVED + 1)
   assert.equal((await stage.post(POLL)).json.error.code, -32005)
-  const [first, second] = [await stage.post(RECEIPT), await stage.post(RECEIPT)]
+  const first = await stage.post(RECEIPT)
+  const second = await stage.post(RECEIPT)
   assert.deepEqual([first.json.result, second.json.result], [null, null])
   assert.ok(first.ms >= 2_000 && second.ms < 60)
 })

@@ -234,7 +234,8 @@ export class FeedSwitcher {
     this.#attempt = undefined
     take(attempt)
     if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
-    const [from, block] = [this.#state.ledger.floor.feed, to.head.number]
+    const from = this.#state.ledger.floor.feed
+    const block = to.head.number
     if (from === to.feed) log.warn('resuming gateway group at the end of its feed', { feed: from, block })
     else log.warn('switching gateway group to another feed', { from, to: to.feed, block })
     metrics.feedSwitches.add(1)
@@ -244,7 +245,8 @@ export class FeedSwitcher {
 }
 
 function hasSameName(one: string, other: string): boolean {
-  const [a, b] = [parseFeedName(one), parseFeedName(other)]
+  const a = parseFeedName(one)
+  const b = parseFeedName(other)
   return a.cluster === b.cluster && a.generation === b.generation
 }
 

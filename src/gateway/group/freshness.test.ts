@@ -85,7 +85,8 @@ async function rig(anvilAt?: number) {
 }
 
 test('a session is not served from the old branch at the same height', async () => {
-  const [ahead, behind] = [await rig(), await rig()]
+  const ahead = await rig()
+  const behind = await rig()
   const sibling = headAt(6, block(105, 1))
   ahead.apply(sibling)
   await ahead.clock.advance(10)

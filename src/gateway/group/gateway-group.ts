@@ -370,7 +370,9 @@ export class GatewayGroup implements Head {
     const { follow } = this.#feeds
     const leased = this.#lease.head()
     const isHeld = leased !== undefined && follow.isPossible() && follow.isOverdue(leased)
-    const [ready, feeds, load] = [this.#proposal()?.position, this.#feeds.servable(), this.#deps.load()]
+    const ready = this.#proposal()?.position
+    const feeds = this.#feeds.servable()
+    const load = this.#deps.load()
     this.#route.send({ from, message, ready, feeds, load, isHeld })
   }
 
@@ -548,7 +550,8 @@ export class GatewayGroup implements Head {
 
   /** The local head follows the replicas, because they soon prune the state of the last leased head. */
   #localHead(): GroupHead | undefined {
-    const [last, own] = [this.#lease.head() ?? this.lastKnown(), this.#own()]
+    const last = this.#lease.head() ?? this.lastKnown()
+    const own = this.#own()
     if (last === undefined) return last
     if (own === undefined)
       return (isNodeHead(last) && this.#feeds.ready(last.feed, switchesOf(last), replicasHead)) || last
@@ -638,7 +641,8 @@ export class GatewayGroup implements Head {
 
   /** Like `#own`, but undefined if no coordinator would move to that head. */
   #proposal(): GroupHead | undefined {
-    const [own, leased] = [this.#own(), this.#lease.head()]
+    const own = this.#own()
+    const leased = this.#lease.head()
     return own && leased && this.#nextAfter(leased, own) !== own ? undefined : own
   }
 
@@ -672,7 +676,8 @@ export class GatewayGroup implements Head {
   #graceMs(untilMs: number): number {
     const { tickMs, recoveryMs } = this.#route.times
     const nowMs = this.#deps.clock.nowMs()
-    const [own, served] = [this.#own(), this.#current.head]
+    const own = this.#own()
+    const served = this.#current.head
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
     return served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
       ? tickMs

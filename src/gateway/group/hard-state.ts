@@ -86,7 +86,8 @@ export async function openHardState(
   const parsed = v.safeParse(fileShape, decode(FILE, await readOrDamaged(disk, FILE)))
   let copy = decode(WITHDRAWAL_FILE, await readOrDamaged(disk, WITHDRAWAL_FILE))
   const own = parsed.success && parsed.output.store === store ? parsed.output : undefined
-  const [id, starts] = [own?.id ?? randomIncarnation(random), (own?.starts ?? 0) + 1]
+  const id = own?.id ?? randomIncarnation(random)
+  const starts = (own?.starts ?? 0) + 1
   const initial = {
     term: 0,
     peers: [],

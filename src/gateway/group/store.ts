@@ -65,7 +65,8 @@ export async function readGroup(control: GroupStore, group: string): Promise<Sto
   const { items } = await control.list(prefix)
   const itemAt = (key: string): Item =>
     items.find((item) => item.key === key) ?? { key, value: '', revision: 0 }
-  const [head, order] = [itemAt(`${prefix}head`), itemAt(`${prefix}switch`)]
+  const head = itemAt(`${prefix}head`)
+  const order = itemAt(`${prefix}switch`)
   const write = async ({ key, revision }: Item, value: object, lease?: string): Promise<boolean> =>
     (await control.write([{ key, value: JSON.stringify(value), lease }], [{ key, revision }])).kind === 'done'
   const found = valueOf<HeadRecord>(head, headRecordShape)

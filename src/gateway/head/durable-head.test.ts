@@ -43,7 +43,9 @@ test('DurableHead restores the latest head of a feed, or the one before if any b
 test('DurableHead waits for the sync, but only once for a disk that hangs', async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
   await using scope = openScope('test')
-  const [real, clock, synced] = [createDisk(dir.path), createVirtualClock(), Promise.withResolvers<void>()]
+  const real = createDisk(dir.path)
+  const clock = createVirtualClock()
+  const synced = Promise.withResolvers<void>()
   const disk: Disk = {
     ...real,
     open: async (name) => ({ ...(await real.open(name)), write: async () => {}, sync: () => synced.promise }),

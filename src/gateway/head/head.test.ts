@@ -194,7 +194,8 @@ test('a gateway returns to a feed that has lost its tail, unless that has finali
 test('a gateway that restarts keeps its count of feed switches', async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
   await using scope = openScope('test')
-  const [clock, feed] = [createVirtualClock(), 'a/1']
+  const clock = createVirtualClock()
+  const feed = 'a/1'
   const open = () => DurableHead.open({ disk: createDisk(dir.path), clock, log: silent, scope })
   const before = await open()
   await new Promise<void>((resolve) => before.save({ ...headAt(5), position: indexOf(2, 5), feed }, resolve))
@@ -237,7 +238,8 @@ for (const [story, inputs, served] of [
 
 test('a gateway reports replicas that come back on a chain without its finalized block', async () => {
   for (const branch of [0, 1]) {
-    const [clock, codes] = [createVirtualClock(), [] as unknown[]]
+    const clock = createVirtualClock()
+    const codes = [] as unknown[]
     let reads = 0
     const { head } = rig(
       clock,

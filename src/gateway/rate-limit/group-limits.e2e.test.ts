@@ -295,7 +295,8 @@ async function openGroup(terms: KeyPolicy, random: Prng, sizes?: readonly number
     async load(ms: number, shape: (typeof SHAPES)[number], unitsOfStep: () => number): Promise<Step[]> {
       const steps: Step[] = []
       for (let atMs = 0; atMs < ms; atMs += STEP_MS) {
-        const [sent, before] = [Math.ceil(unitsOfStep()), admitted.units]
+        const sent = Math.ceil(unitsOfStep())
+        const before = admitted.units
         for (let left = sent, calls = 0; left > 0; left -= calls) {
           calls = Math.min(left, random.pick([1, 1, 5]))
           choose(shape)?.send(calls)

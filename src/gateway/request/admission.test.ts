@@ -80,7 +80,8 @@ test('a longer body takes more places in the admission queue', () => {
 })
 
 test('SlotAllocator lets workers use a whole limit and no more, however the load is spread and moves', () => {
-  const [limit, processes] = [120, 4]
+  const limit = 120
+  const processes = 4
   const loads = fc.array(fc.constantFrom(0, 5, 30, 500), { minLength: processes, maxLength: processes })
   const caller = fc.constantFrom(undefined, '192.0.2.1')
   fc.assert(

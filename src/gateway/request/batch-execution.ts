@@ -232,8 +232,11 @@ export class BatchExecution {
       options: { preconfirmations },
     } = this.#deps
     const { caller, ownCalls } = this.#limits
-    const [limits, budget, hold] = [{ untilMs, caller, ownCalls }, this.#budget, this.hold]
-    const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
+    const limits = { untilMs, caller, ownCalls }
+    const budget = this.#budget
+    const hold = this.hold
+    const mayStream = !this.#isBatch
+    const mayRevert = devNodeOverride.isActive()
     return new CallRoute(
       call,
       { routed, item, limits, budget, hold, mayStream, isPassedOn: true, mayRevert, preconfirmations },

@@ -23,7 +23,9 @@ const PROFILE = {
 } as ClientProfile
 const FEED_FROM = 100
 /** The served head is block 105 at first. */
-const [OLD, NEXT, SIBLING] = [block(95), block(106), block(106, 1)]
+const OLD = block(95)
+const NEXT = block(106)
+const SIBLING = block(106, 1)
 const ADDRESS = `0x${'11'.repeat(20)}`
 const RAW = '0x02c0'
 /** A transaction that the replica has in its first head, and in no later one. */
@@ -328,7 +330,8 @@ test('the responses of an upstream and of a relay are held until their head is s
 })
 
 test('the reads of a batch move to the block that it reveals, unless they would see a later transaction', async () => {
-  const [rejected, sent] = [rpc(SEND, ['0x01']), rpc(SEND, [RAW])]
+  const rejected = rpc(SEND, ['0x01'])
+  const sent = rpc(SEND, [RAW])
   const hash = transactionHash([RAW])
   for (const [batch, expected, includedIn] of [
     [

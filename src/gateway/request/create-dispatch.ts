@@ -37,7 +37,8 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
   return withFinalizedReads({
     head,
     finalized() {
-      const [leased, own] = [group.lastKnown()?.finalized, head.local.served()?.finalized]
+      const leased = group.lastKnown()?.finalized
+      const own = head.local.served()?.finalized
       // A dev node can change or revert any block, and replicas may be behind a node head.
       return devNodeOverride.isActive()
         ? undefined

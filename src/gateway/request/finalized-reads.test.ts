@@ -75,7 +75,9 @@ test('a gateway without a lease serves each method for a finalized block, and fo
 
 test('a gateway without a lease serves no filter that a replica may read as ending at the head', async () => {
   await using harness = await openCutOff()
-  const [fromBlock, toBlock, blockHash] = ['0x1', '0x2', block(2).hash]
+  const fromBlock = '0x1'
+  const toBlock = '0x2'
+  const blockHash = block(2).hash
   const { json } = await harness.post([
     rpc('eth_getLogs', [{ fromBlock, toBlock, TOBLOCK: null }]),
     rpc('eth_getLogs', [{ blockHash, BlockHash: null }]),
@@ -163,7 +165,8 @@ test('a gateway that loses its lease is not ready before a read fails, and serve
   await using harness = await openHarness({ replicas: [{ respond }], isInGroup: true, timeoutMs: 30_000 })
   await harness.post(rpc('eth_blockNumber'))
   harness.cutFromGroup()
-  let [unreadyMs, failedMs] = [Infinity, Infinity]
+  let unreadyMs = Infinity
+  let failedMs = Infinity
   const finalizedReads = []
   for (const startMs = harness.clock.nowMs(); harness.clock.nowMs() < startMs + 12_000; ) {
     const ready = await harness.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))

@@ -58,7 +58,9 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
   const admission = new Admission(limits, clock)
   const calls = new CallMetrics(deps.meter, deps.load)
   const consumers = new NodeConsumers()
-  const [rate, failures, topics] = [createRate(clock), createRate(clock), new UsageSampler(random)]
+  const rate = createRate(clock)
+  const failures = createRate(clock)
+  const topics = new UsageSampler(random)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
     isShort,

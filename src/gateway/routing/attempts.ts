@@ -83,7 +83,8 @@ export class Attempts {
   ): Attempt {
     const { body, needs, caller, untilMs } = request
     caller.explain?.(this.#describe(holder, needs))
-    const [sentMs, load] = [this.#deps.clock.nowMs(), loadOf(holder, needs.lane)]
+    const sentMs = this.#deps.clock.nowMs()
+    const load = loadOf(holder, needs.lane)
     const deadlineMs = untilMs - sentMs
     const isHedged = how === 'hedged' && needs.lane === 'light' && body.length <= HEDGED_BYTES_MAX
     if (isHedged && this.#credit < CREDIT_MAX) this.#credit += HEDGED_PERCENT_MAX

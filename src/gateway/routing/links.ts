@@ -234,7 +234,8 @@ export class Links {
     { connection, host }: { readonly connection: PeerConnection; readonly host: ServerInfo },
     signal: AbortSignal,
   ): Promise<void> {
-    const [deps, events] = [this.#deps, this.#events]
+    const deps = this.#deps
+    const events = this.#events
     const { role, address, group, left } = stream
     const retired = Promise.withResolvers<'retired'>()
     const leave = (): void => retired.resolve('retired')

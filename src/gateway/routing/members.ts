@@ -25,7 +25,8 @@ export function hasForked(link: Link): boolean {
   const status = link.lastStatus()?.status
   if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
   if (status.conditions?.includes('master/reorg-too-deep')) return true
-  const [{ chain, number }, decided] = [status.client, status.head?.head]
+  const { chain, number } = status.client
+  const decided = status.head?.head
   if (!chain?.isDisproved || decided === undefined) return false
   return decided.number > chain.provenNumber && decided.number <= number && hasBlock(chain, decided) !== true
 }

@@ -25,7 +25,8 @@ interface Trace {
   readonly attempts: readonly Attempt[]
 }
 
-const [CHANGE_MS, UNTIL_MS] = [2_000, 8_000]
+const CHANGE_MS = 2_000
+const UNTIL_MS = 8_000
 const LONG_AGO = -60_000
 
 function source(
@@ -39,7 +40,10 @@ function source(
 
 /** Runs a request to its end, and checks each of its steps. */
 function run({ sources: first, isRepeatable = true, heals = false, view }: Case): Trace {
-  let [nowMs, served, bound, sources] = [0, 1, 1, first]
+  let nowMs = 0
+  let served = 1
+  let bound = 1
+  let sources = first
   let attempts: Attempt[] = []
   const asked: unknown[] = []
   for (let steps = 0; steps < 200; steps++) {

@@ -141,7 +141,9 @@ class Run<T> {
     if (this.#bug !== undefined) throw this.#bug.error
     const { limits, isRepeatable = true, searchMs, head, view } = this.#task
     const untilMs = limits.caller.signal.aborted ? -Infinity : limits.untilMs
-    const [startMs, waitsUntilMs, attempts] = [this.#startMs, this.#waitsUntilMs, this.#attempts]
+    const startMs = this.#startMs
+    const waitsUntilMs = this.#waitsUntilMs
+    const attempts = this.#attempts
     return plan(
       { startMs, untilMs, isRepeatable, searchMs, waitsUntilMs, attempts },
       { ...view(), nowMs: this.#deps.clock.nowMs(), served: head?.served() },

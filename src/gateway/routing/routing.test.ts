@@ -262,13 +262,12 @@ test('state changes come from the replica that has the history or the removed br
   })
   for (const [i, replica] of stage.replicas.entries())
     replica.respond = async (body, { head }) => {
-      const [{ id, params }, oldest] = [JSON.parse(fromUtf8(body)), historyFroms[i] as number]
+      const { id, params } = JSON.parse(fromUtf8(body))
+      const oldest = historyFroms[i] as number
       const isRemoved = params[1] === 'removed'
       const error = { code: -32000, message: 'not available', data: { oldest } }
-      const [reason, otherwise] = [
-        isRemoved ? 'unknown_block' : 'old_state',
-        errorText(`${id}`, error),
-      ] as const
+      const reason = isRemoved ? 'unknown_block' : 'old_state'
+      const otherwise = errorText(`${id}`, error)
       const item: ResponseItem = (isRemoved ? i === 0 : Number(params[1]) >= oldest)
         ? { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id, result: oldest }) }
         : { kind: 'forward', reason, blocks: [], otherwise }
@@ -481,7 +480,8 @@ test('a transaction is not reported as unknown while an archive that may have it
 })
 
 test('the circuit breaker of an upstream opens when it is down, but not because of the calls of one caller', async () => {
-  let [isDown, pending] = [false, 0]
+  let isDown = false
+  let pending = 0
   const respond: StubHandler = (method, [number]) => (
     pending++,
     isDown || method === 'eth_call'

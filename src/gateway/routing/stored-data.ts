@@ -27,7 +27,8 @@ export function mayHaveMore(
   { from: lacking, reason, prunedBelow }: Lacking,
   { method, part, need }: { readonly method: string; readonly part: NeededPart; readonly need: Need },
 ): boolean {
-  const [other, own] = [coverageOf(link), coverageOf(lacking, prunedBelow)]
+  const other = coverageOf(link)
+  const own = coverageOf(lacking, prunedBelow)
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
   if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block')
@@ -60,7 +61,8 @@ function reachesFurther(
 
 /** Returns false if a replica has older data than `own` only because it has stopped, and will prune it on resuming. */
 export function storesMore(link: Link, { from: own, prunedBelow }: Lacking): boolean {
-  const [a, b] = [coverageOf(link), coverageOf(own)]
+  const a = coverageOf(link)
+  const b = coverageOf(own)
   const windowOf = ({ lastStatus }: Link, from: number): number =>
     (lastStatus()?.status.head?.head.number ?? 0) - from
   const isLonger = (from: 'chainFrom' | 'historyFrom'): boolean =>

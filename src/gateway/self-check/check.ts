@@ -101,7 +101,9 @@ export class Check {
 
   /** Returns undefined if the node does not respond, or lacks the block `at`. */
   async askNode(call: ForwardRequest): Promise<Reply | undefined> {
-    const [clock, caller, startMs] = [this.#clock, { signal: this.#signal }, this.#clock.nowMs()]
+    const clock = this.#clock
+    const caller = { signal: this.#signal }
+    const startMs = this.#clock.nowMs()
     // The gate cannot tell that the code of an example is only a few instructions long.
     const body = encodeCall(call.method, call.params, { ...call, isTrusted: true, cause: 'sample' })
     const { value } = await requestMaster(this.#master, body, {

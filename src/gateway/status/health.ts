@@ -154,7 +154,8 @@ export class Health {
 
   #whyUnableToServe(): string | undefined {
     const { head, links, standIn, pins, conditions } = this.#deps
-    const [served, identity] = [head.served(), links.identity()]
+    const served = head.served()
+    const identity = links.identity()
     if (served === undefined)
       return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the node to sync'
     if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)

@@ -51,7 +51,9 @@ export class RecentReads {
   summary(nowMs: number): ReadsSummary {
     const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
     const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
-    let [compared, calls, forwardedCalls] = [0, 0, 0]
+    let compared = 0
+    let calls = 0
+    let forwardedCalls = 0
     for (const { endMs, counts } of this.#slots) {
       if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
       for (const [{ method, source, reason }, { value }] of counts) {

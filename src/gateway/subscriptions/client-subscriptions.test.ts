@@ -99,7 +99,9 @@ test("BNB Smart Chain's subscriptions are relayed by default", async () => {
 test('callers with equal parameters share a subscription, which ends with the last of them', async () => {
   const node = createNode('accepts')
   await using cluster = await rig(node)
-  const [first, second, other] = [cluster.connect(), cluster.connect(), cluster.connect()]
+  const first = cluster.connect()
+  const second = cluster.connect()
+  const other = cluster.connect()
   const { result: id } = await first.call('eth_subscribe', 'pendingLogs', { address: 'a' })
   await second.call('eth_subscribe', 'pendingLogs', { address: 'a' })
   await other.call('eth_subscribe', 'newFlashblocks')
@@ -132,7 +134,9 @@ const addressOf = (i: number): string => `0x${i.toString(16).padStart(40, '0')}`
 test('any number of pendingLogs filters share one subscription, which ends with the last of them', async () => {
   const node = createNode('accepts', { greets: false })
   await using cluster = await rig(node)
-  const [many, one, all] = [cluster.connect(), cluster.connect(), cluster.connect()]
+  const many = cluster.connect()
+  const one = cluster.connect()
+  const all = cluster.connect()
   const count = gatewayLimits.clientSubscriptionsMax.value + 10
   for (let i = 0; i < count; i++)
     many.socket.emitMessage(rpc('eth_subscribe', ['pendingLogs', { address: addressOf(i) }]))
@@ -183,7 +187,8 @@ test("a subscription passes over nodes that refuse or stay silent, and otherwise
 
 for (const loss of ['client', 'master', 'response from the node', 'notification that is too large'] as const)
   test(`the loss of a ${loss} closes the WebSocket, and a new subscription works`, async () => {
-    const [first, second] = [createNode('accepts'), createNode('accepts')]
+    const first = createNode('accepts')
+    const second = createNode('accepts')
     await using cluster = await rig(first, second)
     const master = cluster.masters[0] ?? assert.fail()
     const caller = cluster.connect()
@@ -203,7 +208,8 @@ for (const loss of ['client', 'master', 'response from the node', 'notification 
 
 test('one caller can neither take all subscriptions nor send parameters that would close the connection', async () => {
   await using cluster = await rig(createNode('accepts'))
-  const [greedy, other] = [cluster.connect(), cluster.connect('10.0.0.2')]
+  const greedy = cluster.connect()
+  const other = cluster.connect('10.0.0.2')
   const count = gatewayLimits.clientSubscriptionsMax.value
   for (let i = 0; i < count; i++) greedy.socket.emitMessage(rpc('eth_subscribe', ['pendingLogs', i]))
   await cluster.clock.advance(200)

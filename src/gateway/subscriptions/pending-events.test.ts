@@ -46,7 +46,8 @@ async function rig() {
 
 test('subscriptions receive hashes or full transactions in order, from subscribe to unsubscribe', async () => {
   const { open, announce, listeners } = await rig()
-  const [hashes, full] = [open('hash'), open('full')]
+  const hashes = open('hash')
+  const full = open('full')
   await announce(['0x1'], 50)
   await announce(['0x2', '0x9', '0x3'])
   assert.deepEqual(hashes.received, ['"0x2"', '"0x9"', '"0x3"'])

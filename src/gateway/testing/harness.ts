@@ -245,7 +245,8 @@ function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<ty
   return { begin, post }
 }
 
-const [COORDINATOR, FOLLOWER] = ['g1:1', 'g2:1']
+const COORDINATOR = 'g1:1'
+const FOLLOWER = 'g2:1'
 
 function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.failoverMs) {
   const store = createMemoryStore()

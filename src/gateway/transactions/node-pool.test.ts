@@ -138,7 +138,8 @@ test('a duplicate that comes by gossip or from a retry of the gateway counts as 
 })
 
 test('a node gets a transaction once, and again only after it has restarted', async () => {
-  const [steady, late] = [new Node(), Object.assign(new Node(), { isUp: false })]
+  const steady = new Node()
+  const late = Object.assign(new Node(), { isUp: false })
   await using stage = await rig([steady, late])
   const sendsAfterBlocks = async (): Promise<number[]> => {
     for (let i = 0; i < 3; i++) await stage.grow(1_000)
@@ -155,7 +156,8 @@ test('a node gets a transaction once, and again only after it has restarted', as
 })
 
 test('a node that has missed a transaction gets it even if the head stands still', async () => {
-  const [steady, late] = [new Node(), Object.assign(new Node(), { isUp: false })]
+  const steady = new Node()
+  const late = Object.assign(new Node(), { isUp: false })
   await using stage = await rig([steady, late])
   assert.equal(await stage.call(SEND), HASH)
   await stage.clock.advance(20_000)

@@ -221,7 +221,8 @@ test('a receipt poll is exact, and reaches a node only if no master can rule out
         stage.restart(index)
         records[index]?.clear()
       } else if (action === 'poll') {
-        const [before, expected] = [chain.calls.length, chain.receipt(transaction.hash)]
+        const before = chain.calls.length
+        const expected = chain.receipt(transaction.hash)
         const hash = random.chance(0.2) ? `0x${transaction.hash.slice(2).toUpperCase()}` : transaction.hash
         assert.deepEqual(await call(gateway, RECEIPT, hash), expected, `seed ${seed}, step ${step}`)
         const wasNew = !hasShortHistory && records.some((record) => record.get(transaction))

@@ -188,7 +188,8 @@ class Submission {
 
   /** Lists the nodes in the order in which they decide. */
   #deciders(): Server<ForwardResponse>[] {
-    const [{ masters, overdue, respondedMs, clock }, { batch, transaction }] = [this.#deps, this.#sender]
+    const { masters, overdue, respondedMs, clock } = this.#deps
+    const { batch, transaction } = this.#sender
     // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
     // That is safe only for a transaction whose nonce the gateway can check.
     const isOut = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>

@@ -91,7 +91,8 @@ test('a transaction that no node has accepted fails with a retryable error', asy
 test('a transaction is rebroadcast until its sender or a block replaces it', async () => {
   const got: unknown[] = []
   await using stage = await rig([forgetful(got)])
-  const [first, second] = [await signed(0), await signed(0, 2n)]
+  const first = await signed(0)
+  const second = await signed(0, 2n)
   assert.deepEqual(await stage.status(first), { status: 'unknown' })
   for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
   await stage.grow(1_000)
@@ -173,7 +174,8 @@ test('a lookup finds a transaction that is in only one pool, even if it came thr
     [pool('all'), pool('none')],
   ]) {
     await using stage = await rig(masters)
-    const [own, other] = [await signed(0), await signed(1)]
+    const own = await signed(0)
+    const other = await signed(1)
     await stage.call('eth_sendRawTransaction', [own])
     for (const master of masters) await master('eth_sendRawTransaction', [other])
     for (const raw of [own, other]) {
@@ -275,7 +277,8 @@ test('a private transaction is sent and resent only to relays, and is visible on
 test('a transaction of an unknown type reaches the node and the relays', async () => {
   const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
   await using stage = await rig([forgetful(atMaster)], [forgetful(atRelay)])
-  const [open, secret] = ['0x7ac20102', '0x7ac20103']
+  const open = '0x7ac20102'
+  const secret = '0x7ac20103'
   assert.equal(await stage.call('eth_sendRawTransaction', [open]), hashOf(open))
   assert.equal(await stage.call('drover_sendPrivateRawTransaction', [secret]), hashOf(secret))
   assert.match(await stage.call('drover_sendPrivateRawTransaction', ['0x02c20102']), /not a signed/)
@@ -377,7 +380,9 @@ test('a transaction that its sender replaces during a round is not rebroadcast i
   const got: unknown[] = []
   const client = forgetful(got)
   await using stage = await rig([client])
-  const [first, second, replacement] = [await signed(0), await signed(1), await signed(1, 2n)]
+  const first = await signed(0)
+  const second = await signed(1)
+  const replacement = await signed(1, 2n)
   for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
   for (const master of stage.masters)
     master.respond = (method, params) => {

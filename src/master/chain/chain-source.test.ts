@@ -118,7 +118,8 @@ async function newFeed(client: ReturnType<typeof runningNode>): Promise<Generati
 
 /** Returns the chain after its master has created a feed. */
 async function opened(client: ReturnType<typeof runningNode>) {
-  const [chain, body] = [await client.identify(), await newFeed(client)]
+  const chain = await client.identify()
+  const body = await newFeed(client)
   const readBack = {
     canonical: () => [body.base],
     heads: () => ({ head: body.base }),
@@ -258,7 +259,8 @@ test('newFeed on a dev node starts deeper, not below its fork point, and finaliz
 
 test('accept rejects a feed of another chain or branch, or one that starts at genesis', async () => {
   const client = runningNode({ head: 200 })
-  const [chain, feed] = [await client.identify(), await newFeed(client)]
+  const chain = await client.identify()
+  const feed = await newFeed(client)
   await chain.accept(feed)
   await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the node has not reached that block yet
   const foreign: Partial<Generation>[] = [
@@ -325,7 +327,8 @@ test('newFeed waits for a node that is syncing', async () => {
 
 test('a feed that was created before the node synced is recognised', async () => {
   const client = runningNode({ head: 5 })
-  const [chain, hash] = [await opened(client), client.headers[1]?.hash ?? assert.fail()]
+  const chain = await opened(client)
+  const hash = client.headers[1]?.hash ?? assert.fail()
   assert.equal(await chain.wasCreatedTooEarly(), false)
   client.responses['eth_getBlockByNumber'] = () => ({ result: { number: '0x16e3600', hash } })
   assert.equal(await chain.wasCreatedTooEarly(), true)
@@ -333,7 +336,8 @@ test('a feed that was created before the node synced is recognised', async () =>
 
 test('fetch names the remedy for an oversized witness without proofs, and then reports a gap', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
-  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  const chain = await opened(client)
+  const hash = client.headers[99]?.hash ?? assert.fail()
   client.responses['debug_executionWitness'] = () => ({
     error: { code: -32003, message: 'response too large' },
   })
@@ -346,7 +350,8 @@ test('fetch names the remedy for an oversized witness without proofs, and then r
 
 test('fetch reports no gap if the node has stopped serving witnesses altogether', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
-  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  const chain = await opened(client)
+  const hash = client.headers[99]?.hash ?? assert.fail()
   client.responses['debug_executionWitness'] = noMethod
   await assert.rejects(fetch(chain, hash), { code: 'master/client-error' })
   await client.clock.advance(15_000)
@@ -387,11 +392,10 @@ test('a master starts behind a proxy that blocks its optional methods with an HT
 
 test('fetch reports no gap and keeps the profile, however long the node limits the rate', async () => {
   const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
-  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
-  const [profile, witness] = [
-    chain.profile.now(),
-    client.responses['debug_executionWitness'] ?? assert.fail(),
-  ]
+  const chain = await opened(client)
+  const hash = client.headers[99]?.hash ?? assert.fail()
+  const profile = chain.profile.now()
+  const witness = client.responses['debug_executionWitness'] ?? assert.fail()
   client.responses['debug_executionWitness'] = (params) =>
     params[0] === hash ? rateLimited() : witness(params)
   const isBusy = (work: Promise<unknown>) =>
@@ -405,7 +409,8 @@ test('fetch reports no gap and keeps the profile, however long the node limits t
 
 test('fetch changes between witnesses and proofs when the node does', async () => {
   const client = runningNode({ head: 100 })
-  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  const chain = await opened(client)
+  const hash = client.headers[99]?.hash ?? assert.fail()
   const sources = []
   for (const witness of [noMethod, client.responses['debug_executionWitness'] ?? assert.fail()]) {
     client.responses['debug_executionWitness'] = witness
@@ -427,7 +432,8 @@ test('fetch reports a gap once an archive node without old tries keeps rejecting
     { head: 300, finalized: 100 },
     { eth_capabilities, eth_getBalance: () => ({ result: '0x0' }) },
   )
-  const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
+  const chain = await opened(client)
+  const hash = client.headers[173]?.hash ?? assert.fail()
   await assert.rejects(fetch(chain, hash), { code: 'master/client-error' })
   await client.clock.advance(15_000)
   assert.equal(await fetch(chain, hash), PRUNED)
@@ -456,7 +462,8 @@ test('the rules pick up a fork that an upgraded node schedules, even an unsuppor
 
 test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
   const client = runningNode({ head: 200 })
-  const [chain, generation] = [await client.identify(), await newFeed(client)]
+  const chain = await client.identify()
+  const generation = await newFeed(client)
   const starts: ExecutorStart[] = []
   const executor = {
     async request(_kind: string, start: ExecutorStart) {

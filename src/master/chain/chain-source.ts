@@ -147,7 +147,8 @@ export async function identifyChain(
 async function examine(client: ExecutionClient, given: ChainDeps) {
   const { clock, local, expected, genesis: file } = given
   const heavy = retryingClient(given.heavy, clock)
-  const [chainId, reported] = [await fetchChainId(client), await fetchGenesisHeader(client)]
+  const chainId = await fetchChainId(client)
+  const reported = await fetchGenesisHeader(client)
   checkExpectedChain(expected, { chainId, genesis: reported })
   const nodeServesState = (): boolean => profile.servesState()
   const store =

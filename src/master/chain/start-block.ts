@@ -176,7 +176,8 @@ async function firstHeaderSince(
 ): Promise<Header> {
   const first = await requireHeader(client, from)
   if (first.timestamp >= since) return first
-  let [before, found] = [from, await requireHeader(client, to)]
+  let before = from
+  let found = await requireHeader(client, to)
   while (found.number - before > 1) {
     const middle = await requireHeader(client, Math.floor((before + found.number) / 2))
     if (middle.timestamp >= since) found = middle

@@ -144,7 +144,8 @@ test('ExecutionClient does not poll while it has a WebSocket, and finds one that
 test('ExecutionClient redials a lost WebSocket that had delivered heads', async () => {
   await using fixture = new HttpOnly('heads')
   await fixture.clock.advance(5_000)
-  const [dials, polls] = [fixture.dials, fixture.pollsMs.length]
+  const dials = fixture.dials
+  const polls = fixture.pollsMs.length
   assert.ok(fixture.subscribed)
   fixture.loseSocket(new Error('cut'))
   await fixture.clock.advance(5_000)
@@ -164,7 +165,8 @@ test('ExecutionClient closes a connection that opens after shutdown', async () =
 test('ExecutionClient keeps its connection and polls more slowly under a rate limit', async () => {
   await using rig = new HttpOnly('none')
   await rig.clock.advance(1_000)
-  const [connection, polls] = [rig.client.connection?.(), rig.pollsMs.length]
+  const connection = rig.client.connection?.()
+  const polls = rig.pollsMs.length
   Object.assign(rig, { proxyPage: 'slow down', proxyStatus: 429 })
   await assert.rejects(rig.client.call('eth_chainId', []), { code: 'master/client-busy' })
   await rig.clock.advance(3_000)

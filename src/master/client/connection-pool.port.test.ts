@@ -51,7 +51,8 @@ async function open(scheme: 'ipc' | 'ws' | 'http') {
     scheme === 'ipc'
       ? `ipc:${join(dir, 'node.ipc')}`
       : `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`
-  const [clock, http] = [createVirtualClock(), createHttpClient()]
+  const clock = createVirtualClock()
+  const http = createHttpClient()
   const webSocket = scheme === 'ipc' ? createIpcClient() : createWebSocketClient()
   const pool = new ConnectionPool({ url, timeoutMs: 60_000 }, { clock, http, webSocket })
   const kill = (): void => {
@@ -75,7 +76,8 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
   test(`over ${scheme}, long responses are read within the budget, and short ones pass meanwhile`, async () => {
     using node = await open(scheme)
     const memory = new ResponseMemory(MIB)
-    let [heldBytes, peakBytes] = [0, 0]
+    let heldBytes = 0
+    let peakBytes = 0
     const read = async (length: number): Promise<void> => {
       const reservation = memory.reserve()
       const throttle = (bytes: number) => {
@@ -119,7 +121,8 @@ for (const scheme of ['ipc', 'ws', 'http'] as const) {
     using node = await open(scheme)
     const length = STREAMED_BYTES_MIN + 8 * MIB
     const caughtUp = Promise.withResolvers<void>()
-    let [received, isPaused] = [0, false]
+    let received = 0
+    let isPaused = false
     const outcome = node.pool.request('txpool_content', [length], {
       overflow: (onResult) => ({
         write: (piece) => (received += piece.length),

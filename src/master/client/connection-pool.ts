@@ -78,7 +78,8 @@ export class ConnectionPool {
     const cancel = (): void => this.#drop(connection, this.#lost('the call was cancelled'))
     const giveUp = (): void =>
       this.#drop(connection, new Fault('master/response-dropped', 'too many large responses are waiting'))
-    let [received, isReusable] = [0, false]
+    let received = 0
+    let isReusable = false
     let paused: Timer | undefined
     let stalled: Timer | undefined
     connection.idleTimer?.cancel()

@@ -72,11 +72,9 @@ export function isWritten({ nonce, balance, code, slots }: AccessedAccount): boo
 function listFromJson(list: unknown): AccessedAccount[] {
   return jsonList(list, 'the access list').map((item) => {
     const entry = jsonObject(item, 'an entry')
-    const [nonce, balance, code] = [
-      lastInJson(entry['nonceChanges'], ['value', 'postNonce', 'newNonce']),
-      lastInJson(entry['balanceChanges'], ['value', 'postBalance']),
-      lastInJson(entry['codeChanges'], ['code', 'newCode']),
-    ]
+    const nonce = lastInJson(entry['nonceChanges'], ['value', 'postNonce', 'newNonce'])
+    const balance = lastInJson(entry['balanceChanges'], ['value', 'postBalance'])
+    const code = lastInJson(entry['codeChanges'], ['code', 'newCode'])
     const writes = jsonList(entry['storageChanges'] ?? [], 'storageChanges').map((written) => {
       const slot = jsonObject(written, 'a slot')
       const value = lastInJson(slot['changes'] ?? slot['slotChanges'], ['value', 'postValue', 'newValue'])

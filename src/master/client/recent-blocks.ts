@@ -43,7 +43,8 @@ export async function recentBlocks(
 export function extendBlocks(known: Blocks, head: ClientHead | undefined): Blocks {
   if (head === undefined || head.number > known[0].number + 1 || hasBlock({ blocks: known }, head))
     return known
-  const [own, parent] = [{ number: head.number, hash: head.hash }, parentOf(head)]
+  const own = { number: head.number, hash: head.hash }
+  const parent = parentOf(head)
   if (parent === undefined) return [own]
   if (!hasBlock({ blocks: known }, parent)) return [own, parent]
   return [own, ...known.slice(known[0].number - parent.number).slice(0, RECENT_BLOCKS - 1)]

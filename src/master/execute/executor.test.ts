@@ -148,7 +148,8 @@ test('the executor rejects a block whose execution throws, and accepts it once i
   const chain = createChain(2)
   const [one, two] = chain.blocks
   assert.ok(one)
-  const [executor, reference] = [startExecutor(), startExecutor()]
+  const executor = startExecutor()
+  const reference = startExecutor()
   await Promise.all([begin(executor, chain), begin(reference, chain)])
   const unknown = JSON.stringify({ ...JSON.parse(chainConfig), moonTime: 1 })
   assert.partialDeepStrictEqual(await executeComplete({ ...one, chainConfig: unknown }, executor), {

@@ -56,7 +56,8 @@ test('FeedLink does not skip records that were dropped while it was disconnected
 
 test('FeedLink.readToEnd fails instead of polling a feed that has shrunk since it reported its end', async () => {
   const log = createMemoryRecordLog()
-  let [next, reads] = [0, 0]
+  let next = 0
+  let reads = 0
   const opened = await link({
     ...log,
     bounds: async () => ({ first: 0, next }),
@@ -107,7 +108,8 @@ for (const [how, since] of [
   ['has other records', ['x', 'y']],
 ] as const)
   test(`FeedLink fails without appending if the feed has lost its tail and ${how}`, async () => {
-    const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
+    const whole = createMemoryRecordLog()
+    const restored = createMemoryRecordLog()
     await whole.append([utf8('a'), utf8('b')])
     await restored.append(['a', ...since].map(utf8))
     const logs = [whole]
@@ -147,7 +149,8 @@ const GENERATION: Generation = {
 
 /** Joins `log` as the master `id`. */
 async function join(id: string, log: RecordLog, waitForClient = async (): Promise<unknown> => undefined) {
-  const [clock, random] = [createVirtualClock(), createPrng(1)]
+  const clock = createVirtualClock()
+  const random = createPrng(1)
   const readBack = new ReadBack(id, random, { onAlarm() {}, onLease() {} })
   const deps = { openLog: async () => log, clock, random, log: silent, metrics, conditions }
   const opened = await FeedLink.open((record) => readBack.apply(record), deps, signal)
@@ -186,7 +189,8 @@ test('a master adopts a generation record that was written while it waited for i
 })
 
 test('FeedLink raises feed/damaged until it can read a damaged record', async () => {
-  const [feed, clock] = [createMemoryRecordLog(), createVirtualClock()]
+  const feed = createMemoryRecordLog()
+  const clock = createVirtualClock()
   await feed.append([utf8('a')])
   let log: RecordLog = { ...feed, read: () => Promise.reject(new Fault('feed/damaged', 'a bad checksum')) }
   const deps = { openLog: async () => log, clock, random: createPrng(1), log: silent, metrics, conditions }
@@ -199,7 +203,8 @@ test('FeedLink raises feed/damaged until it can read a damaged record', async ()
 })
 
 test('FeedLink retries while the feed host rejects its handshake', async () => {
-  const [feed, clock] = [createMemoryRecordLog(), createVirtualClock()]
+  const feed = createMemoryRecordLog()
+  const clock = createVirtualClock()
   let openLog = (): Promise<RecordLog> => Promise.reject(new Fault('feed/rejected', 'a wrong secret'))
   const deps = { openLog: () => openLog(), clock, random: createPrng(1), log: silent, metrics, conditions }
   const opening = FeedLink.open(() => {}, deps, signal)

@@ -51,7 +51,8 @@ export class OlderFrames {
 
   async #search(lowest: number, signal: AbortSignal): Promise<void> {
     const { windowRecords, positionsMax } = this.#limits
-    const [head, indexed] = [this.#readBack.heads()?.head, this.#readBack.index.oldest()]
+    const head = this.#readBack.heads()?.head
+    const indexed = this.#readBack.index.oldest()
     if (head === undefined) return
     const { first, next } = await this.#feed.bounds()
     const frames = new Map<BlockHash, { number: number; parent: BlockHash; position: number }>()

@@ -167,7 +167,8 @@ test('the forwarder treats null params as empty and rejects non-array params as 
 
 test('the forwarder answers a burst of all kinds of calls, and reaches the cap without exceeding it', async () => {
   const clock = createVirtualClock()
-  let [inFlight, peak] = [0, 0]
+  let inFlight = 0
+  let peak = 0
   const request = forwarderTo(async (_, [ms]) => {
     peak = Math.max(peak, ++inFlight)
     await clock.sleep(ms as number)
@@ -193,7 +194,8 @@ test("a light read does not wait behind its caller's slow calls", async () => {
     return { result: clock.nowMs() }
   })
   const slow = Array.from({ length: 2 * CALLS_MAX }, () => request(call('eth_call'), undefined, 1))
-  const [light, startMs] = [request(call('eth_getBalance'), undefined, 1), clock.nowMs()]
+  const light = request(call('eth_getBalance'), undefined, 1)
+  const startMs = clock.nowMs()
   await clock.advance(60_000)
   await Promise.all(slow)
   assert.equal((await light).result, startMs)
@@ -207,7 +209,8 @@ test('nonces, transactions and receipts do not wait behind other reads', async (
   })
   const slow = Array.from({ length: 4 * CALLS_MAX }, (_, i) => request(call('eth_getBalance'), undefined, i))
   const methods = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
-  const [wallet, startMs] = [methods.map((method) => request(call(method), undefined, 1)), clock.nowMs()]
+  const wallet = methods.map((method) => request(call(method), undefined, 1))
+  const startMs = clock.nowMs()
   await clock.advance(60_000)
   await Promise.all(slow)
   for (const { result } of await Promise.all(wallet)) assert.equal(result, startMs)

@@ -34,7 +34,8 @@ import type { Spools } from '#base/io/storage/spools.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
 /** The timeout of a probe or a check, and the key under which they queue. */
-const [PORTABLE_CALL_MS, PORTABLE_CALLER] = [4_000, 1]
+const PORTABLE_CALL_MS = 4_000
+const PORTABLE_CALLER = 1
 /** How long a shutdown waits for forwarded calls. It is geth's default timeout for a call or a trace. */
 const DRAIN_MS = 5_000
 

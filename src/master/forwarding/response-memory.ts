@@ -36,7 +36,8 @@ export class ResponseMemory {
   }
 
   reserve(): Reservation {
-    let [received, sending] = [0, 0]
+    let received = 0
+    let sending = 0
     const own: Reservation = {
       throttle: (bytes) => {
         if ((received += bytes) < LONG_BYTES) return undefined

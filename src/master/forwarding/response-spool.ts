@@ -94,7 +94,8 @@ export class ResponseSpool {
   async #write(file: SpoolFile, bytesMin: number): Promise<void> {
     try {
       while (file.heldBytes >= bytesMin && file === this.#file) {
-        let [count, bytes] = [0, 0]
+        let count = 0
+        let bytes = 0
         while (count < file.pieces.length && bytes < WRITE_BYTES)
           bytes += (file.pieces[count++] as Uint8Array).length
         file.heldBytes -= bytes

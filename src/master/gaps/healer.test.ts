@@ -142,10 +142,8 @@ test('a master republishes the frames of a gap only if its store has the same st
   const inGap = { storeHead: 4, healingTo: 1 }
   const same = { gapTo: 2, rejoin: { feedHead: 1, common: 1 } }
   const other = { gapTo: 2, rejoin: { feedHead: 1, common: 0 } }
-  const [repeated, empty] = [
-    ['healing', 'healed', 'healed'],
-    ['healing', 'healing', 'healing'],
-  ]
+  const repeated = ['healing', 'healed', 'healed']
+  const empty = ['healing', 'healing', 'healing']
   assert.deepEqual(await healerOf(roots, { ...inGap, local: same })(), repeated)
   assert.deepEqual(await healerOf(roots, { ...inGap, local: same, lostTo: 2 })(), ['healing'])
   assert.deepEqual(await healerOf(roots, { ...inGap, local: other })(), empty)

@@ -31,7 +31,8 @@ test("PendingSource listens from the first gateway's subscription until a few mi
       },
       'hash',
     ).stop
-  const [leave, leaveToo] = [follow(), follow()]
+  const leave = follow()
+  const leaveToo = follow()
   assert.equal(listening, 1)
   leave()
   leaveToo()

@@ -18,7 +18,8 @@ export async function findOldest(
   refused: number,
   isServed: (number: number) => Promise<boolean>,
 ): Promise<number> {
-  let [served, tooDeep] = [0, head - refused]
+  let served = 0
+  let tooDeep = head - refused
   while (tooDeep - served > Math.max(1, served / EXACT_DEPTH_BLOCKS)) {
     const isWide = tooDeep > 4 * (served + 1)
     const depth = Math.floor(isWide ? Math.sqrt((served + 1) * tooDeep) : (served + tooDeep) / 2)

@@ -104,7 +104,8 @@ async function findLimit(
   max: number,
 ): Promise<number | undefined> {
   const guesses = [DEFAULT_COUNT + 1, DEFAULT_COUNT, max + 1]
-  let [accepted, rejected] = [1, max + 2]
+  let accepted = 1
+  let rejected = max + 2
   while (rejected - accepted > 1) {
     const count = guesses.find((n) => n > accepted && n < rejected) ?? Math.floor((accepted + rejected) / 2)
     const isAccepted = await accepts(count)

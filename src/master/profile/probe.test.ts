@@ -301,7 +301,8 @@ test('explainNoState names the flag of each execution client, and both likely fl
 })
 
 async function tracked(given: Partial<Behaviour>, beforeCall?: (method: string) => void) {
-  const [fake, clock] = [fakeClient(given, beforeCall), createVirtualClock()]
+  const fake = fakeClient(given, beforeCall)
+  const clock = createVirtualClock()
   const opening = ProfileTracker.open(fake.client, { heavy: fake.client, clock, log: silent })
   await clock.advance(2_000)
   const tracker = await opening

@@ -206,7 +206,8 @@ async function probeStoredReceipts(
 ): Promise<Retention | Refusal> {
   const { blocks, receipts, logs = receipts } = found
   const claimed = oldestAt(logs, head) > oldestAt(receipts, head) ? logs : receipts
-  const [first, end] = [Math.max(1, oldestAt(blocks, head)), oldestAt(claimed, head)]
+  const first = Math.max(1, oldestAt(blocks, head))
+  const end = oldestAt(claimed, head)
   if (claimed.kind === 'refused' || end <= first) return claimed
   // reth moves the end of a receipt filter with its head, and claims no window for that.
   const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }

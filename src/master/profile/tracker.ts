@@ -138,7 +138,8 @@ export class ProfileTracker {
   /** Probes the node whenever that is due, and calls `onChecked` regularly, until the signal is aborted. */
   async run(onChecked: () => void, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
-    const [retry, routine] = [new Backoff(RETRY), new Backoff(ROUTINE)]
+    const retry = new Backoff(RETRY)
+    const routine = new Backoff(ROUTINE)
     let windowMax = 0
     const nextRoutineMs = (): number => {
       const { isDev, witness, notReadyReason, state } = this.#profile
@@ -151,7 +152,8 @@ export class ProfileTracker {
       routine.reset()
       return clock.nowMs() + ROUTINE.maxMs
     }
-    let [retryAtMs, routineAtMs] = [clock.nowMs(), nextRoutineMs()]
+    let retryAtMs = clock.nowMs()
+    let routineAtMs = nextRoutineMs()
     let seen = this.#connection
     while (!signal.aborted) {
       await waitForTick(clock, CHECK_INTERVAL_MS, signal)

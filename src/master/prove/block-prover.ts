@@ -159,7 +159,8 @@ export class BlockProver {
 
   /** Returns the likely source of the frame after `head`, for operators. */
   source(head: BlockRef | undefined): ProverName {
-    const [last, [first]] = [this.#last, this.#chain.provers()]
+    const last = this.#last
+    const [first] = this.#chain.provers()
     if (last === undefined || isExecution(last) || last.header.number < (head?.number ?? 0))
       return first.source
     const isBackOnStore =
@@ -175,7 +176,8 @@ export class BlockProver {
    */
   async fetch(hash: BlockHash): Promise<FetchedBlock | 'gap' | undefined> {
     if (await this.#chain.wasCreatedTooEarly()) return 'gap'
-    const [last, [first]] = [this.#last, this.#chain.provers()]
+    const last = this.#last
+    const [first] = this.#chain.provers()
     const inputs: FetchedBlock['inputs'] = new Map()
     if (!last?.withoutRules) inputs.set(first, fetchInput(first, hash))
     const [input, staleRules] = await Promise.all([inputs.get(first), this.#refreshRules()])
@@ -203,7 +205,8 @@ export class BlockProver {
     const turn: Turn = { ...fetched, rules: await this.#rulesFor(fetched.header), attempts: [] }
     for (;;) {
       const situation = this.#situationOf(turn)
-      const [step, execution] = [decide(situation), executionOf(situation)]
+      const step = decide(situation)
+      const execution = executionOf(situation)
       if (step.kind === 'proveContents') {
         await this.#proveContents(turn)
         continue
@@ -364,7 +367,8 @@ export class BlockProver {
   }
 
   #noteWait({ attempts }: Turn, error: Fault): void {
-    const [nowMs, isProven] = [this.#deps.clock.nowMs(), this.#chain.store?.isExpected() === true]
+    const nowMs = this.#deps.clock.nowMs()
+    const isProven = this.#chain.store?.isExpected() === true
     if (!isOutage(error)) this.#refusedSinceMs ??= nowMs
     if (error.code === 'master/store-not-ready' && attempts.some(({ kind }) => kind === 'pruned'))
       this.#gapSinceMs.set(isProven, this.#gapSinceMs.get(isProven) ?? nowMs)

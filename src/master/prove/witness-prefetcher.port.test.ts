@@ -18,11 +18,9 @@ const WITNESS_BYTES = 48
 
 /** Starts a prefetcher beside a node that keeps 128 states. A block's witness contains its hash. */
 function setup(t: TestContext, { bytesMax = 1e9, freeBytesMin = 0, timesOut = false } = {}) {
-  const [dir, clock, stop] = [
-    mkdtempSync(join(tmpdir(), 'drover-witnesses-')),
-    createVirtualClock(),
-    new AbortController(),
-  ]
+  const dir = mkdtempSync(join(tmpdir(), 'drover-witnesses-'))
+  const clock = createVirtualClock()
+  const stop = new AbortController()
   const at = { proven: 0, published: 0, head: 0, fork: Infinity, requests: 0, inFlight: 0, mostInFlight: 0 }
   const hashAt = (number: number) =>
     `0x${number >= at.fork ? 'b' : 'a'}${String(number).padStart(63, '0')}` as BlockHash
@@ -100,7 +98,8 @@ test('nothing is prefetched near the head, or if another master has published th
 })
 
 test('prefetching pauses at its budget and at the disk floor', async (t) => {
-  const [small, full] = [setup(t, { bytesMax: 5 * WITNESS_BYTES }), setup(t, { freeBytesMin: Infinity })]
+  const small = setup(t, { bytesMax: 5 * WITNESS_BYTES })
+  const full = setup(t, { freeBytesMin: Infinity })
   for (const { settle } of [small, full]) await settle({ head: 50 })
   assert.deepEqual(
     [small.files().length, small.at.requests, full.files().length, full.at.requests],

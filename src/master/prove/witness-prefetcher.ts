@@ -132,7 +132,8 @@ export class WitnessPrefetcher {
 
   /** Returns the block after the last one. After a reorg of that, it starts over. */
   async #nextBlock(after: number): Promise<BlockRef | undefined> {
-    const [{ client }, last] = [this.#deps, this.#last]
+    const { client } = this.#deps
+    const last = this.#last
     if (last !== undefined && last.number > after) {
       const next = await fetchRef(client, last.number + 1)
       if ((await fetchRef(client, last.number))?.hash === last.hash) return next

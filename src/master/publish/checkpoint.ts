@@ -171,6 +171,7 @@ export async function saveCheckpoints(
  * generation.
  */
 export function createCheckpoint(identity: string, readBack: ReadBack): Checkpoint | undefined {
-  const [last, state] = [readBack.last(), readBack.state()]
+  const last = readBack.last()
+  const state = readBack.state()
   return last && state && { identity, position: last.position, digest: digestOf(last.bytes), state }
 }

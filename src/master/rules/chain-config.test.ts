@@ -200,7 +200,8 @@ test("a replica runs a call only under the node's rules, whatever forks the conf
         for (const at of [later, 99, 100, 200, 249, 250, 300, 399, 400, 500, 600, 700].filter(
           (at) => at >= later,
         )) {
-          const [got, wanted] = [describe(replica, at), describe(truth, at)]
+          const got = describe(replica, at)
+          const wanted = describe(truth, at)
           if (got === 'forwarded' && (at > later || isExplained)) continue
           if (got !== 'forwarded' || at === later) assert.equal(got, wanted, `at ${at}`)
         }
@@ -544,7 +545,8 @@ test('a failure outlasts another config for the same rules, but not other blob p
 })
 
 test("replicas get the node's forks and parameters on the OP Stack and Polygon, whichever the feed's config lacks", () => {
-  const [burnt, account] = [`0x${'de'.repeat(20)}`, `0x${'01'.repeat(20)}`]
+  const burnt = `0x${'de'.repeat(20)}`
+  const account = `0x${'01'.repeat(20)}`
   const polygon = borConfig(137, {
     burntContract: { 0: burnt },
     blockAlloc: { 5: { [account]: { code: `0x${'00'.repeat(20_000)}` } } },
@@ -848,7 +850,8 @@ test('Base needs no remedy and announces no further fork, and an incomplete conf
 })
 
 test('reuseConfigResponses rarely repeats a refused config call until the node reconnects', async () => {
-  let [calls, id] = [0, 1]
+  let calls = 0
+  let id = 1
   let outcome: RpcOutcome = NO_METHOD
   const client = reuseConfigResponses({
     async request() {
@@ -870,7 +873,8 @@ test('a large admin_nodeInfo is rarely fetched again until the node reconnects, 
     [100, 101],
     [100_000, 5],
   ] as const) {
-    let [calls, id] = [0, 1]
+    let calls = 0
+    let id = 1
     const client = reuseConfigResponses({
       request: async () => ({ result: { id, call: ++calls, code: '0'.repeat(characters) } }),
       connection: () => ({ id, heads: 'subscription' }),

@@ -274,7 +274,8 @@ class Tracker implements RulesTracker {
     const { head, report, ownConfig } = evidence
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
     else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
-    const [rules, last] = [this.#rules, this.#last]
+    const rules = this.#rules
+    const last = this.#last
     // A node that syncs again reports forks from before the time that the config describes.
     if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
     // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.

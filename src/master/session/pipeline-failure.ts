@@ -30,7 +30,8 @@ export function restartDelayMs(
 ): number {
   const order = [...new Set([id, ...masters])].sort()
   if (order.length === 1) return minMs
-  const [offsetMs, roundMs] = [order.indexOf(id) * TURN_MS, order.length * TURN_MS]
+  const offsetMs = order.indexOf(id) * TURN_MS
+  const roundMs = order.length * TURN_MS
   return minMs + (isTruncated ? FIRST_TURN_MS + offsetMs : roundMs - ((wallMs + minMs - offsetMs) % roundMs))
 }
 

@@ -38,7 +38,8 @@ async function findDifference({ deps: { executor } }: Session, { readBack, frame
   const [first, second] = readBack.index.mismatched()
   if (first === undefined || second === undefined) return undefined
   try {
-    const [one, other] = [await frames.at(first), await frames.at(second)]
+    const one = await frames.at(first)
+    const other = await frames.at(second)
     return one && other && (await executor.request('compare', [one, other]))
   } catch (error) {
     if (isTransient(error) || faultCode(error) === 'feed/too-old') return undefined

@@ -200,8 +200,10 @@ class Backfill {
     const ranges = this.#loadPercent < 100 ? inFlightMax : FULL_DUTY_RANGES
     const startMs = clock.nowMs()
     const inFlight: { readonly job: RangeJob; readonly prepared: Promise<PreparedRange> }[] = []
-    let [newest, unrequested] = [next.number, Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)]
-    let [stored, accountedMs] = [0, startMs]
+    let newest = next.number
+    let unrequested = Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)
+    let stored = 0
+    let accountedMs = startMs
     let end: Round = { kind: 'pending' }
     while (!this.#signal.aborted && hasFreeSpace()) {
       while (inFlight.length < inFlightMax && unrequested > 0) {
@@ -250,7 +252,8 @@ class Backfill {
     while (count < blocks.length && !this.#signal.aborted) {
       // Other tasks may have extended or reset the store in the meantime.
       const missing = findMissing(store, this.#oldestWanted)
-      let [hash, isChildWithoutRules] = [missing?.next?.hash, missing?.isOldestWithoutRules]
+      let hash = missing?.next?.hash
+      let isChildWithoutRules = missing?.isOldestWithoutRules
       const takeNext = (): OlderRows | undefined => {
         const rows = blocks[count]
         if (rows === undefined || rows.block.hash !== hash) return undefined

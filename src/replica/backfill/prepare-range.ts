@@ -97,7 +97,9 @@ async function prepareAll(
   compress: Compressor,
 ): Promise<PreparedRange> {
   const blocks: OlderRows[] = []
-  let [next, end, bytes] = [0, count, 0]
+  let next = 0
+  let end = count
+  let bytes = 0
   let failure: RangeFailure | undefined
   const prepareSome = async (): Promise<void> => {
     while (next < end && bytes < RANGE_BYTES_MAX) {

@@ -33,7 +33,8 @@ const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) =
 for (const seed of SEEDS) {
   test(`state sync reaches the head's state root through kills, reorgs and pruned states (${seed})`, async () => {
     const world = new World(seed, { finality: 8, kept: 10 })
-    const [r1, r2] = [new Replica(world), new Replica(world)]
+    const r1 = new Replica(world)
+    const r2 = new Replica(world)
     r1.start()
     r2.start(r1)
     await world.untilSynced(() => {
@@ -140,7 +141,8 @@ for (const percent of [10, 100])
 test('pipelined requests do not time out while they wait for each other', async () => {
   const world = new World(0)
   const { clock, node } = world
-  let [untilMs, dials] = [0, 0]
+  let untilMs = 0
+  let dials = 0
   node.delayMs = () => (untilMs = Math.max(untilMs, clock.nowMs()) + 20_000) - clock.nowMs()
   node.tamper = (message) => ((dials += Number(message.code === 0)), message)
   Object.assign(new Replica(world), { dutyCyclePercent: 100 }).start()
@@ -149,7 +151,8 @@ test('pipelined requests do not time out while they wait for each other', async 
 })
 
 test('state sync names accounts with extra fields as the reason why it cannot copy a chain', async () => {
-  const [none, { header }] = [new Uint8Array(0), createChangingChain(createPrng(0)).first]
+  const none = new Uint8Array(0)
+  const { header } = createChangingChain(createPrng(0)).first
   const page = [[[new Uint8Array(32), [none, none, none, none, [none]]]], []]
   await assert.rejects(
     fetchAccounts(async () => page, header, FIRST_KEY),
@@ -432,7 +435,9 @@ test('a download moves to a nearer source, unless that is about as near or has f
     roundTrip.add(roundTripMs)
     return { name: `at ${roundTripMs} ms`, roundTrip, open: () => assert.fail() }
   }
-  const [far, near, nearest] = [at(80), at(3), at(1)]
+  const far = at(80)
+  const near = at(3)
+  const nearest = at(1)
   const sources = () => [far, near, nearest]
   const failover = new Failover({ sources, onProblem() {}, clock: createVirtualClock(), log: silent })
   assert.deepEqual([failover.hasBetterThan(far), failover.hasBetterThan(near)], [true, false])

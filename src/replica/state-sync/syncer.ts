@@ -203,7 +203,8 @@ async function syncFrom(
       deps.space.hold(bytesFrom(range.to, progress, deps))
       await source.pause?.()
       // In this order, because a node serves a peer's requests one after another.
-      const [codes, ahead] = [fetchCodes(range, source, copy), source.pause && ranges.next()]
+      const codes = fetchCodes(range, source, copy)
+      const ahead = source.pause && ranges.next()
       ahead?.catch(() => {}) // after another failure, closing the source ends it
       await codes
       requireApplied(store, readAt)

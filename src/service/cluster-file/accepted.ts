@@ -21,7 +21,8 @@ import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 
 /** Where the systemd units keep their copies. */
-const [UNIT_CACHES, UNIT_RUNTIME_DIRECTORIES] = ['/var/cache/drover*', '/run/drover*']
+const UNIT_CACHES = '/var/cache/drover*'
+const UNIT_RUNTIME_DIRECTORIES = '/run/drover*'
 /** The commands with which an operator checks an edit. */
 const CHECKS_THE_FILE = ['doctor', 'config show', 'run']
 /** These run programs or write to paths that the file names, so they must not trust a copy that another user could have changed. */
@@ -99,7 +100,8 @@ function checkFor(
     if (isEdited) checkReplacement(processes)
     return
   }
-  const [role, options] = [roleOf(command), withoutOverridden(optionsFor(command, cluster), given)]
+  const role = roleOf(command)
+  const options = withoutOverridden(optionsFor(command, cluster), given)
   // A shell lacks the variables of the units, which says nothing about the file.
   const needsVariables = isEdited && (role !== undefined || command === 'status')
   checkInputs([

@@ -20,7 +20,8 @@ export async function createCertificates(
   hosts: readonly string[],
   nowMs = Date.now(),
 ): Promise<{ readonly ca: string; readonly cert: string; readonly key: string }> {
-  const [authority, member] = [await generateKeys(), await generateKeys()]
+  const authority = await generateKeys()
+  const member = await generateKeys()
   const common = {
     notBefore: new Date(nowMs - BACKDATED_MS),
     notAfter: new Date(nowMs + VALID_MS),

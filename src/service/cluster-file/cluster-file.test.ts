@@ -392,7 +392,8 @@ test('no damage to a file crashes the reader or makes it print a secret', () => 
 test('a Kafka topic takes its chain ID from a genesis file or its config, before any command has loaded WebAssembly', (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-chain-'))
   t.after(() => rmSync(dir, { recursive: true }))
-  const [path, config] = [join(dir, 'chain.json'), { ...presetConfig('sepolia'), chainId: 7 }]
+  const path = join(dir, 'chain.json')
+  const config = { ...presetConfig('sepolia'), chainId: 7 }
   const bigints = (_: string, value: unknown) => (typeof value === 'bigint' ? Number(value) : value)
   for (const file of [config, { config, alloc: {} }]) {
     writeFileSync(path, JSON.stringify(file, bigints))
@@ -464,7 +465,8 @@ test('drover init describes three machines in at most 40 lines that the schema a
 
 test('the certificates are valid on a clock that is a day behind, and for more than ten years', async () => {
   const pems = await createCertificates('eu', ['10.0.0.1', 'fd00::3', 'b.internal'])
-  const [ca, cert] = [new X509Certificate(pems.ca), new X509Certificate(pems.cert)]
+  const ca = new X509Certificate(pems.ca)
+  const cert = new X509Certificate(pems.cert)
   assert.ok(cert.checkIssued(ca) && cert.verify(ca.publicKey) && ca.ca && !cert.ca)
   assert.ok(cert.checkIP('fd00::3') && cert.checkHost('b.internal'))
   for (const { validFromDate, validToDate } of [ca, cert])
@@ -512,7 +514,8 @@ test('an overridden address takes the keys that depend on it out of the file', a
     'gateway --control=etcds://e1:2379/us': [],
     'gateway --control=10.0.0.9:8670': ['etcd-ca'],
   })) {
-    const [all, left] = [await optionsWith(line.replace(/--.*/, '--log-level=info')), await optionsWith(line)]
+    const all = await optionsWith(line.replace(/--.*/, '--log-level=info'))
+    const left = await optionsWith(line)
     assert.deepEqual(
       Object.keys(all)
         .filter((flag) => !(flag in left))

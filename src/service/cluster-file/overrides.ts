@@ -26,7 +26,8 @@ export function withoutOverridden(
   options: OptionTable = {},
 ): FileOptions {
   const overridden = DEPENDENT_KEYS.filter(({ address, isSame }) => {
-    const [text, own] = [given(address), file[address]?.text]
+    const text = given(address)
+    const own = file[address]?.text
     return text !== undefined && own !== undefined && !isSame(text, own)
   })
   const isDropped = (flag: string): boolean =>

@@ -6,7 +6,8 @@ export const SCHEMA_FILE = 'drover.schema.json'
 
 const VARIABLE = { $ref: '#/definitions/variable' }
 const NUMBER = String.raw`\d+(\.\d+)?`
-const [DURATION, SIZE] = [`${NUMBER}(ms|s|m|h|d)`, `${NUMBER}(B|KB|MB|GB|KiB|MiB|GiB)`]
+const DURATION = `${NUMBER}(ms|s|m|h|d)`
+const SIZE = `${NUMBER}(B|KB|MB|GB|KiB|MiB|GiB)`
 const AGE = String.raw`\d+|${DURATION}`
 const SCALAR = { type: ['string', 'number'] }
 

@@ -61,7 +61,8 @@ export async function startEmbeddedMember(
       { address: port.address },
     )
   const peers = connectToMembers(`gateway ${port.address}`, port, runtime)
-  const [settled, damaged] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const settled = Promise.withResolvers<void>()
+  const damaged = Promise.withResolvers<void>()
   let isNew = false
   const starting = start(port, {
     ...candidate,

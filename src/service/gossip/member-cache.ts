@@ -63,7 +63,8 @@ export function openMemberCache(
     warn(error)
   }
   let written = Promise.resolve()
-  let [isQueued, hasFailed] = [false, false]
+  let isQueued = false
+  let hasFailed = false
   const write = async (): Promise<void> => {
     isQueued = false
     try {

@@ -317,7 +317,8 @@ async function waitFor<T>(
 function createHealthReporter({ clock, meter }: Runtime): () => HealthReport {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
-    const [atMs, calls] = [clock.nowMs(), meter.threadTotal('drover_replica_calls_total') ?? 0]
+    const atMs = clock.nowMs()
+    const calls = meter.threadTotal('drover_replica_calls_total') ?? 0
     const seconds = (atMs - last.atMs) / 1_000
     if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
     return {

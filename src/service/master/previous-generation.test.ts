@@ -17,7 +17,8 @@ test("previousTraceFormat reads the format of the generation before, which is re
   const [record] = new History().command('generation m1')
   assert.ok(record?.body.kind === 'generation')
   for (const [i, format] of ['geth', undefined].entries()) {
-    const [old, next] = [generationPath(dir.path, i + 1), generationPath(dir.path, i + 2)]
+    const old = generationPath(dir.path, i + 1)
+    const next = generationPath(dir.path, i + 2)
     assert.equal(previousTraceFormat(next, i + 2), undefined)
     const settings = traceFormatField(format)
     const generation = toHex(encodeRecord({ ...record, body: { ...record.body, settings } }))

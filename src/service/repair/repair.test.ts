@@ -125,7 +125,8 @@ test('the scrub finds each lost write of a page that is in use', async (t) => {
 })
 
 test('a failed assertion about rows marks the store that was read, unless a bug or a guess explains it', async (t) => {
-  const [path, other] = [await fill(newDirectory(t)), await fill(newDirectory(t))]
+  const path = await fill(newDirectory(t))
+  const other = await fill(newDirectory(t))
   const readRow = async (then: () => void): Promise<void> => {
     const stores = [other, path].map((each) => openRefillable({ path: each, ...WRITER }))
     const open = stores.map((kv) => kv.read())
@@ -191,7 +192,8 @@ test('every other assertion about stored rows counts as damage', () => {
 })
 
 test('scrub continues an interrupted pass, and starts over without a valid cursor', async (t) => {
-  const [path, kv] = [newDirectory(t), memoryKeyValue()]
+  const path = newDirectory(t)
+  const kv = memoryKeyValue()
   kv.write((tx) => {
     for (let i = 0; i < 1_000; i++) tx.put('accounts', u32(i), new Uint8Array(2_044))
   })
@@ -222,7 +224,8 @@ test('passes share one rate, and one that fails is reported until its retry succ
   await using scope = openScope('test')
   const clock = createVirtualClock()
   const outcomes: string[] = []
-  let [megabytes, attempts] = [0, 0]
+  let megabytes = 0
+  let attempts = 0
   const large: Pass = async (pace) => {
     for (let i = 0; i < 40; i++, megabytes++) await pace(1e6)
   }
@@ -265,10 +268,8 @@ for (const [what, horizon, first] of [
     const stores = await Promise.all(storesIn({ dataPath }).slice(0, 2).map(fill))
     for (const path of stores) markDamaged(path, 'a reason')
     await using scope = openScope('test')
-    const [clock, status] = [
-      createVirtualClock(),
-      createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
-    ]
+    const clock = createVirtualClock()
+    const status = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
     let copied = 0
     const meter = { ...noopMeter, threadTotal: () => copied } as unknown as Runtime['meter']
     startRepair(

@@ -54,7 +54,8 @@ export function startMissingStateFetcher(
   // The masters of a dev node are no source of state, but on a feed from genesis the complete replicas are.
   const hasPeers = replica.isOnDemand && replica.genesisPath !== undefined
   if (replica.masters.length === 0 && !hasPeers) return undefined
-  const [path, floorBytes] = [basePath(replica), floorOf('fetchedState', replica)]
+  const path = basePath(replica)
+  const floorBytes = floorOf('fetchedState', replica)
   const kv = openRefillable({
     path,
     mode: 'writer',
@@ -119,10 +120,8 @@ export function connectToMasters(
       return currentMasters()
     },
   }
-  const [hasRoom, chunks] = [
-    createThreadRoomCheck(replica.memoryMaxBytes),
-    createBufferPool(POOLED_BYTES_MAX),
-  ]
+  const hasRoom = createThreadRoomCheck(replica.memoryMaxBytes)
+  const chunks = createBufferPool(POOLED_BYTES_MAX)
   return createMasterClient(options, {
     transport,
     peers,

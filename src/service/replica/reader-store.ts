@@ -26,7 +26,8 @@ export function storeOpener(
   { hasBase }: { readonly hasBase: boolean },
   scope: Scope,
 ): () => ReturnType<typeof openStore> {
-  const [copy, chunks] = [openSyncedStateReader(options, scope), openChunkReader(options, scope)]
+  const copy = openSyncedStateReader(options, scope)
+  const chunks = openChunkReader(options, scope)
   return () => {
     const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
     scope.defer(() => kv.close())

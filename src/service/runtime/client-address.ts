@@ -7,7 +7,8 @@ import type { WebSocketClient } from '#base/io/net/web-socket.ts'
 
 /** Creates a socket client that dials `ipc:PATH` as a Unix socket, and any other address as a WebSocket. */
 export function createSocketClient(): WebSocketClient {
-  const [webSocket, textSocket] = [createWebSocketClient(), createIpcClient()]
+  const webSocket = createWebSocketClient()
+  const textSocket = createIpcClient()
   return {
     connect: (url, options) => (url.startsWith('ipc:') ? textSocket : webSocket).connect(url, options),
   }

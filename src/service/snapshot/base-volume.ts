@@ -58,7 +58,8 @@ export function linkObjects(volume: string, local: string): void {
     throw new Error('it is read-only, and has no snapshot')
   // Manifests come last, because each says that its chunks are present.
   for (const folder of ['chunks', 'manifests']) {
-    const [from, to] = [join(volume, folder), join(local, folder)]
+    const from = join(volume, folder)
+    const to = join(local, folder)
     makeDirectory(to)
     const names = new Set(entriesOf(from).map(({ name }) => name))
     for (const entry of entriesOf(to)) {

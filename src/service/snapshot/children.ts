@@ -9,7 +9,8 @@ import type { Scope } from '#base/lib/scope.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import { httpRequest } from '#service/runtime/ports/http-request.ts'
 
-const [POLL_INTERVAL_MS, REQUEST_TIMEOUT_MS] = [1_000, 5_000]
+const POLL_INTERVAL_MS = 1_000
+const REQUEST_TIMEOUT_MS = 5_000
 const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
 
 /**

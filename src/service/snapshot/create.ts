@@ -209,7 +209,8 @@ async function prepareCheckpoint(
  * routes to it.
  */
 async function syncReplica(values: Values, extraArgs: readonly string[], task: SnapshotTask): Promise<void> {
-  const [port, link] = [await reservePort(task.scope), await reservePort(task.scope)]
+  const port = await reservePort(task.scope)
+  const link = await reservePort(task.scope)
   const baseArgs = [
     '--id',
     'snapshotter',

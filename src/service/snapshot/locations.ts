@@ -221,7 +221,8 @@ function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string)
 
 /** Returns a live set of the chunks that other threads have reported missing. */
 export function collectMissingChunks(scope: Scope): Set<string> {
-  const [missing, channel] = [new Set<string>(), new BroadcastChannel(MISSING_CHUNKS_CHANNEL)]
+  const missing = new Set<string>()
+  const channel = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
   channel.onmessage = ({ data }) => missing.add(data as string)
   scope.defer(() => channel.close())
   return missing

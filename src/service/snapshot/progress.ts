@@ -26,7 +26,8 @@ export function createProgressCallback(
 ): ProgressCallback {
   const progress = startProgress(process.stderr)
   let phase = { what: '', share: 0, atMs: 0 }
-  let [resumedMs, loggedMs] = [performance.now(), performance.now()]
+  let resumedMs = performance.now()
+  let loggedMs = performance.now()
   return async (what, share) => {
     const nowMs = performance.now()
     if (what !== phase.what) phase = { what, share, atMs: (resumedMs = nowMs) }

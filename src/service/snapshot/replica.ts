@@ -137,7 +137,8 @@ export function startChunkService(
   deps: Deps & Pick<ChunkFetcherDeps, 'onStalled'> & { readonly openStore: () => Store },
   scope: Scope,
 ): StateHandlers {
-  const [base, files] = [openLocalChunks(options), openDirectoryFiles(localChunksPath(options), 'briefly')]
+  const base = openLocalChunks(options)
+  const files = openDirectoryFiles(localChunksPath(options), 'briefly')
   scope.defer(files.close)
   if (usesSnapshots(options))
     scope.spawn('fetch snapshot chunks', async (signal) => {

@@ -27,7 +27,8 @@ export async function restoreReplica(
   },
   task: SnapshotTask,
 ): Promise<void> {
-  const [path, floorBytes] = [join(values.dataPath, 'store'), floorOf('snapshot', values)]
+  const path = join(values.dataPath, 'store')
+  const floorBytes = floorOf('snapshot', values)
   const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
   task.scope.defer(() => kv.close())
   if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)

@@ -153,11 +153,9 @@ async function testRestore(
   const { repository, clock, feed } = task
   await using scope = openScope('test restore')
   const dataPath = join(values.dataPath, 'retain-scratch')
-  const [kv, base, startedMs] = [
-    openScratch(dataPath, scope, floorOf('scratch', values)),
-    openLocalChunks({ ...values, dataPath }),
-    clock.nowMs(),
-  ]
+  const kv = openScratch(dataPath, scope, floorOf('scratch', values))
+  const base = openLocalChunks({ ...values, dataPath })
+  const startedMs = clock.nowMs()
   const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
   await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
@@ -181,10 +179,8 @@ async function testCheckpoint(
 
 async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTask): Promise<void> {
   const start = await prepareStore(store, undefined, feed, task.scope.signal)
-  const [sharedStatus, metrics] = [
-    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
-    createApplierMetrics(createMeterRegistry()),
-  ]
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const metrics = createApplierMetrics(createMeterRegistry())
   const applier = new Applier(
     { horizon: { kind: 'all' }, verify: 'digest' },
     { ...task, store, sharedStatus, metrics, log: silent, moved() {} },

@@ -116,7 +116,8 @@ export function runScheduled<Values extends Settings>(
   values: Values,
   scheduled: ScheduledJob<NoInfer<Values>>,
 ): Promise<void> {
-  const [{ everyMs }, { job }] = [values, scheduled]
+  const { everyMs } = values
+  const { job } = scheduled
   if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))
   return runTask('snapshot', async (scope, stop) => {
     const { repository, metrics, ...deps } = await setUp(values, scope, stop)
@@ -176,7 +177,8 @@ export function runScheduled<Values extends Settings>(
 
 /** Opens the repository, and serves metrics if `--metrics-port` is set. */
 async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
-  const [clock, log] = [createClock(), loggerFor(values.logName ?? 'snapshot', values)]
+  const clock = createClock()
+  const log = loggerFor(values.logName ?? 'snapshot', values)
   installCommittedWasm()
   const deps = { compress: createZstd(), clock, random: createRandom(), log }
   const retry = createRetry(deps, anySignal(stop, scope.signal))

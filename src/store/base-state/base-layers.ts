@@ -118,7 +118,8 @@ export class BaseLayers implements BaseReader {
   }
 
   #isIntact(code: Uint8Array, hash: Hash32): boolean {
-    const [verified, key] = [this.#verifiedCodes, wordKey(hash)]
+    const verified = this.#verifiedCodes
+    const key = wordKey(hash)
     if (verified.has(key)) return true
     if (!equalBytes(keccak256(code), hash)) return false
     if (verified.size === VERIFIED_CODES_MAX) verified.clear()

@@ -59,7 +59,9 @@ export type FetchJoinPoint = (from: number, signal: AbortSignal) => Promise<Join
 export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const { heads, position } = readStatus(tx)
   const { head, ...finality } = heads
-  const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
+  const identity = readIdentity(tx)
+  const header = readHeader(tx, head.number)
+  const machine = readMachine(tx)
   if (!identity || !header || !machine) return undefined
   if (identity.holds !== undefined) return undefined // its side-chain frames are incomplete
   const side: Row[] = []

@@ -81,7 +81,8 @@ test('resetSyncedState never lets a stored key appear absent, wherever a crash i
 
 test('readPacks yields each entry once for any page size, with the overlay applied', () => {
   const { tx, mark } = syncedStateOf(ENTRIES.length)
-  const [kept, changes] = [[] as Entry[], randomEntries(10)]
+  const kept = [] as Entry[]
+  const changes = randomEntries(10)
   for (const entry of ENTRIES)
     if (prng.chance(0.8)) kept.push(entry)
     else changes.push({ ...entry, value: prng.bytes(prng.between(0, 1)) })
@@ -98,7 +99,8 @@ test('readPacks yields each entry once for any page size, with the overlay appli
 })
 
 test('pack stores an account hash once and keeps the layout of format 1', () => {
-  const [account, slot] = [prng.bytes(32), prng.bytes(32)]
+  const account = prng.bytes(32)
+  const slot = prng.bytes(32)
   const packs: Uint8Array[] = []
   const entries = [NO_SLOT, slot].map((each) => ({ account, slot: each, value: Uint8Array.of(0, 9) }))
   pack(entries, (bytes) => packs.push(bytes.slice()))

@@ -159,7 +159,8 @@ export function readRange(
  * @throws Fault state-sync/malformed if a pack is malformed or the keys do not ascend
  */
 export function decodeRange({ packs, to }: PackedRange, from: Uint8Array): Range {
-  const [first, end] = [splitKey(from), splitKey(to)]
+  const first = splitKey(from)
+  const end = splitKey(to)
   const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
   const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)
   if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))

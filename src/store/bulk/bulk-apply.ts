@@ -238,7 +238,8 @@ export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
   while (reading(kv, (tx) => readBlockHash(tx, last + 1)) !== undefined) last++
   for (; last > heads.head.number; last--)
     kv.write((tx) => {
-      const [header, receipts] = [readHeader(tx, last), readStoredReceipts(tx, last, { compress })]
+      const header = readHeader(tx, last)
+      const receipts = readStoredReceipts(tx, last, { compress })
       assertStored(
         header !== undefined && receipts !== undefined,
         'the header and receipts of a block must be stored together',

@@ -133,17 +133,20 @@ export class LatestValues {
     }
     if (indexes.length > 1) indexes.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
     for (let i = 0; i < indexes.length; i++) {
-      const [index, following] = [indexes[i] as number, indexes[i + 1]]
+      const index = indexes[i] as number
+      const following = indexes[i + 1]
       if (following === undefined || this.#compare(index, following) !== 0) yield this.#row(index)
     }
   }
 
   /** Orders the keys of two changes. */
   #compare(a: number, b: number): number {
-    const [startA, startB] = [this.#starts[a] as number, this.#starts[b] as number]
+    const startA = this.#starts[a] as number
+    const startB = this.#starts[b] as number
     const bytesA = this.#buffers[startA >>> BUFFER_BITS] as Uint8Array
     const bytesB = this.#buffers[startB >>> BUFFER_BITS] as Uint8Array
-    const [atA, atB] = [startA & (BUFFER_BYTES - 1), startB & (BUFFER_BYTES - 1)]
+    const atA = startA & (BUFFER_BYTES - 1)
+    const atB = startB & (BUFFER_BYTES - 1)
     for (let k = 0; k < this.#keyBytes; k++) {
       const difference = (bytesA[atA + k] as number) - (bytesB[atB + k] as number)
       if (difference !== 0) return difference

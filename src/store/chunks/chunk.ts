@@ -20,7 +20,8 @@ const PAGE_BYTES = 2_048
 const ROOM_BYTES_MIN = 136
 const POINTER_BYTES = 12
 /** These parameters give a false positive rate of 1 in 80. */
-const [FILTER_BITS_PER_KEY, FILTER_PROBES] = [10, 4]
+const FILTER_BITS_PER_KEY = 10
+const FILTER_PROBES = 4
 
 export type Checksum = (bytes: Uint8Array) => number
 

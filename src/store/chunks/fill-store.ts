@@ -100,7 +100,8 @@ function putPrunedHashes(tx: WriteTx, { identity, header, hashesBelow }: JoinPoi
 function putState(tx: WriteTx, rows: readonly Row[]): void {
   const slots = new PreimageWriter(tx)
   for (const row of rows) {
-    const [kind, { value, preimage }] = [kindOf(row.key), splitPlainKey(row)]
+    const kind = kindOf(row.key)
+    const { value, preimage } = splitPlainKey(row)
     if (kind === 'code') putParts(tx, 'code', row.key.slice(0, HASH_BYTES), value)
     else if (kind === 'slot') slots.putSlot(row.key, value, preimage)
     else tx.put('accounts', row.key, value)

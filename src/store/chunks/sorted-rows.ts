@@ -43,14 +43,16 @@ async function* zip(
   right: SortedRows,
   choose: (left: Row | undefined, right: Row | undefined) => Row | undefined,
 ): SortedRows {
-  const [a, b] = [new Cursor(left), new Cursor(right)]
+  const a = new Cursor(left)
+  const b = new Cursor(right)
   for (;;) {
     await a.fill()
     await b.fill()
     if (a.row() === undefined && b.row() === undefined) return
     const chosen: Row[] = []
     while (!a.needsFill() && !b.needsFill()) {
-      const [x, y] = [a.row(), b.row()]
+      const x = a.row()
+      const y = b.row()
       const order = x === undefined ? 1 : y === undefined ? -1 : compareBytes(x.key, y.key)
       const row = choose(order <= 0 ? a.take() : undefined, order >= 0 ? b.take() : undefined)
       if (row !== undefined) chosen.push(row)

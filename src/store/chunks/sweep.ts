@@ -53,7 +53,8 @@ export function sweep(
   // rebase sweeps them.
   if (readTrie(tx, status).kind === 'building')
     return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
-  const [read, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
+  const read = chunks(marker.id)
+  const diffLayers = cache.at(tx, status)
   const finalized = statePosition(Math.max(status.heads.finalized.number, status.historyFrom), status, {
     diffLayers,
     hasPartialState: true,

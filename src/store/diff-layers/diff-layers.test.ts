@@ -122,7 +122,8 @@ test('preimages stay in proportion to the live slots, however their slots are de
   })
   for (const how of ['by key', 'by hash', 'with the account'])
     for (const isBulk of [false, true]) {
-      const [kv, builder] = [memoryKeyValue(), createChainBuilder()]
+      const kv = memoryKeyValue()
+      const builder = createChainBuilder()
       const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
       store.initialise(builder.identity, builder.genesis)
       for (let number = 1; number <= 120; number++) {
@@ -145,7 +146,9 @@ test('preimages stay in proportion to the live slots, however their slots are de
 })
 
 test('a slot that was created by hash keeps the key that a later block names', () => {
-  const [address, key, builder] = [makeAddress(1), bigintTo(5n, 32), createChainBuilder()]
+  const address = makeAddress(1)
+  const key = bigintTo(5n, 32)
+  const builder = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(builder.identity, builder.genesis)
   const write = (value: bigint) => builder.next({ slots: [{ address, key, value: bigintTo(value, 32) }] })
@@ -252,7 +255,8 @@ class Pair {
     this.store.commit((writer) => void writer.pruneHistory(Math.max(0, writer.head().number - kept), 9))
   }
   catchUp(): void {
-    const [bulk, frame] = [this.store.bulk(), this.#keep(this.#next(this.#prng.chance(0.3)))]
+    const bulk = this.store.bulk()
+    const frame = this.#keep(this.#next(this.#prng.chance(0.3)))
     bulk.add(blockRows(frame, stored))
     bulk.finish((writer) => assert.deepEqual(writer.head(), refOf(frame.block.header)))
   }
@@ -279,7 +283,8 @@ class Pair {
   }
 
   #keep({ frame, after }: { frame: Frame; after: State }): Frame {
-    const [before, clearedAt] = [this.#states.at(-1) as State, this.#clearedAt()]
+    const before = this.#states.at(-1) as State
+    const clearedAt = this.#clearedAt()
     // A change after a clearing says nothing about the blocks before it.
     for (const [i, { slot }] of KEYS.entries())
       if (isListed(before, after, i) && !(slot && Number.isFinite(clearedAt[ownerOf(i)]))) this.#known.add(i)

@@ -25,7 +25,8 @@ export class DiffLayerCache {
    */
   at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): DiffLayers {
     const { blocks, undone } = status.diffLayers
-    const [known, first] = [this.#blocks, mergedTo(status) + 1]
+    const known = this.#blocks
+    const first = mergedTo(status) + 1
     const offset = first - (known[0]?.number ?? first)
     const isSameChain = undone === this.#undone
     if (isSameChain && offset === 0 && known.length === blocks) return known

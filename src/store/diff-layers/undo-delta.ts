@@ -97,7 +97,8 @@ function restore(tx: WriteTx, number: number, context: MergeContext): Restored[]
   // undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
   return entries.map((entry) => {
-    const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
+    const tagged = entry.subarray(0, taggedBytes(entry, 0))
+    const before = valueOf(entry)
     const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
     if (isNoRow(tagged, before)) tx.remove('storage', tagged.subarray(1))
     else putLatest(tx, tagged, before, context)

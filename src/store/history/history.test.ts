@@ -78,7 +78,8 @@ class Pair {
     const frame = this.builder.next({
       parent: this.#chain.at(-1)?.frame ?? this.builder.genesis,
       accounts: ADDRESSES.flatMap((address, i) => {
-        const [was, is] = [before.get(String(i)), after.get(String(i))]
+        const was = before.get(String(i))
+        const is = after.get(String(i))
         if (was === is) return []
         return [
           { address, after: is === undefined ? undefined : { nonce: 0n, balance: is, codeHash: EMPTY } },
@@ -86,7 +87,8 @@ class Pair {
       }),
       slots: ADDRESSES.flatMap((address, i) =>
         SLOTS.flatMap((key, j) => {
-          const [was, is] = [before.get(`${i}/${j}`), after.get(`${i}/${j}`)]
+          const was = before.get(`${i}/${j}`)
+          const is = after.get(`${i}/${j}`)
           const isListed = after.has(String(i)) && was !== is
           return isListed ? [{ address, key, value: bigintTo(is ?? 0n, 32) }] : []
         }),

@@ -64,7 +64,8 @@ export class ChangesWriter {
   #listCell(tag: number, column: Uint8Array, i: number): void {
     const width = (ENTRY_BYTES[tag] as number) - 1
     this.#reserve(1 + width)
-    const [row, start] = [this.#row, this.#length + 1]
+    const row = this.#row
+    const start = this.#length + 1
     row[start - 1] = tag
     for (let k = 0; k < width; k++) row[start + k] = column[width * i + k] as number
     this.#length = start + width
@@ -109,7 +110,8 @@ export function readChanges(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array[
 export function changedKeys(entries: readonly Uint8Array[]): ChangedKeys {
   const keys = entries.filter(([tag]) => tag === Entry.account || tag === Entry.slot)
   const cleared = entriesWith(Entry.cleared, entries)
-  const [addresses, slotKeys] = [entriesWith(Entry.address, entries), entriesWith(Entry.slotKey, entries)]
+  const addresses = entriesWith(Entry.address, entries)
+  const slotKeys = entriesWith(Entry.slotKey, entries)
   if (keys.length > 0 && addresses.length + slotKeys.length === 0) return { keys, cleared }
   const slotAddresses: Uint8Array[] = []
   let address: Uint8Array = new Uint8Array(0)

@@ -208,7 +208,8 @@ export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widenin
   const { from, moving, keyed } = widening
   assert(moving > 0, 'a segment must be selected before rows are moved')
   assert(keyed >= keyedTo(widening), 'trie history must be keyed before rows are moved')
-  const [first, narrow] = [nextOf(moving, widening), blocksOf(moving - 1)]
+  const first = nextOf(moving, widening)
+  const narrow = blocksOf(moving - 1)
   const runs = {
     from: Array.from({ length: blocksOf(moving) / narrow }, (_, i) =>
       u32(segmentOf(first + i * narrow, moving - 1)),

@@ -40,7 +40,9 @@ function imageOf(path: string): Buffer {
 
 /** Commits the same drawn transaction to each store. */
 function writeDrawn(random: Prng, ...stores: KeyValue[]): void {
-  const [table, first, removes] = [random.pick(USED), random.between(0, 100), random.pick([0.1, 0.1, 0.9])]
+  const table = random.pick(USED)
+  const first = random.between(0, 100)
+  const removes = random.pick([0.1, 0.1, 0.9])
   const values = Array.from({ length: random.between(1, 60) }, () =>
     random.chance(removes) ? undefined : random.bytes(random.chance(0.05) ? 2_900 : 300),
   )
@@ -84,7 +86,8 @@ function tear(images: readonly Buffer[], random: Prng): Buffer {
 test('after a power cut at any moment, a store is at a whole commit, and has all that were synced', async (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const random = createPrng(1)
-  const [path, model] = [newStore(), memoryKeyValue()]
+  const path = newStore()
+  const model = memoryKeyValue()
   const kv = open(path)
   const commits = [contents(model)]
   const images = [imageOf(path)]
@@ -138,7 +141,8 @@ test('after a power cut at any moment, a store is at a whole commit, and has all
 })
 
 test('a store that was closed keeps its last commit on another machine', async () => {
-  const [path, model] = [newStore(), memoryKeyValue()]
+  const path = newStore()
+  const model = memoryKeyValue()
   const kv = open(path)
   writeDrawn(createPrng(2), kv, model)
   await kv.close()
@@ -148,7 +152,8 @@ test('a store that was closed keeps its last commit on another machine', async (
 })
 
 test('a cache is empty after a power cut, and keeps its rows after a clean stop', async () => {
-  const [path, model] = [newStore(), memoryKeyValue()]
+  const path = newStore()
+  const model = memoryKeyValue()
   const kv = open(path, { isDisposable: true })
   writeDrawn(createPrng(2), kv, model)
   const unclean = imageOf(path)
@@ -165,7 +170,9 @@ test('a cache is empty after a power cut, and keeps its rows after a clean stop'
 })
 
 test('after a failed sync, writes stop and the store resumes from the checkpoint before it', async (t) => {
-  const [path, model, random] = [newStore(), memoryKeyValue(), createPrng(3)]
+  const path = newStore()
+  const model = memoryKeyValue()
+  const random = createPrng(3)
   const kv = open(path)
   writeDrawn(random, kv, model)
   kv.sync()
@@ -222,7 +229,9 @@ for (const durable of [false, true])
         () => {},
         (done) => done(),
       )
-      const [original, model, random] = [newStore(), memoryKeyValue(), createPrng(4)]
+      const original = newStore()
+      const model = memoryKeyValue()
+      const random = createPrng(4)
       const first = open(original, { durable })
       for (let i = 0; i < 10; i++) writeDrawn(random, first, model)
       await first.close()
@@ -235,7 +244,8 @@ for (const durable of [false, true])
       const inCommits = Array.from({ length: 34 }, (_, i) => (i & 1) * PAGE_BYTES + COMMIT.at + 8 * (i >> 1))
       let found = 0
       for (const position of [...inPages, ...inCommits]) {
-        const [path, onDamage] = [newStore(image), t.mock.fn()]
+        const path = newStore(image)
+        const onDamage = t.mock.fn()
         const kv = open(path, { durable, onDamage })
         model.loseUnsynced()
         flipBit(path, position)
@@ -269,7 +279,8 @@ const OPERATIONS: Record<keyof WriteTx, (tx: WriteTx, key: Uint8Array) => unknow
 
 for (const [name, operation] of Object.entries(OPERATIONS))
   test(`${name} is right or reports the damage, whichever page is damaged`, WITH_CHECKSUMS, async () => {
-    const [original, keys] = [newStore(), Array.from({ length: 30 }, (_, i) => keyOf(i))]
+    const original = newStore()
+    const keys = Array.from({ length: 30 }, (_, i) => keyOf(i))
     const first = open(original, { durable: true })
     first.write((tx) => keys.forEach((key, i) => i % 3 && tx.put('code', key, new Uint8Array(i * 100))))
     await first.close()
@@ -295,7 +306,8 @@ for (const [name, operation] of Object.entries(OPERATIONS))
   })
 
 test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {
-  const [path, value] = [newStore(), createPrng(5).bytes(32)]
+  const path = newStore()
+  const value = createPrng(5).bytes(32)
   const kv = open(path)
   kv.write((tx) => tx.put('code', keyOf(1), value))
   const copy = (): void =>
@@ -311,7 +323,8 @@ test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {
 
 test('a long transaction checks a page again before it uses it again', WITH_CHECKSUMS, async () => {
   for (const method of ['get', 'seek', 'seekBefore'] as const) {
-    const [path, value] = [newStore(), createPrng(5).bytes(32)]
+    const path = newStore()
+    const value = createPrng(5).bytes(32)
     const kv = open(path)
     kv.write((tx) => [1, 2, 3].forEach((i) => tx.put('code', keyOf(i), value)))
     const tx = kv.read()

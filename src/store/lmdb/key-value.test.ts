@@ -286,7 +286,8 @@ test('references to pages stay valid while a deep tree splits, merges and is cle
       mapBytes: 256 << 20,
     })
     t.after(() => kv.close())
-    const [random, expected] = [createPrng(1), new Map<number, number>()]
+    const random = createPrng(1)
+    const expected = new Map<number, number>()
     // Long keys of several lengths give few children to a branch page, and make it split when a key is replaced.
     const keyOf = (id: number) =>
       Buffer.from(
@@ -297,7 +298,8 @@ test('references to pages stay valid while a deep tree splits, merges and is cle
     for (let round = 0; round < 60; round++) {
       kv.write((tx) => {
         for (let i = random.pick([1, 30, 2_000]); i > 0; i--) {
-          const [id, length] = [random.between(0, 2_999), random.pick([1, 300, 2_900])]
+          const id = random.between(0, 2_999)
+          const length = random.pick([1, 300, 2_900])
           if (random.chance(round % 20 < 10 ? 0.9 : 0.02)) {
             tx.put('logs', keyOf(id), new Uint8Array(length))
             expected.set(id, length)

@@ -103,7 +103,8 @@ test('a writer does not read the cold free pages that it reuses', options, async
 
 test('readRange misses cold ranges of a file, but not its end', options, async () => {
   using dir = mkdtempDisposableSync(PREFIX)
-  const [path, bytes] = [join(dir.path, 'chunk'), createPrng(1).bytes(4_000_000)]
+  const path = join(dir.path, 'chunk')
+  const bytes = createPrng(1).bytes(4_000_000)
   writeFileSync(path, bytes, { flush: true })
   evict(path)
   await using file = await open(path)
@@ -122,7 +123,8 @@ test(
   async () => {
     for (const prefix of [PREFIX, '/dev/shm/drover-pages-']) {
       using dir = mkdtempDisposableSync(prefix)
-      const [path, all] = [join(dir.path, 'chunk'), [new Trials(), new Trials()] as const]
+      const path = join(dir.path, 'chunk')
+      const all = [new Trials(), new Trials()] as const
       assert.equal(await untilWarm(() => openForReading(path), all[0]), undefined)
       writeFileSync(`${path}-new`, '')
       closeSync((await untilWarm(() => openForReading(`${path}-new`), all[1])) ?? assert.fail())

@@ -19,7 +19,10 @@ interface NativeLoader {
 }
 
 /** The fields of `struct cold_read` (page-loader.h). */
-const [PAGES_MAX, COUNT, FILE, OFFSETS] = [0, 1, 2, 3]
+const PAGES_MAX = 0
+const COUNT = 1
+const FILE = 2
+const OFFSETS = 3
 const CLOSE_RETRY_MS = 100
 /** For this long, a path misses only once. Some file systems cache no lookups, or none that failed. */
 const LOOKUP_TTL_MS = 60_000

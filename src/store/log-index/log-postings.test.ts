@@ -14,7 +14,8 @@ import { epochsOf, LogSearch } from './log-search.ts'
 import { runsOf } from './posting-runs.ts'
 
 function begin() {
-  const [kv, chain] = [memoryKeyValue(), createChainBuilder()]
+  const kv = memoryKeyValue()
+  const chain = createChainBuilder()
   const store = openStore(kv, { compress: stored })
   store.initialise(chain.identity, chain.genesis)
   const frames: Frame[] = []
@@ -49,7 +50,8 @@ test('the log index returns exactly the logs of a term while runs are joined and
     const depth =
       frames.length === reorganisations[0] ? reorganisations.shift() && 80 : prng.chance(0.05) && 7
     if (depth) store.commit((writer) => frames.splice(-depth).forEach(() => writer.undo()))
-    const [address, from] = [makeAddress(prng.between(0, 11)), prng.between(0, frames.length)]
+    const address = makeAddress(prng.between(0, 11))
+    const from = prng.between(0, frames.length)
     const to = Math.min(frames.length, from + prng.between(0, 99))
     const expected = frames
       .slice(from, to)

@@ -149,7 +149,8 @@ function intersectIndexes(
   if (b === 'any') return a
   const common: number[] = []
   for (let i = 0, j = 0; i < a.length && j < b.length; ) {
-    const [one, other] = [a[i] as number, b[j] as number]
+    const one = a[i] as number
+    const other = b[j] as number
     if (one === other) common.push(one)
     if (one <= other) i++
     if (other <= one) j++

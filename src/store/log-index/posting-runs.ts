@@ -112,7 +112,8 @@ export function visitPostings(
   visit: (block: number, logIndex: number) => void,
 ): void {
   const { term, from, to } = wanted
-  const [least, most] = [postingOf(term, from, 0), postingOf(term, to, ANY_LOG)]
+  const least = postingOf(term, from, 0)
+  const most = postingOf(term, to, ANY_LOG)
   for (let row = tx.seek('postings', keyOf(run, least)); row && rowIn(run, row); row = tx.next('postings')) {
     bytes.set(row.value)
     for (let at = 0, end = row.value.length; at < end; at += POSTING_BYTES) {

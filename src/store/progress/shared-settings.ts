@@ -18,7 +18,9 @@ const SUGGESTIONS = TRACE_FORMAT + 1
  * The cells that follow a block number. Gateways still serve a head for a moment after a reorg has replaced it, so the
  * first block of each number keeps its fee. Its siblings share another.
  */
-const [FIRST_HASH, FIRST_TIP, SIBLING_TIP] = [1, 2, 3]
+const FIRST_HASH = 1
+const FIRST_TIP = 2
+const SIBLING_TIP = 3
 const CELLS_PER_NUMBER = 4
 
 export const SHARED_SETTINGS_BYTES = 8 * (SUGGESTIONS + CELLS_PER_NUMBER * SUGGESTED_BLOCKS_MAX)

@@ -24,7 +24,8 @@ for (const count of [0, 1, 32, 33, 64, 200])
     test(`the parts of a block of ${count} transactions, written by ${release} release, equal the whole`, () =>
       withBlock(count, (tx, frame) => {
         if (release !== 'this' && count > 32) writeWithoutIndex(tx, frame)
-        const [{ senders }, transactions] = [frame.block, frame.block.transactions.map(({ raw }) => raw)]
+        const { senders } = frame.block
+        const transactions = frame.block.transactions.map(({ raw }) => raw)
         assert.deepEqual(readBody(tx, 1, stored)?.body, { senders, transactions, ommers: [], withdrawals })
         for (let group = 0; group < 9; group++) {
           const found = readGroup(tx, { number: 1, group }, stored)

@@ -181,7 +181,8 @@ export function readGroup(
 }
 
 export function groupOf<T>({ senders, transactions, annexes }: Group<T>, group: number): Group<T> {
-  const [from, to] = [group * GROUP_TRANSACTIONS, (group + 1) * GROUP_TRANSACTIONS]
+  const from = group * GROUP_TRANSACTIONS
+  const to = (group + 1) * GROUP_TRANSACTIONS
   return {
     senders: senders.slice(from, to),
     transactions: transactions.slice(from, to),

@@ -27,7 +27,8 @@ const WITHOUT_DELTA = {
 } as const
 
 /** Reused for every block. */
-const [rows, laterRows] = [new RowPacker(), new RowPacker()]
+const rows = new RowPacker()
+const laterRows = new RowPacker()
 
 /** Encodes a block and its receipts as the rows that `StoreWriter.prependRows` takes. */
 export function olderRows(frame: BlockFrame, compress: Compressor): OlderRows {

@@ -51,7 +51,8 @@ export function encodeAccount(
   codeHash: Uint8Array,
   i = 0,
 ): Uint8Array {
-  const [nonceTo, to] = [8 * i + 8, 32 * i + 32]
+  const nonceTo = 8 * i + 8
+  const to = 32 * i + 32
   const nonceFrom = afterZeros(nonce, 8 * i, nonceTo)
   const balanceFrom = afterZeros(balance, 32 * i, to)
   const isContract = !isEmptyCode(codeHash, 32 * i)

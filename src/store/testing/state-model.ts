@@ -285,7 +285,8 @@ function difference(
   const accounts: AccountChange[] = []
   const codes = new Map<string, Code>()
   ADDRESSES.forEach((address, i) => {
-    const [was, is] = [before.accounts.get(i), after.accounts.get(i)]
+    const was = before.accounts.get(i)
+    const is = after.accounts.get(i)
     if (was?.nonce === is?.nonce && was?.balance === is?.balance && was?.code === is?.code) return
     accounts.push({
       address,
@@ -297,7 +298,8 @@ function difference(
   const slots: SlotChange[] = []
   ADDRESSES.forEach((address, i) =>
     SLOTS.forEach((key, j) => {
-      const [was, is] = [before.slots.get(`${i}/${j}`) ?? 0n, after.slots.get(`${i}/${j}`) ?? 0n]
+      const was = before.slots.get(`${i}/${j}`) ?? 0n
+      const is = after.slots.get(`${i}/${j}`) ?? 0n
       if (!cleared.has(i) && is !== was) slots.push({ address, key, value: bigintTo(is, 32) })
     }),
   )

@@ -68,7 +68,8 @@ export function difference(before: World, next: World) {
   const slots: SlotChange[] = []
   const cleared: Uint8Array[] = []
   ADDRESSES.forEach((address, who) => {
-    const [was, is] = [before.get(who), next.get(who)]
+    const was = before.get(who)
+    const is = next.get(who)
     if (was?.balance !== is?.balance)
       accounts.push({
         address,
@@ -79,7 +80,8 @@ export function difference(before: World, next: World) {
       return
     }
     SLOTS.forEach((key, slot) => {
-      const [old, value] = [was?.slots.get(slot) ?? 0n, is.slots.get(slot) ?? 0n]
+      const old = was?.slots.get(slot) ?? 0n
+      const value = is.slots.get(slot) ?? 0n
       if (old !== value) slots.push({ address, key, value: bigintTo(value, 32) })
     })
   })

@@ -53,7 +53,9 @@ import { isInGap } from '#store/rows/body-rows.ts'
 /** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
 /** The costs of other work, in appended leaves, so that all steps take a similar time. */
-const [LOCAL_LEAF_COST, OWNER_COST, CODE_BYTES_PER_LEAF] = [4, 2, 500]
+const LOCAL_LEAF_COST = 4
+const OWNER_COST = 2
+const CODE_BYTES_PER_LEAF = 500
 /** Hashes of checked code to remember, because most contracts are copies of a few others. */
 const CHECKED_CODES_MAX = 65_536
 /** A larger trie is deleted in steps, because dropping a table visits its pages in one transaction. */

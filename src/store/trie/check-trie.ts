@@ -52,7 +52,8 @@ export function checkTrie(
 ): Difference | undefined {
   return checkOne(rows, { owner: ACCOUNTS, name: 'the account trie', root: stateRoot }, (account, value) => {
     onLeaf(account)
-    const [owner, name] = [storageOwner(account), `the storage trie of account hash ${toHex(account)}`]
+    const owner = storageOwner(account)
+    const name = `the storage trie of account hash ${toHex(account)}`
     return checkOne(rows, { owner, name, root: storageRootIn(value) }, (slot) => {
       onLeaf(account, slot)
       return undefined
@@ -82,7 +83,8 @@ function checkOne(
   const path = new Uint8Array(32)
   const check = (stored: Reference, depth: number): Difference | undefined => {
     if (isLeaf(stored)) {
-      const [key, value] = [leafKeyOf(stored), leafValueOf(stored)]
+      const key = leafKeyOf(stored)
+      const value = leafValueOf(stored)
       const computed = leafReference(key, depth, value)
       return equalBytes(stored, computed)
         ? checkLeaf(key, value)

@@ -49,7 +49,8 @@ export function checkState(tx: ReadTx, { onProgress }: Pick<CheckDeps, 'onProgre
   const { head } = status.heads
   assert(status.diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
   const expected = readHeader(tx, head.number)?.stateRoot ?? new Uint8Array(32)
-  const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
+  const accounts = countRows(tx, 'accounts')
+  const slots = countRows(tx, 'storage')
   function* entries(): Generator<Entry> {
     let done = 0
     for (const entry of stateEntries(tx)) {
@@ -98,7 +99,8 @@ function* stateEntries(tx: ReadTx): Generator<Entry> {
 function compareEntries(entries: Iterable<Entry>, trie: TrieReader): Difference | undefined {
   for (const entry of entries) {
     const { key, account, slots } = changesOfEntries([entry])[0] as HashedChanges
-    const [owner, slot] = [storageOwner(key), slots[0]]
+    const owner = storageOwner(key)
+    const slot = slots[0]
     const stored = slot ? leafValue(trie, owner, slot.key) : leafValue(trie, ACCOUNTS, key)
     const flat = typeof account === 'object' ? accountRlp(account, trieRootOf(trie, owner)) : slot?.value
     if (stored !== undefined && typeof flat === 'object' && equalBytes(stored, flat)) continue

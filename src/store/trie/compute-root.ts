@@ -91,6 +91,7 @@ export class StateRootBuilder {
 export function encodeAccountLeaf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   const account = shortLived(ACCOUNT_BYTES)
   decodeAccount(row, account)
-  const [nonce, balance] = [account.subarray(0, 8), account.subarray(8, 40)]
+  const nonce = account.subarray(0, 8)
+  const balance = account.subarray(8, 40)
   return shortLivedRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
 }

@@ -48,7 +48,8 @@ export function followBlock(
   if (trie.kind === 'verified') verifyCleared(tx, refOf(header), delta)
   const root = applyToTrie(tx, { number: header.number, delta }, pageCache)
   if (trie.kind === 'mismatch' || level === 'healing' || equalBytes(root, header.stateRoot)) return
-  const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
+  const expected = toHex(header.stateRoot)
+  const computed = toHex(root)
   throw new Fault(
     'store/state-root',
     `state root mismatch after block ${describeBlock(refOf(header))} (computed ${computed}, header has ${expected}): the block's delta is wrong`,
@@ -86,7 +87,8 @@ interface KeysToUndo {
  * Call it before the block's delta is undone.
  */
 export function keysToUndo(tx: WriteTx, status: Status): KeysToUndo | undefined {
-  const [trie, { number }] = [readTrie(tx, status), status.heads.head]
+  const trie = readTrie(tx, status)
+  const { number } = status.heads.head
   if ('from' in trie && number > trie.from) return undefined
   if (trie.kind === 'none') return { keys: [], hidden: [] }
   const { keys, cleared } = changedKeys(readChanges(tx, number))
@@ -112,7 +114,8 @@ export function undoByKeys(
     )
   }
   const trie = readTrie(tx, status)
-  const [from, last] = [hidden[0], hidden.at(-1)]
+  const from = hidden[0]
+  const last = hidden.at(-1)
   // Only the base state has the slots that are visible again.
   if (from && last) putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
   else if (trie.kind === 'verified' && !isInGap(tx, status, number))

@@ -17,7 +17,8 @@ const CHANGES_MAX = 150_000
  * @returns undefined if the store has no verified trie, or the history does not suffice
  */
 export function rewoundTrie(storeView: StoreView, number: number): TrieReader | undefined {
-  const [stored, from] = [storeView.trieRows(number), storeView.proofsFrom()]
+  const stored = storeView.trieRows(number)
+  const from = storeView.proofsFrom()
   if (stored !== undefined || from === undefined || number < storeView.historyFrom) return stored
   const changed = new Map<string, Row>()
   for (let at = number + 1; at <= from; at++) {

@@ -55,7 +55,8 @@ export class TrieRowStream {
 
 /** A branch sorts after all rows below it, so the rows that sort after a leaf's full path are those above it. */
 function openRowTest({ key: account, slots }: HashedChanges): (row: Row) => boolean {
-  const [owner, slot] = [storageOwner(account), slots.at(-1)?.key]
+  const owner = storageOwner(account)
+  const slot = slots.at(-1)?.key
   const lastSlot = slot === undefined ? rootKey(owner) : branchKey(owner, slot, KEY_NIBBLES)
   const lastAccount = branchKey(ACCOUNTS, account, KEY_NIBBLES)
   return ({ key }) => compareBytes(key, key[0] === ACCOUNTS[0] ? lastAccount : lastSlot) >= 0

@@ -67,7 +67,8 @@ async function attach(rig: Rig & Checkout, stack: AsyncDisposableStack) {
     const { hash } = await deployment.importNext()
     await disk.evict(files)
     using slow = disk.slowDown(delayMs)
-    const [cpuMs, startMs] = [startCpuMeter([pidOf(master)]), performance.now()]
+    const cpuMs = startCpuMeter([pidOf(master)])
+    const startMs = performance.now()
     const usage = () => ({ ...slow.usage(), elapsedMs: performance.now() - startMs, cpuMs: cpuMs() })
     await Promise.all([arrivalMs(heads, hash), deployment.announce()])
     const served = usage()

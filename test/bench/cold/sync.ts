@@ -70,7 +70,8 @@ async function syncOnce(replica: Member, rig: Rig & Checkout): Promise<Sample> {
   const { enode } = (await node.rpc('admin_nodeInfo')) as { enode: string }
   rmSync(join(dataDirOf(replica), 'synced-state'), { recursive: true, force: true })
   const process = replica.process.withArgs(stateSyncFlag(rig.project), '--state-sync-enode', enode)
-  const [logFrom, deadlineMs] = [process.log.length, performance.now() + TIMEOUT_MS]
+  const logFrom = process.log.length
+  const deadlineMs = performance.now() + TIMEOUT_MS
   const timeOf = async (line: string): Promise<number> => {
     for (; !process.log.includes(line, logFrom); await sleep(POLL_MS))
       assert.ok(process.isRunning && performance.now() < deadlineMs, `no "${line}" in:\n${process.log}`)

@@ -42,10 +42,8 @@ export async function measurePeerCost({ isQuick, rounds, log }: Plan): Promise<P
 
   const from = { prng: createPrng('elastic'), targets: { ...bed, blocks: [], transactions: [] } }
   const nodeCalls = (): Promise<number> => metricOf(master, 'drover_master_forwarded_calls_total')
-  const [nodeCallsBefore, us] = [
-    await nodeCalls(),
-    { itself: [], left: [], onDemand: [] } as Record<string, number[]>,
-  ]
+  const nodeCallsBefore = await nodeCalls()
+  const us = { itself: [], left: [], onDemand: [] } as Record<string, number[]>
   let calls = 0
   for (let round = 0; round < WARM_UP_ROUNDS + rounds; round++) {
     await nextBlock(deployment, [complete, onDemand])

@@ -97,7 +97,8 @@ export async function preloadedStores(
  * unsuitable because the file is sparse, and as long as its memory map: a terabyte.
  */
 function copyPages(from: string, to: string): void {
-  const [source, target] = [openSync(from, 'r'), openSync(to, 'w')]
+  const source = openSync(from, 'r')
+  const target = openSync(to, 'w')
   const used = fstatSync(source).blocks * BLOCK_BYTES
   const chunk = new Uint8Array(COPY_BUFFER_BYTES)
   for (let at = 0; at < used; ) {

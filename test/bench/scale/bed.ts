@@ -12,7 +12,8 @@ import { type MemoryCgroup, openMemoryCgroup } from '#test/chaos/memory-cgroup.t
 import { DroverProcess } from '#test/support/drover-process.ts'
 import type { Jobs } from './job-process.ts'
 
-const [EXIT_POLL_MS, EXIT_POLLS_MAX] = [20, 3_000]
+const EXIT_POLL_MS = 20
+const EXIT_POLLS_MAX = 3_000
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
 

@@ -34,7 +34,9 @@ import { CHAIN_ID } from '#test/bench/m1/preload.ts'
 import { record, recordsOf } from '#test/bench/m1/replica.ts'
 import { addressOf, drawContract, keyOfSlot, NONCE, type Shape } from './state.ts'
 
-const [CALLS, SLOTS_PER_CALL, PAYMENTS] = [300, 3, 160]
+const CALLS = 300
+const SLOTS_PER_CALL = 3
+const PAYMENTS = 160
 const NEW_SLOTS_SHARE = 0.38
 const FORKS = 'homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london'
 const CONFIG = {
@@ -75,8 +77,11 @@ export function drawSlot(slots: number, parity: 'even' | 'odd', prng: Prng): num
 
 /** Builds `count` blocks on the head of a store that has a trie, and in which no account has changed yet. */
 export function buildBlocks(shape: Shape, count: number, storeView: StoreView): Frame[] {
-  const [prng, nonces, frames] = [createPrng('blocks'), new Map<number, bigint>(), [] as Frame[]]
-  const [trie, { number }] = [stagedRows(storeView.trieRows() as TrieReader), storeView.heads.head]
+  const prng = createPrng('blocks')
+  const nonces = new Map<number, bigint>()
+  const frames = [] as Frame[]
+  const trie = stagedRows(storeView.trieRows() as TrieReader)
+  const { number } = storeView.heads.head
   while (frames.length < count) {
     const parent = frames.at(-1)?.block.header ?? (storeView.header(number) as Header)
     const block = childOf(parent, drawTransactions(shape, prng, nonces))

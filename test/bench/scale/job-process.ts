@@ -20,7 +20,8 @@ import { buildBlocks, RULES, startHeader } from './chain.ts'
 import { codeOf, generateState, type Shape } from './state.ts'
 import { measure } from './usage.ts'
 
-const [RANGE_ENTRIES, CODES_AT_ONCE] = [20_000, 1_000]
+const RANGE_ENTRIES = 20_000
+const CODES_AT_ONCE = 1_000
 
 const jobs = {
   /** Writes the state as the synced state of a replica, and returns its root. */
@@ -35,7 +36,8 @@ const jobs = {
         Array.from({ length }, (_, i) => codeOf(at + i)),
       )
     }
-    let [from, entries] = [FIRST_KEY, [] as Entry[]]
+    let from = FIRST_KEY
+    let entries = [] as Entry[]
     const root = generateState(shape, (entry) => {
       if (entries.length === RANGE_ENTRIES) {
         addRange(copy, { from, to: keyOf(entry), entries }, marker)

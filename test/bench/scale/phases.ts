@@ -28,13 +28,16 @@ import { measure, type Usage } from './usage.ts'
  * Reads before and during the measurement, for each entry. The first bring the index into memory. They grow with the
  * state, so that at every size about 2 % of the measured reads find their page in the cache.
  */
-const [WARM_UP_READS, MEASURED_READS, READS_MIN] = [1 / 4_000, 1 / 10_000, 100]
+const WARM_UP_READS = 1 / 4_000
+const MEASURED_READS = 1 / 10_000
+const READS_MIN = 100
 const READS_AT_ONCE = 100
 /** A master holds the blocks that its store lacks in memory, which are never many. */
 const MASTER_BLOCKS_MAX = 16
 const POLL_INTERVAL_MS = 50
 /** A phase fails after this long for each entry, which is far more than any needs on a busy machine. */
-const [TIMEOUT_MS_PER_ENTRY, TIMEOUT_MS_MIN] = [0.2, 300_000]
+const TIMEOUT_MS_PER_ENTRY = 0.2
+const TIMEOUT_MS_MIN = 300_000
 
 export interface Measured extends Usage {
   readonly phase: string

@@ -31,7 +31,8 @@ const CONTRACTS = [
 ] as const
 /** Mainnet has roughly 1.7 million distinct codes, of 6.5 KB on average. */
 const ENTRIES_PER_CODE = 1_200
-const [CODE_BYTES_MIN, CODE_BYTES_SPREAD] = [1_000, 11_000]
+const CODE_BYTES_MIN = 1_000
+const CODE_BYTES_SPREAD = 11_000
 /** Adds one to each slot whose key is a word of the calldata. */
 const INCREMENT_SLOTS = fromHex('0x5f5b80358054600101905560200180361160015700')
 const VALUES = Array.from({ length: 251 }, (_, i) => slotValue(0, i, 0))
@@ -94,7 +95,8 @@ export function generateState(shape: Shape, visit: (entry: Entry) => void): Uint
   const rowOf = (codeHash: Uint8Array) => encodeAccount(bigintTo(NONCE, 8), bigintTo(BALANCE, 32), codeHash)
   const contractRows = Array.from({ length: shape.codes }, (_, i) => rowOf(keccak256(codeOf(i))))
   const storages = shape.groups.map((group) => ({ ...group, ...storageOf(group.slots) }))
-  const [plainRow, trie] = [rowOf(fromHex(EMPTY_CODE_HASH)), new RootBuilder()]
+  const plainRow = rowOf(fromHex(EMPTY_CODE_HASH))
+  const trie = new RootBuilder()
   const plainLeaf = encodeAccountLeaf(plainRow, trie.root())
   for (const { index, hash: account } of inHashOrder(shape.accounts, addressOf(0))) {
     const storage =
@@ -113,7 +115,9 @@ export function generateState(shape: Shape, visit: (entry: Entry) => void): Uint
 function storageOf(slots: number) {
   const stored = VALUES.map((value) => encodeSlot(value))
   const leaves = stored.map((value) => encodeRlp(value))
-  const [trie, hashes, values] = [new RootBuilder(), new Uint8Array(slots * HASH_BYTES), [] as Uint8Array[]]
+  const trie = new RootBuilder()
+  const hashes = new Uint8Array(slots * HASH_BYTES)
+  const values = [] as Uint8Array[]
   for (const { index, hash } of inHashOrder(slots, keyOfSlot(0))) {
     trie.leaf(hash, leaves[index % VALUES.length] as Uint8Array)
     hashes.set(hash, values.length * HASH_BYTES)

@@ -124,7 +124,8 @@ export function copyDatabase(from: string, to: string): void {
   mkdirSync(to)
   const canLink = statSync(from).dev === statSync(to).dev
   for (const entry of readdirSync(from, { withFileTypes: true })) {
-    const [source, target] = [join(from, entry.name), join(to, entry.name)]
+    const source = join(from, entry.name)
+    const target = join(to, entry.name)
     if (entry.isDirectory()) copyDatabase(source, target)
     else if (canLink && entry.name.endsWith('.sst')) linkSync(source, target)
     else copyFileSync(source, target, constants.COPYFILE_FICLONE)

@@ -131,7 +131,8 @@ export async function sendEvenly(
   endMs: number,
 ): Promise<ServerResponse[][]> {
   const responses: ServerResponse[][] = []
-  const [queue, startMs] = [bodies.entries(), performance.now()]
+  const queue = bodies.entries()
+  const startMs = performance.now()
   const untilShare = (share: number) =>
     sleep(Math.max(0, startMs + share * (endMs - startMs) - performance.now()))
   const caller = async (): Promise<void> => {

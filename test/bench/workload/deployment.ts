@@ -257,7 +257,8 @@ export class Deployment {
 
   /** Starts a control store of one member, and returns the flags of its clients. */
   async #addControlStore(): Promise<string[]> {
-    const [address, { dir }] = [`127.0.0.1:${await freePort()}`, this.#net]
+    const address = `127.0.0.1:${await freePort()}`
+    const { dir } = this.#net
     const member = [
       '--control-id=1',
       `--control-initial-cluster=1=${address}`,

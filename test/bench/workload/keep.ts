@@ -17,7 +17,8 @@ export async function keep(
   build: (dir: string, scratch: string) => Promise<void>,
 ): Promise<void> {
   if (existsSync(path)) return
-  const [parent, name] = [dirname(path), basename(path)]
+  const parent = dirname(path)
+  const name = basename(path)
   mkdirSync(parent, { recursive: true })
   await using _lock = await lock(join(realpathSync(parent), name))
   if (existsSync(path)) return

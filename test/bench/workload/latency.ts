@@ -29,7 +29,8 @@ export interface LatencyPlan {
 export async function measureLatency(replicas: readonly Server[], plan: LatencyPlan): Promise<BenchRow[]> {
   await using stack = new AsyncDisposableStack()
   const start = (): LoadGenerator => stack.adopt(startLoad({ core: LOAD_CORE }), (load) => load.close())
-  const [lightLoad, heavyLoad] = [start(), start()]
+  const lightLoad = start()
+  const heavyLoad = start()
   const rows: BenchRow[] = []
   for (const load of ['balance', 'balanceOf'] as const) {
     const rounds: { light: LoadReport; heavy: LoadReport }[][] = []

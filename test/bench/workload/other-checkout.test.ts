@@ -23,7 +23,8 @@ test('incompatibleFormats names a protocol without a common version', async (t) 
 })
 
 test('INCOMPATIBLE matches the error of a handshake without a common version', () => {
-  const [nonce, link] = [new Uint8Array(32), { versions: LINK_VERSIONS, secret: undefined }]
+  const nonce = new Uint8Array(32)
+  const link = { versions: LINK_VERSIONS, secret: undefined }
   const caller = createCallerHandshake(
     { ...link, versions: { from: 4, to: 5 }, role: 'replica', name: 'r1', service: 'link' },
     nonce,

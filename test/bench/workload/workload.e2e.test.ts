@@ -36,7 +36,8 @@ const TARGETS: Targets = {
 test('calls are encoded as viem encodes them', () => {
   const encode = (signature: string, ...args: unknown[]) =>
     encodeFunctionData({ abi: parseAbi([`function ${signature}` as string]), args } as never)
-  const [owner, swap] = [holder(1), { route: [3, 0, 5], amount: 7n }]
+  const owner = holder(1)
+  const swap = { route: [3, 0, 5], amount: 7n }
   const path = encodePacked(
     ['address', 'uint24', 'address', 'uint24', 'address'],
     [token(3), POOL_FEE, token(0), POOL_FEE, token(5)],

@@ -58,7 +58,8 @@ export function amount(prng: Prng, low: number, high: number): bigint {
 
 /** Draws the tokens of a swap: one hop from or to token 0, or two hops through it. */
 export function route(prng: Prng): number[] {
-  const [from, to] = [1 + skewed(prng, MARKETS), 1 + skewed(prng, MARKETS)]
+  const from = 1 + skewed(prng, MARKETS)
+  const to = 1 + skewed(prng, MARKETS)
   if (from !== to && prng.chance(0.5)) return [from, 0, to]
   return prng.chance(0.5) ? [from, 0] : [0, from]
 }

@@ -224,7 +224,8 @@ export class Callers {
 
   /** The timeout applies to the inclusion, and again to the receipt. Returns false if the callers stop first. */
   async #waitForReceipt(call: Call, raw: Hex): Promise<boolean> {
-    const [hash, sentMs] = [keccak256(raw), performance.now()]
+    const hash = keccak256(raw)
+    const sentMs = performance.now()
     let includedMs: number | undefined
     while (performance.now() < (includedMs ?? sentMs) + TIMEOUT_MS) {
       await sleep(PAUSE_MS)
@@ -272,7 +273,8 @@ export class Callers {
     this.#events.set(name, events)
     this.#servedMs.set(name, 0)
     for (; !this.#isOver; await sleep(PAUSE_MS)) {
-      const [ids, fromMs] = [new Map<string, number>(), performance.now()]
+      const ids = new Map<string, number>()
+      const fromMs = performance.now()
       closed = Promise.withResolvers()
       socket = new WebSocket(this.#endpoint.webSocketUrl)
       socket.onclose = () => closed.resolve()

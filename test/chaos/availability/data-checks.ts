@@ -88,7 +88,8 @@ async function checkStores(cluster: Cluster): Promise<void> {
     const areEqual = async (): Promise<boolean> => {
       await sleep(1_000)
       try {
-        const [one, other] = [await dump('node1'), await dump('node2')]
+        const one = await dump('node1')
+        const other = await dump('node2')
         assert.ok(one.accounts.length > 0, 'the store is empty')
         difference = (Object.keys(one) as (keyof typeof one)[])
           .filter((table) => !isDeepStrictEqual(one[table], other[table]))

@@ -19,7 +19,8 @@ export async function killAndPauseMembers(
   engine: 'drover' | 'etcd',
   { seed, log }: Context,
 ): Promise<Violations> {
-  const [clock, random] = [createClock(), createPrng(seed)]
+  const clock = createClock()
+  const random = createPrng(seed)
   await using rig = await startControlRig(engine)
   const padding = new AbortController()
   const workload = new Workload({
@@ -83,7 +84,8 @@ async function injectFaults(
   const counts = { kills: 0, stops: 0 }
   for (const endMs = performance.now() + lastsMs; performance.now() < endMs; ) {
     await sleep(random.between(500, 5_000))
-    const [leader, any] = [await rig.leader(), random.pick(rig.members)]
+    const leader = await rig.leader()
+    const any = random.pick(rig.members)
     const victims = new Set(
       random.pick([[leader], [leader], [leader], [any], [any], [leader, any], rig.members]),
     )

@@ -32,7 +32,8 @@ export async function overloadControlStore({ ends, log }: Context): Promise<Viol
 }
 
 async function overload(rig: ControlRig, seconds: number) {
-  const [same, growing] = [[batchOf(0)], Array.from({ length: BATCHES }, (_, n) => batchOf(n))]
+  const same = [batchOf(0)]
+  const growing = Array.from({ length: BATCHES }, (_, n) => batchOf(n))
   const calm = { perSecond: Number.POSITIVE_INFINITY, connections: 16, seconds: 3 }
   await offer(rig, same, calm)
   const capacity = Math.round((await offer(rig, same, calm)).served / calm.seconds)
@@ -65,7 +66,8 @@ async function offer(
 ) {
   const { port } = await rig.leader()
   const counts = { served: 0, refused: 0, broken: 0, full: 0 }
-  const [idle, busy] = [new Set<Socket>(), new Set<Socket>()]
+  const idle = new Set<Socket>()
+  const busy = new Set<Socket>()
   const open = (): Socket => {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
     let response = ''

@@ -54,7 +54,8 @@ interface Trial {
 
 function drawn(setup: Setup, folder: string, count: number): Trial[] {
   return Array.from({ length: count }, (_, i) => {
-    const [fault, isStopped] = [FAULTS[i % FAULTS.length] ?? assert.fail(), i % 2 === 1]
+    const fault = FAULTS[i % FAULTS.length] ?? assert.fail()
+    const isStopped = i % 2 === 1
     const name = `${fault} in ${folder}, ${isStopped ? 'stopped' : 'running'}`
     return {
       name,
@@ -211,7 +212,8 @@ class Cluster {
         .map((name) => dataFile(join(root, name)))
         .filter((one) => one !== file)
         .map(identityOf)
-    const [others, identity] = [othersNow(), identityOf(file)]
+    const others = othersNow()
+    const identity = identityOf(file)
     const earlier = looksBack ? await this.#outdatedCopy(victim, file) : Buffer.of()
     this.#damagedAt = (await result(this.#others.gateway.url, 'eth_blockNumber', [])) as Hex
     if (isStopped) await victim.process.stop()

@@ -43,7 +43,8 @@ async function runReader(dir: string, from: number, to: number): Promise<Result[
   const closed = once(child, 'close')
   const timer = setTimeout(() => child.kill('SIGKILL'), scaled(HANG_MS))
   const results: Result[] = []
-  let [pending, stderr] = [undefined as Progress | undefined, '']
+  let pending = undefined as Progress | undefined
+  let stderr = ''
   child.stderr.on('data', (text) => (stderr = `${stderr}${text}`.slice(-2_000)))
   for await (const line of createInterface(child.stdout)) {
     timer.refresh()

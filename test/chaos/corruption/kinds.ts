@@ -198,7 +198,8 @@ const smallFiles: Fixture = {
 }
 
 async function unlessReplaced(path: string, load: () => unknown): Promise<unknown> {
-  const [before, value] = [readFileSync(path), await load()]
+  const before = readFileSync(path)
+  const value = await load()
   assert.ok(before.equals(readFileSync(path)))
   return value
 }
@@ -259,7 +260,8 @@ async function* sorted(rows: Row[]): AsyncGenerator<Row[]> {
 }
 const snapshot: Fixture = {
   async create(dir) {
-    const [repository, layers] = [repositoryOf(dir), [] as Manifest['layers'][number][]]
+    const repository = repositoryOf(dir)
+    const layers = [] as Manifest['layers'][number][]
     // The second layer changes some keys of the first, and deletes others.
     for (const step of [1, 4]) {
       const rows = range(400 / step).map((i) => ({
@@ -271,18 +273,17 @@ const snapshot: Fixture = {
     remember(dir, await repository.publish({ layers } as unknown as Manifest))
   },
   open(dir, scope) {
-    const [files, repository, { id }] = [
-      openDirectoryFiles(dir, 'for a while'),
-      repositoryOf(dir),
-      recall(dir),
-    ]
+    const files = openDirectoryFiles(dir, 'for a while')
+    const repository = repositoryOf(dir)
+    const { id } = recall(dir)
     scope.defer(() => files.close())
     const lookups = openLookups({ locations: [files], checksum, onMissing() {} })
     return [
       ...range(500).map((i) => () => toHex(lookups(id)(keyOf(i)) ?? assert.fail())),
       ...range(20).map((i) => () => (lookups(id).range(keyOf(i), 2) ?? assert.fail()).rows.map(textOf)),
       async () => {
-        const [{ layers }, all] = [await repository.manifest(id), [] as Row[]]
+        const { layers } = await repository.manifest(id)
+        const all = [] as Row[]
         for await (const rows of repository.state(layers)) all.push(...rows)
         return all.map(textOf)
       },
@@ -353,7 +354,8 @@ const store = (end: 'closed' | 'power cut'): Fixture => ({
     ]
   },
 })
-const [closedStore, cutStore] = [store('closed'), store('power cut')]
+const closedStore = store('closed')
+const cutStore = store('power cut')
 
 /** Its last commits reuse the pages of earlier ones. */
 const rewrittenStore: Fixture = {

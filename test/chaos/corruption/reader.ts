@@ -35,11 +35,10 @@ for (let seed = Number(from); seed < Number(to); seed++) {
   assert.ifError(expected.find((value) => value instanceof Error))
   intact.set(fixture, expected)
 
-  const [random, dir] = [createPrng(seed), await copyOf(fixture, `seed-${seed}`)]
-  const [type, file] = [
-    fixture.earlier ? ('old page' as const) : random.pick(FAULTS),
-    random.pick(globSync(pattern, { cwd: dir }).sort()),
-  ]
+  const random = createPrng(seed)
+  const dir = await copyOf(fixture, `seed-${seed}`)
+  const type = fixture.earlier ? ('old page' as const) : random.pick(FAULTS)
+  const file = random.pick(globSync(pattern, { cwd: dir }).sort())
   const isOpen = !dispensable && random.chance(0.4)
   let fault = ''
   const damage = (): void => {
@@ -53,7 +52,8 @@ for (let seed = Number(from); seed < Number(to); seed++) {
   if (!isOpen) damage()
   const isAllowed = (error: Error): boolean =>
     !dispensable && (fixture.code === undefined || faultCode(error.cause) === fixture.code)
-  let [outcome, i] = ['right' as Outcome, 0]
+  let outcome = 'right' as Outcome
+  let i = 0
   for await (const value of readAll(fixture, dir, isOpen ? damage : undefined)) {
     if (fault === '') throw value
     if (value instanceof Error ? !isAllowed(value) : !isDeepStrictEqual(value, expected[i])) {

@@ -31,7 +31,8 @@ async function create(t: TestContext, kind: string) {
 
 test('no flipped bit or truncation of a hard state loses its withdrawal', async (t) => {
   const { deps, find } = await create(t, 'gateway hard state')
-  const [bytes, copy] = [fs.readFileSync(find('hard-state')), fs.readFileSync(find('withdrawal'))]
+  const bytes = fs.readFileSync(find('hard-state'))
+  const copy = fs.readFileSync(find('withdrawal'))
   for (const [at, byte] of bytes.entries())
     for (let bit = 0; bit <= 8; bit++) {
       const damaged = bit === 8 ? bytes.subarray(0, at) : bytes.with(at, byte ^ (1 << bit))

@@ -36,7 +36,8 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   assert.equal(buildah('run', CHROOT, container, '--', 'id', '--user'), '1000')
   const anvil = `--volume=${anvilPath()}:/usr/bin/anvil:ro`
   const drover = ['run', CHROOT, anvil, container, '--', ...OCIv1.config.Entrypoint]
-  const [feed, port] = [`127.0.0.1:${await freePort()}`, await freePort()]
+  const feed = `127.0.0.1:${await freePort()}`
+  const port = await freePort()
   const started = [
     ['feed', 'serve', '--datadir=feed', `--listen=${feed}`],
     ['gateway', `--port=${port}`, `--replicas=127.0.0.1:${await freePort()}`],

@@ -54,7 +54,8 @@ export const DOS_FAULTS: Readonly<Record<string, LoopbackFault>> = Object.fromEn
 
 async function attack(name: string, { chain, log }: Scene): Promise<string[]> {
   const { gateway } = chain.cluster
-  const [port, pid] = [Number(new URL(gateway.url).port), gateway.process.pid ?? 0]
+  const port = Number(new URL(gateway.url).port)
+  const pid = gateway.process.pid ?? 0
   await using stack = new AsyncDisposableStack()
   const attacker = stack.adopt(
     spawnNode(join(import.meta.dirname, 'attacker-process.ts'), [String(port)], 1),
@@ -80,7 +81,8 @@ async function attack(name: string, { chain, log }: Scene): Promise<string[]> {
       violations.push(`the attack did not reach the gateway: ${JSON.stringify(met)}`)
     await sleep(SETTLE_MS)
     const after = await runPayingCaller(port, ROUND_SECONDS * QUIET_SHARE, violations)
-    const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
+    const attackedMs = p99Of(under)
+    const quietMs = p99Of([...before, ...after])
     ratios.push(attackedMs / quietMs)
     log(
       `p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
@@ -104,7 +106,8 @@ async function runPayingCaller(port: number, seconds: number, violations: string
   for (const endMs = performance.now() + seconds * 1_000; performance.now() < endMs; ) {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
     const sentMs: number[] = []
-    let [responded, rest] = [0, '']
+    let responded = 0
+    let rest = ''
     socket.setTimeout(RESPONSE_TIMEOUT_MS, () => socket.destroy())
     socket.on('data', (text: string) => {
       const responses = (rest + text).split('"result"')

@@ -48,7 +48,8 @@ const RETRY_MS = 20
 const CALLERS = 10
 
 export async function sendHeavyRequests({ ends, log }: Context): Promise<Violations> {
-  const [seconds, blocks] = [sized(15, 60), sized(96, 1_024)]
+  const seconds = sized(15, 60)
+  const blocks = sized(96, 1_024)
   const { cluster, grow } = ends.adopt(await openRig({ blocks, replicas: 4 }, log), (rig) => rig.close())
   // Light reads run in a separate process: this one compares long responses, which would inflate their
   // latency.

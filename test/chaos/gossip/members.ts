@@ -17,7 +17,8 @@ interface Scene {
 }
 
 export async function disturbMembers({ ends, log }: Context): Promise<Violations> {
-  const [violations, all] = [[] as string[], [] as RemoteMember[]]
+  const violations = [] as string[]
+  const all = [] as RemoteMember[]
   const record: Scene['record'] = (name, value, most = Number.POSITIVE_INFINITY) => {
     log(`${name}: ${Number(value.toFixed(3))}`)
     if (!(value <= most)) violations.push(`${name} is ${value}, above ${most}`)

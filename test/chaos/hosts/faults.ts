@@ -118,7 +118,8 @@ export function faultsOf(layout: Layout, seed: number): Fault[] {
       mayFail: [coordinator],
     }),
     'coordinator-from-group': ({ coordinator, followers }) => {
-      const [own, others] = [at('gateway', coordinator), at('gateway', ...followers)]
+      const own = at('gateway', coordinator)
+      const others = at('gateway', ...followers)
       const group = { service: 'head-switch' } as const
       return {
         cuts: [...between(own, others, group), ...between(others, own, group)],

@@ -15,7 +15,8 @@ export async function prepareMachines(
   sockets: readonly string[],
 ): Promise<Record<string, string>> {
   const { dir } = machines[0] as Host
-  const [bin, mnt] = [join(dir, 'bin'), join(dir, 'mnt')]
+  const bin = join(dir, 'bin')
+  const mnt = join(dir, 'mnt')
   for (const path of [bin, join(mnt, 'snapshots')]) mkdirSync(path, { recursive: true })
   const install = (name: string, script: string): void =>
     writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 })

@@ -285,7 +285,8 @@ export class HostNetwork {
   }
 
   async #assignAddress(name: string): Promise<void> {
-    const [host, router] = [this.host(name), this.host('router')]
+    const host = this.host(name)
+    const router = this.host('router')
     host.address = `${this.#subnet}.${this.#nextAddress++}`
     await this.#outer(name).shell(`
       ip -4 address flush dev eth0

@@ -76,7 +76,8 @@ export async function overSockets(
   const open = () => openHostileSocket(url, violations)
   let left = requests
   await inParallel(CONNECTIONS, async () => {
-    let [asking, telling] = [await open(), await open()]
+    let asking = await open()
+    let telling = await open()
     for (; left-- > 0; count('sockets')) {
       let request = next()
       while (!request.isJson && !prng.chance(NOT_JSON_CHANCE)) request = next()

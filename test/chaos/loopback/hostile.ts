@@ -77,7 +77,8 @@ export const hostile: LoopbackFault = {
   },
   blockMs: 6_000,
   async inject({ chain, seed, log }) {
-    const [requests, heads] = [sized(10_000, 1_000_000), sized(600, 50_000)]
+    const requests = sized(10_000, 1_000_000)
+    const heads = sized(600, 50_000)
     const violations: string[] = []
     const counts: Record<string, number> = {}
     const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)

@@ -18,7 +18,8 @@ for (const { name, writeBack, least, most } of [
       image: join(parent.path, 'image'),
       dir: join(parent.path, 'disk'),
     })
-    const [synced, unsynced] = [join(disk.outsideDir, 'synced'), join(disk.outsideDir, 'unsynced')]
+    const synced = join(disk.outsideDir, 'synced')
+    const unsynced = join(disk.outsideDir, 'unsynced')
     for (let i = 0; i < PAGES; i++) appendFileSync(unsynced, Buffer.alloc(PAGE_BYTES, 1))
     await disk.sync()
     writeFileSync(synced, 'kept', { flush: true })

@@ -186,7 +186,8 @@ function createScenario(world: World, mints: number): Scenario {
       txs.push(await payer.sign({ data: INIT_CODE, gas: 200_000n }))
       txs.push(await payer.call('Burner', world.storageContract(chain.length / 50), 'store', [0n, 1n, 0n]))
     }
-    const [parent, finalized] = [chain.at(-1)?.hash, chain.at(-FINALITY_LAG)?.hash]
+    const parent = chain.at(-1)?.hash
+    const finalized = chain.at(-FINALITY_LAG)?.hash
     const built = await on.produce({ txs, safe: finalized, finalized, ...(parent && { parent }) })
     chain.push(built)
     return built
@@ -217,10 +218,8 @@ async function servedRangeBytes(port: number): Promise<number> {
 
 /** Counts the accounts and slots in the frames above a block, which must all be without rules. */
 async function publishedKeys({ feed }: Pool, above: number): Promise<number> {
-  const [openFeed, compress] = [
-    feedOpener(feed, NO_SECURITY, { chainId: DEVNET_CHAIN_ID, mayCreate: false }),
-    createZstd(),
-  ]
+  const openFeed = feedOpener(feed, NO_SECURITY, { chainId: DEVNET_CHAIN_ID, mayCreate: false })
+  const compress = createZstd()
   let keys = 0
   await withFeed({ openFeed }, (log) =>
     readAll(log, 'records', (records) => {

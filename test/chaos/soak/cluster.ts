@@ -219,7 +219,8 @@ export class ProductionCluster {
         const machine = machineOf.get(pid) ?? machineOf.get(parent) ?? machineOf.get(parentOf(parent))
         if (machine === undefined) return []
         const role = /^drover (snapshot \w+|\w+)/.exec(tryReadText(`/proc/${pid}/cmdline`) ?? '')?.[1]
-        const [usage, descriptors] = [processUsage(pid), countDescriptors(pid)]
+        const usage = processUsage(pid)
+        const descriptors = countDescriptors(pid)
         return role && usage && descriptors ? { machine, role, ...usage, descriptors } : []
       })
   }

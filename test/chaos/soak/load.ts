@@ -187,7 +187,8 @@ export class Load {
     const newest = this.#servedHeight - SETTLED_BLOCKS
     if (newest < this.#first) return undefined
     const within = (blocks: number): number => prng.between(Math.max(this.#first, newest - blocks), newest)
-    const [any, recent] = [within(Infinity), within(STATE_BLOCKS)]
+    const any = within(Infinity)
+    const recent = within(STATE_BLOCKS)
     const [raw] = transactionsOf(this.#chain.blocks.findLast(({ number }) => number === recent) as BuiltBlock)
     const account = holder(prng.between(0, HOLDERS))
     const read = { to: TOKEN, data: callData('Token', 'balanceOf', [account]) }

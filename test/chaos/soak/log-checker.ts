@@ -22,7 +22,8 @@ export class LogChecker {
   #next: number | undefined
 
   take({ blockNumber, blockHash, logIndex, removed }: Log): void {
-    const [number, key] = [Number(blockNumber), keyOf(blockHash, Number(logIndex))]
+    const number = Number(blockNumber)
+    const key = keyOf(blockHash, Number(logIndex))
     this.#next ??= number
     this.height = Math.max(this.height, number)
     if (removed) return void this.#held.delete(key)
@@ -32,7 +33,8 @@ export class LogChecker {
 
   /** Checks and forgets the logs that are at least `depth` blocks older than the newest. */
   check(canonical: readonly Pick<BuiltBlock, 'number' | 'hash' | 'payload'>[], depth: number): string[] {
-    const [from, to] = [this.#next ?? Infinity, this.height - depth]
+    const from = this.#next ?? Infinity
+    const to = this.height - depth
     if (from > to) return this.#problems.splice(0)
     this.#next = to + 1
     for (const block of canonical.filter(({ number }) => number >= from && number <= to))

@@ -11,9 +11,13 @@ interface Panel {
 }
 
 const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9', '#000', '#888', '#7a4fa3']
-const [WIDTH, LEFT, RIGHT] = [1_000, 60, 840]
+const WIDTH = 1_000
+const LEFT = 60
+const RIGHT = 840
 /** The names of the operations are above the first panel. */
-const [TOP, PANEL_HEIGHT, GAP] = [90, 140, 55]
+const TOP = 90
+const PANEL_HEIGHT = 140
+const GAP = 55
 const MIB = 2 ** 20
 
 export function plotSamples(samples: readonly Sample[]): string {

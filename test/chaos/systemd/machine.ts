@@ -35,7 +35,8 @@ export class Machine {
 
   /** Creates a machine that is switched off. */
   static async create(host: Host, options: MachineOptions): Promise<Machine> {
-    const [image, dir] = [join(host.dir, 'var.img'), join(host.dir, 'var')]
+    const image = join(host.dir, 'var.img')
+    const dir = join(host.dir, 'var')
     const disk = await Disk.create({ image, dir, gigabytes: 32, namespaceOf: host.pid })
     await host.shell(`
       mkdir root upper work

@@ -121,7 +121,8 @@ export class MixedCluster {
   async #startKafkaAndEtcd(): Promise<void> {
     const { brokers, end } = await makeBrokers(1)
     this.#ends.defer(end)
-    const [address, peer] = [`127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`]
+    const address = `127.0.0.1:${await freePort()}`
+    const peer = `http://127.0.0.1:${await freePort()}`
     const etcd = new EtcdProcess([
       `--data-dir=${join(this.dir, 'etcd')}`,
       `--initial-cluster=default=${peer}`,

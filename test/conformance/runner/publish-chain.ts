@@ -15,7 +15,9 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 export async function publishChain(suite: string, address: string): Promise<string> {
   const text = readFileSync(join(suite, 'genesis.json'), 'utf8')
   const blocks = readFileSync(join(suite, 'chain.rlp'))
-  const [genesis, chain, feed] = [parseGenesis(text), createExecutedChain(text), new Feed()]
+  const genesis = parseGenesis(text)
+  const chain = createExecutedChain(text)
+  const feed = new Feed()
   let head = refOf(genesis.header)
   await feed.publish('m1', genesisFeed(genesis, genesis.header))
   for (let at = 0; at < blocks.length; ) {

@@ -112,7 +112,8 @@ test('a finalized block far from the announced one is a difference', async () =>
 })
 
 test('a cluster that is catching up may report a later finalized block if the node has announced it', async () => {
-  const [finalized, lag] = [HEAD.number, 15]
+  const finalized = HEAD.number
+  const lag = 15
   const markAt: JudgeContext['finalityAt'] = ({ number }) => ({
     number: number - lag,
     hash: hashOf(number - lag),

@@ -69,6 +69,7 @@ function namedBy(tags: readonly Tag[], responses: readonly RpcReply[]): Readonly
 }
 
 function headOf({ headers }: Response): BlockId | undefined {
-  const [number, hash] = [headers.get('x-block-number'), headers.get('x-block-hash')]
+  const number = headers.get('x-block-number')
+  const hash = headers.get('x-block-hash')
   return number === null || hash === null ? undefined : { number: Number(number), hash: hash as Hex }
 }

@@ -33,7 +33,8 @@ export async function compareEvents(
 ): Promise<Judged & { readonly events: number }> {
   await using stops = new AsyncDisposableStack()
   const chain = await startMovingChain(seed, stops)
-  const [geth, ours] = [await openSocket(chain.geth.webSocket), await openSocket(chain.gateway)]
+  const geth = await openSocket(chain.geth.webSocket)
+  const ours = await openSocket(chain.gateway)
   for (const socket of [geth, ours]) stops.defer(socket.close)
   const both = new Both(geth, ours)
   const prng = createPrng(`${seed}/events`)

@@ -293,7 +293,8 @@ class Sequence {
       this.#post('gateway', calls, isBatch),
     ])
     for (const [i, call] of calls.entries()) {
-      const [geth, ours] = [theirs[i], own[i]]
+      const geth = theirs[i]
+      const ours = own[i]
       if (call.sends !== undefined && geth?.error === undefined) this.#pool.set(call.sends.nonce, call.sends)
       if (call.creates !== undefined && typeof ours?.result === 'string')
         this.#filters.push(Object.assign(call.creates, { twin: geth?.result, gateway: ours.result }))

@@ -47,7 +47,8 @@ export async function compareWithCallTracer(
         [action['from'], action['input'] ?? action['init'], error === undefined],
         [frame['from'], frame['input'], frame['error'] === undefined],
       )
-      const [gas, used] = [action['gas'], result?.['gasUsed']]
+      const gas = action['gas']
+      const used = result?.['gasUsed']
       // Only geth's outermost frame includes the intrinsic gas.
       if (k === 0) expect('gas within the limit', Number(gas) <= Number(frame['gas']), true)
       else expect(`gas of frame ${k}`, [gas, used], [frame['gas'], used && frame['gasUsed']])

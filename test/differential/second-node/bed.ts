@@ -13,7 +13,8 @@ import { waitFor } from '#test/support/wait.ts'
 export const HEAD = 230
 /** The blocks that are asked for. The nodes have pruned the state of the first two, and the last two are on the feed. */
 export const BUSY = { old: 12, pruned: 60, beforeFeed: HEAD - 30, recent: HEAD - 5, head: HEAD } as const
-const [SAFE_BEHIND, FINALIZED_BEHIND] = [4, 9]
+const SAFE_BEHIND = 4
+const FINALIZED_BEHIND = 9
 const TOKEN: Hex = '0x00000000000000000000000000000000000070c3'
 const ALL_APIS = ['--http.api', 'eth,net,web3,debug,trace,txpool']
 const WAIT_MS = 120_000

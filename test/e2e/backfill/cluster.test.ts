@@ -58,7 +58,8 @@ const range = (from: number, to: number): number[] =>
   Array.from({ length: to + 1 - from }, (_, i) => from + i)
 
 function createCluster(seed: number) {
-  const [clock, prng] = [createVirtualClock(), createPrng(seed)]
+  const clock = createVirtualClock()
+  const prng = createPrng(seed)
   const fetched: number[] = []
   const logged: string[] = []
   const log: Logger = { ...silent, info: (message) => void logged.push(message) }
@@ -119,10 +120,8 @@ function createCluster(seed: number) {
           self.hasFetched = true
           return { result: toHex(encodeRlp([decodeRlp(blockAt(number).block.header.rlp), [], [], []])) }
         }
-        const [meter, sharedStatus] = [
-          createMeterRegistry(),
-          createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
-        ]
+        const meter = createMeterRegistry()
+        const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
         sharedStatus.setReady()
         const { config } = builder.genesis
         const prepare = createRangePreparer({ clientOf: () => callNode, config, compress: stored, clock })
@@ -285,10 +284,8 @@ for (const [what, lie] of Object.entries(LIES))
 scenario(
   'a replica that joins later gets the feed and the history from peers, though the node has neither',
   async (cluster) => {
-    const [early, plain] = [
-      cluster.replica('early', { blocks: 50 }).start(),
-      cluster.replica('plain', { blocks: 0 }).start(),
-    ]
+    const early = cluster.replica('early', { blocks: 50 }).start()
+    const plain = cluster.replica('plain', { blocks: 0 }).start()
     const before = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }
     for (const number of range(START + 1, START + 40))
       plain.store.commit((writer) => writer.apply({ ...blockAt(number), before }))
@@ -313,7 +310,8 @@ scenario('after a gap in the feed, the cluster fetches only the gap', async (clu
 })
 
 test('a replica that is stopping does not wait for the thread that serves its source', async () => {
-  const [[near], stop] = [mailboxPair<ChannelMessage>(), new AbortController()]
+  const [near] = mailboxPair<ChannelMessage>()
+  const stop = new AbortController()
   const source = connectBlockSource(near, stop.signal)
   const fetch = () => source.fetch({ newest: START, count: 1 })
   const before = fetch()

@@ -262,11 +262,9 @@ async function compareNotifications(
 ): Promise<void> {
   const { builder } = network
   const chain = network.chain.slice(from - 1)
-  const [heads, logs, receipts] = [
-    events.newHeads as Json[],
-    events.logs as Json[],
-    events.transactionReceipts as Json[][],
-  ]
+  const heads = events.newHeads as Json[]
+  const logs = events.logs as Json[]
+  const receipts = events.transactionReceipts as Json[][]
   const allLogs = await builder.rpc('eth_getLogs', { fromBlock: toHex(from) })
   const lastHash = chain.at(-1)?.hash
   await waitFor('the last notifications', WAIT_MS, () => {

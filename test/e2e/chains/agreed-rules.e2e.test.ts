@@ -125,7 +125,8 @@ test(
   needs('reth-binary'),
   async (t) => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-reth-'))
-    const [ipc, port] = [join(dir, 'reth.ipc'), await freePort()]
+    const ipc = join(dir, 'reth.ipc')
+    const port = await freePort()
     const reth = spawn(
       RETH ?? assert.fail(),
       [

@@ -13,7 +13,8 @@ import { waitFor } from '#test/support/wait.ts'
 import { startSimulatedBor } from './simulated-bor.ts'
 
 const RECEIVER = '0x0000000000000000000000000000000000001001'
-const [user, producer] = [new Wallet('bor user'), new Wallet('bor producer')]
+const user = new Wallet('bor user')
+const producer = new Wallet('bor producer')
 const GENESIS = JSON.stringify({
   config: borConfig(DEVNET_CHAIN_ID, {
     madhugiriBlock: 3,
@@ -74,7 +75,8 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     topics: [null, null, null, pad(producer.address)],
   }
   assert.equal(((await request('eth_getLogs', fees)) as unknown[]).length, 17)
-  const [hash, zero] = [keccak256(STATE_SYNC), pad('0x', { size: 20 })]
+  const hash = keccak256(STATE_SYNC)
+  const zero = pad('0x', { size: 20 })
   assert.partialDeepStrictEqual(await request('eth_getTransactionByHash', hash), {
     type: '0x7f',
     from: zero,

@@ -98,7 +98,10 @@ function genesisOf(alloc: Alloc): Json {
   const { terminalTotalDifficulty: _, ...config } = ethereum['config'] as Json
   const atZero = (forks: string, suffix: string) =>
     Object.fromEntries(forks.split(' ').map((fork) => [fork + suffix, 0]))
-  const [vanity, count, turnLength, seal] = [pad('0x'), '0x01', '0x01', pad('0x', { size: 65 })] as const
+  const vanity = pad('0x')
+  const count = '0x01'
+  const turnLength = '0x01'
+  const seal = pad('0x', { size: 65 })
   return {
     ...ethereum,
     config: { ...config, ...atZero(BLOCK_FORKS, 'Block'), ...atZero(TIME_FORKS, 'Time'), parlia: {} },

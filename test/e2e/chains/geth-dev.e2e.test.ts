@@ -24,7 +24,8 @@ test(
   async (t) => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-geth-dev-'))
     const port = await freePort()
-    const [node, socket] = [`http://127.0.0.1:${port}`, join(dir, 'geth', 'geth.ipc')]
+    const node = `http://127.0.0.1:${port}`
+    const socket = join(dir, 'geth', 'geth.ipc')
     const args = ['--dev', '--dev.period=1', '--datadir=geth', '--http', `--http.port=${port}`]
     const geth = spawn(GETH, args, { cwd: dir, stdio: 'ignore' })
     const ended = once(geth, 'exit')

@@ -161,7 +161,8 @@ async function convert(
 
 /** The deposit uses no gas here, so that geth's receipts stay valid. */
 function depositOf(number: Hex): Entry {
-  const [sourceHash, nonce] = [keccak256(number), '0x4c4b40' as const]
+  const sourceHash = keccak256(number)
+  const nonce = '0x4c4b40' as const
   const raw = concat([
     '0x7e',
     toRlp([sourceHash, DEPOSITOR, L1_BLOCK, '0x', '0x', '0x0f4240', '0x', '0x3db6be2b']),

@@ -234,7 +234,8 @@ function p256Signature(prng: Prng): Hex {
     key.setPrivateKey(scalar.toString(16).padStart(64, '0'), 'hex')
     return toHex(key.getPublicKey().subarray(1))
   }
-  const [secret, hash] = [BigInt(toHex(prng.bytes(31))), toHex(prng.bytes(32))]
+  const secret = BigInt(toHex(prng.bytes(31)))
+  const hash = toHex(prng.bytes(32))
   const r = BigInt(pointOf(1n).slice(0, 66)) // a nonce of 1 is its own inverse
   const s = (BigInt(hash) + r * secret) % order
   return concat([hash, toHex(r, { size: 32 }), toHex(s, { size: 32 }), pointOf(secret)])

@@ -45,7 +45,8 @@ export class OpDevnet implements BlockProducer {
 
   private constructor(alloc: Alloc, seed: number | string) {
     this.#prng = createPrng(`op ${seed}`)
-    const [jwtSecret, jwtFile] = [randomBytes(32).toString('hex'), join(this.#dir, 'jwt.hex')]
+    const jwtSecret = randomBytes(32).toString('hex')
+    const jwtFile = join(this.#dir, 'jwt.hex')
     writeFileSync(jwtFile, jwtSecret)
     const geth = join(OP_STACK, 'op-geth')
     const config = opConfig(
@@ -120,7 +121,8 @@ export class OpDevnet implements BlockProducer {
   }
 
   async #attributes(number: number, parent: Hex, { txs = [], feeRecipient }: BuildOptions): Promise<Json> {
-    const [fork, prng] = [forkAt(number), this.#prng]
+    const fork = forkAt(number)
+    const prng = this.#prng
     opUser.nonce = Number(await this.nodes[0].rpc('eth_getTransactionCount', opUser.address, parent))
     // Jovian's first block may have deposits only.
     const signed =

@@ -125,7 +125,8 @@ function execute(one: OpCase): { readonly outcome: Outcome; readonly isOverLimit
     }
   }
   const karst = genesis.config.rulesAt(header.number, header.timestamp)
-  const [own, outcome] = [run(karst), run(withJovianPairing(karst))]
+  const own = run(karst)
+  const outcome = run(withJovianPairing(karst))
   const isOverLimit = !isDeepStrictEqual(own, outcome)
   const { pairingBytes = 0 } = one
   if (isOverLimit)

@@ -29,7 +29,8 @@ test('clusters follow a real op-geth from Bedrock to Jovian, through deposits, f
   ...needs('op-geth'),
   timeout: scaled(sized(1_200_000, 6_000_000)),
 }, async (t) => {
-  const [blocks, seed] = [sized(70, 1_000), '1']
+  const blocks = sized(70, 1_000)
+  const seed = '1'
   await using started = new AsyncDisposableStack()
   const mixed = createMixedChain(seed, { hasBlobs: false })
   const net = started.adopt(await OpDevnet.start(mixed.alloc, seed), (one) => one.stop())

@@ -137,7 +137,8 @@ export interface RecordedBor {
 export async function startRecordedBor(recording: Recording, bor: object = {}): Promise<RecordedBor> {
   const { blocks } = recording
   let head = 1
-  const [connections, subscribers] = [new Set<Connection>(), new Set<Connection>()]
+  const connections = new Set<Connection>()
+  const subscribers = new Set<Connection>()
   const peerPort = await listenRlpx(
     snapDialer(
       {
@@ -325,7 +326,8 @@ function prestates({ executed, state }: ChainBlock, parent: ChainBlock, config: 
 
 /** Lists the balances and slots that differ after a state sync. The code of `blockAlloc` is left out. */
 function eventWrites(before: StateView, after: MapState): object {
-  const [account, word] = [new Uint8Array(72), new Uint8Array(32)]
+  const account = new Uint8Array(72)
+  const word = new Uint8Array(32)
   const changed = Array.from(after.accounts, ([address, { balance }]) => {
     const slots = [...(after.slots.get(address) ?? [])].filter(([key, value]) => {
       before.slot(fromHex(address), fromHex(key), word.fill(0))

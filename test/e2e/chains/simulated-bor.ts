@@ -48,7 +48,8 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
   })
   const produce = async (raws: readonly Hex[]): Promise<void> => {
     const parent = (blocks.at(-1) as Block).header
-    const [number, timestamp] = [parent.number + 1, parent.timestamp + BLOCK_SECONDS]
+    const number = parent.number + 1
+    const timestamp = parent.timestamp + BLOCK_SECONDS
     const own = genesis.config.rulesAt(number, timestamp)
     const isAbsent = (name: string) => own.set.absentFields.some((absent) => absent === name)
     const header = headerFromFields({

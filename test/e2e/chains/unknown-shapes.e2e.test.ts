@@ -127,7 +127,8 @@ test('a block is forwarded if the node has another name for the root of its with
   })
   for (const withdrawals of ['known', 'longer'] as const) {
     const client = build({ withdrawals })
-    const [block, header] = [renamed(client.block), renamed(client.header ?? {})]
+    const block = renamed(client.block)
+    const header = renamed(client.header ?? {})
     const { frame: sent } = await fetchFrom({
       ...client,
       header,
@@ -390,7 +391,8 @@ test('a node cannot rename a deposit, nor add withdrawals beside a body element'
 
 test('JSON of another block, in another order or without bounds is refused', async () => {
   const transactions = [TRANSACTION, UNKNOWN_TRANSACTION, UNKNOWN_TRANSACTION]
-  const [client, other] = [build({ transactions }), build({ transactions, hasBloom: false })]
+  const client = build({ transactions })
+  const other = build({ transactions, hasBloom: false })
   const listing = (transactions: readonly JsonObject[]) => ({ block: { ...client.block, transactions } })
   const [first = {}, second = {}] = client.block.transactions
   const renamed = { ...second, hash: other.block['hash'] }

@@ -110,7 +110,8 @@ test(
       })
     }
 
-    const [gateway, replica] = [pidOf(n2, 'gateway'), pidOf(n2, 'replica') ?? assert.fail('no replica')]
+    const gateway = pidOf(n2, 'gateway')
+    const replica = pidOf(n2, 'replica') ?? assert.fail('no replica')
     process.kill(replica, 'SIGKILL')
     await waitFor('a new replica', WAIT_MS, () => (pidOf(n2, 'replica') ?? replica) !== replica || undefined)
     assert.equal(pidOf(n2, 'gateway'), gateway)

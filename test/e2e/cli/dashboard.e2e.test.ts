@@ -174,10 +174,8 @@ test('remote access to the dashboard requires TLS and a token', {
   const { cert, key, ca } = makeAuthority(dir, 'test').issue('localhost')
   const token = join(dir, 'token')
   writeFileSync(token, `${TOKEN}\n`)
-  const [open, tls] = [
-    ['--host', '0.0.0.0'],
-    ['--https-cert', cert, '--https-key', key],
-  ]
+  const open = ['--host', '0.0.0.0']
+  const tls = ['--https-cert', cert, '--https-key', key]
   const rejections = [open, [...open, ...tls], [...open, '--dashboard-token-file', token]]
   for (const args of rejections) {
     const { code, output } = await DroverProcess.run('dashboard', ...args)

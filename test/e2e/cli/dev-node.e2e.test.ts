@@ -18,12 +18,10 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 import { untilServing } from './serving.ts'
 
 const FOLLOWED_MS = 30_000
-const [ALICE, BOB, STRANGER, BROKE] = [
-  '0xf39fd6e51aad88f6f4ce6ab8827279cfffb92266',
-  '0x70997970c51812dc3a010c7d01b50e0d17dc79c8',
-  `0x${'12'.repeat(20)}`,
-  `0x${'34'.repeat(20)}`,
-]
+const ALICE = '0xf39fd6e51aad88f6f4ce6ab8827279cfffb92266'
+const BOB = '0x70997970c51812dc3a010c7d01b50e0d17dc79c8'
+const STRANGER = `0x${'12'.repeat(20)}`
+const BROKE = `0x${'34'.repeat(20)}`
 /** Deploys a contract that stores the value of each call, plus one. */
 const STORAGE_CONTRACT = '0x67346001015f5500005f5260086018f3'
 

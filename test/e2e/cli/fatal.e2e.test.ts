@@ -22,7 +22,8 @@ const taken = `127.0.0.1:${port}`
 const genesis = join(dir, 'genesis.json')
 writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 
-const [ANY, CLOSED] = ['127.0.0.1:0', '127.0.0.1:1']
+const ANY = '127.0.0.1:0'
+const CLOSED = '127.0.0.1:1'
 const store = { genesis, feed: CLOSED, port: '0', listen: ANY }
 const ROLES = {
   master: { ...store, client: CLOSED, datadir: join(dir, 'm') },
@@ -86,7 +87,8 @@ for (const [stage, flags, code] of [
 test('reportFatal silences a thread that logs without pause, and escapes its message', () => {
   const from = (file: string): string =>
     JSON.stringify(import.meta.resolve(`#service/runtime/output/${file}.ts`))
-  const [main, worker] = [join(dir, 'main.mjs'), join(dir, 'worker.mjs')]
+  const main = join(dir, 'main.mjs')
+  const worker = join(dir, 'worker.mjs')
   writeFileSync(
     worker,
     `import { parentPort } from 'node:worker_threads'

@@ -69,7 +69,8 @@ test(
     const look = () => sleep(200).then(() => inspectGossip({ join: [contact], secret, timeoutMs: 300 }, deps))
     const inGossip = async () => (await look()).members.find(({ name }) => name === 'new')
     const failures: unknown[] = []
-    let [requested, isAsking] = [0, true]
+    let requested = 0
+    let isAsking = true
     const users = Array.from({ length: 4 }, async () => {
       for (; isAsking; await sleep(20), requested++)
         await result(gateway, 'eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest']).catch((error) =>

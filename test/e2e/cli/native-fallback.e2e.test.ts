@@ -40,7 +40,8 @@ async function shownByDoctor(): Promise<string[]> {
 test('a process warns once of each fallback that it uses, however many threads it has', async (t) => {
   await using stack = new AsyncDisposableStack()
   const dir = stack.adopt(hideModules(t), (path) => rmSync(path, { recursive: true }))
-  const [address, genesis] = [`unix:${join(dir, 'socket')}`, join(dir, 'genesis.json')]
+  const address = `unix:${join(dir, 'socket')}`
+  const genesis = join(dir, 'genesis.json')
   writeFileSync(genesis, JSON.stringify(devGenesis(0)))
   const start = async (role: string, ...args: string[]): Promise<DroverProcess> => {
     const started = new DroverProcess(role, ...args, `--datadir=${join(dir, role)}`, '--min-free-disk=128MiB')

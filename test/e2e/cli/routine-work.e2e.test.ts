@@ -34,7 +34,8 @@ async function whileReading(
   stack.defer(() => void (hasPassed || console.error(cluster.machines.map(({ log }) => log).join('\n'))))
   for (const i of cluster.hosts.keys()) await cluster.untilServing(i)
   const failures: unknown[] = []
-  let [highest, isDone] = [0, false]
+  let highest = 0
+  let isDone = false
   const read = async (host: string): Promise<void> => {
     const url = `http://${host}:8545`
     const seen = highest

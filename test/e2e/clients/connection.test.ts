@@ -152,7 +152,8 @@ test('a subscription cancelled before its confirmation delivers nothing and is u
 
 test('an oversized request fails alone, and the other requests are retried', async (t) => {
   const { connection, next } = await rig(t)
-  const [short, long] = [connection.request('short'), connection.request('long', ['0'.repeat(99)])]
+  const short = connection.request('short')
+  const long = connection.request('long', ['0'.repeat(99)])
   await next()
   ;(await next()).socket.close(1009)
   ;(await next()).respond()

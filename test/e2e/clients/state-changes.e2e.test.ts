@@ -39,12 +39,14 @@ const socketOf = (url: string): string => url.replace('http', 'ws')
 /** A chain with a token. A reorg may lead to a shorter branch. */
 async function startChain() {
   const prng = createPrng(`${SEED} chain`)
-  const [owner, payer] = [new Wallet('owner'), new Wallet('payer')]
+  const owner = new Wallet('owner')
+  const payer = new Wallet('payer')
   const net = await Devnet.start({ alloc: fund(owner, payer), nodes: 1 })
   const [builder] = net.nodes
   assert.ok(builder)
   const geth = await net.addNode({ kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,admin'] })
-  const [token, vectors] = [await owner.deploy('Token'), await owner.deploy('Vectors')]
+  const token = await owner.deploy('Token')
+  const vectors = await owner.deploy('Vectors')
   const blocks: (BuiltBlock & { readonly nonce: number })[] = []
   /** What geth says about each block that was ever built. */
   const truth = new Map<string, { storageRoot: string; balances: Record<string, string> }>()
@@ -196,7 +198,8 @@ test('state changes agree with geth', needs('geth'), async (t) => {
     for (const at of [other, cluster.replicas[0]?.url as string]) {
       await served(at)
       const client = createPublicClient({ transport: webSocket(socketOf(at), { reconnect: false }) })
-      const [changes, waits] = [[] as StateChange[], [] as boolean[]]
+      const changes = [] as StateChange[]
+      const waits = [] as boolean[]
       const parameters = { address: token, slots: ['0x2'], onError: assert.fail } as const
       const unwatch = await client.extend(stateChangeActions).watchStateChanges({
         ...parameters,

@@ -30,7 +30,8 @@ const THREADS = 2
 
 /** Picks an inner and an outer port. Nothing listens on the outer one until `open`. */
 async function mappedPort(ends: AsyncDisposableStack) {
-  const [inner, outer] = [await freePort(), await freePort()]
+  const inner = await freePort()
+  const outer = await freePort()
   const sockets = new Set<Socket>()
   const server = createServer((near) => {
     const far = connect(inner, '127.0.0.1')

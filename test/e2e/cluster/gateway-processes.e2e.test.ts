@@ -341,7 +341,9 @@ test('a worker is replaced while the TLS key is invalid', async () => {
     writeFileSync(join(dir.path, name), pem)
     return [`--tls-${name}`, join(dir.path, name)]
   })
-  const [port, listen, replica] = [await freePort(), await freePort(), await freePort()]
+  const port = await freePort()
+  const listen = await freePort()
+  const replica = await freePort()
   const gateway = new DroverProcess(
     ...['gateway', '--processes', '2', '--port', String(port), '--listen', `127.0.0.1:${listen}`],
     ...['--replicas', `127.0.0.1:${replica}`, '--control-cache-dir', dir.path, ...tls],

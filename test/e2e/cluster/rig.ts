@@ -157,7 +157,8 @@ export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
 }> {
   const name = await withFeed(cluster, newestProducer)
   const index = cluster.masters.findIndex(({ args }) => args.includes(name ?? ''))
-  const [master, client] = [cluster.masters[index], network.clients[index]]
+  const master = cluster.masters[index]
+  const client = network.clients[index]
   if (name === undefined || !master || !client) throw new Error('no master has published yet')
   return { name, master, client }
 }

@@ -73,8 +73,10 @@ test('a gateway group on a real etcd', {
 
 async function startSecuredEtcd(dir: string, ends: AsyncDisposableStack) {
   const authority = makeAuthority(dir, 'etcd-ca')
-  const [host, caller] = [authority.issue('localhost'), authority.issue('gateway')]
-  const [port, peer] = [await freePort(), `http://127.0.0.1:${await freePort()}`]
+  const host = authority.issue('localhost')
+  const caller = authority.issue('gateway')
+  const port = await freePort()
+  const peer = `http://127.0.0.1:${await freePort()}`
   const client = `https://127.0.0.1:${port}`
   const flags = {
     'data-dir': join(dir, 'etcd'),

@@ -47,7 +47,8 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     const { port } = await rig.leader()
     using first = await startSilentProxy(port)
     using second = await startSilentProxy(port)
-    const [clock, addresses] = [createClock(), [first.address, second.address]]
+    const clock = createClock()
+    const addresses = [first.address, second.address]
     const peers = new PeerTable(clock)
     const client = openControl(
       { control: `etcd://${addresses.join()}`, controlTimeoutMs: WAIT_MS },

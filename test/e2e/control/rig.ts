@@ -112,7 +112,8 @@ function argsOf(engine: Engine, endpoints: readonly Omit<RigMember, 'process'>[]
   const { address, port, dir } = endpoints[i] as RigMember
   const all = (scheme: string): string =>
     endpoints.map((endpoint, n) => `${n + 1}=${scheme}${endpoint.address}`).join()
-  const [peer, client] = [`http://${address}`, `http://127.0.0.1:${port}`]
+  const peer = `http://${address}`
+  const client = `http://127.0.0.1:${port}`
   const flags = {
     drover: {
       'control-id': i + 1,

@@ -18,7 +18,8 @@ export type ControlPlane = Awaited<ReturnType<typeof startControlPlane>>
 
 /** Starts the control plane. Its default namespace enforces the `restricted` Pod Security Standard. */
 export async function startControlPlane(dir: string, etcdUrls: readonly string[]) {
-  const [port, token] = [await freePort(), crypto.randomUUID()]
+  const port = await freePort()
+  const token = crypto.randomUUID()
   const [key, tokens, kubeconfig] = ['accounts.key', 'tokens', 'kubeconfig'].map((name) =>
     join(dir, name),
   ) as [string, string, string]

@@ -303,7 +303,8 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     }
     for (const role of ['master', 'replica', 'gateway']) {
       const count = DEFAULTS[role].count
-      const [rollout, removal] = [`${role}.podAnnotations.a=b`, `${role}.count=${count - 1}`]
+      const rollout = `${role}.podAnnotations.a=b`
+      const removal = `${role}.count=${count - 1}`
       await setReady(`drover-${role}-${count - 1}`)
       for (const change of [rollout, removal])
         await assert.rejects(dryRun(change), new RegExp(`would stop drover-${role}-${count - 1} `))

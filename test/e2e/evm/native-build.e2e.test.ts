@@ -52,7 +52,8 @@ test(
       const worker = start({ code: code(program), reportAt: 100 })
       assert.deepEqual(await once(worker, 'message'), ['running'])
       await sleep(200)
-      const [usedBytes, cpu] = [ownUsage().memoryBytes, process.cpuUsage()]
+      const usedBytes = ownUsage().memoryBytes
+      const cpu = process.cpuUsage()
       await worker.terminate()
       assert.ok(usedBytes - ownUsage().memoryBytes > 180 * MIB)
       // The precompile alone takes about a minute.

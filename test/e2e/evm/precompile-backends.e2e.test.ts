@@ -12,7 +12,11 @@ import { addon, NEEDS_ADDON, withNativeCode } from '#test/support/evm-builds.ts'
 import { sized } from '#test/support/size.ts'
 import { SPEC } from '#ethereum/revm/evm-values.ts'
 
-const [SHA256, MODEXP, ADD, MULTIPLY, PAIRING] = [2, 5, 6, 7, 8]
+const SHA256 = 2
+const MODEXP = 5
+const ADD = 6
+const MULTIPLY = 7
+const PAIRING = 8
 const GAS = 50_000_000
 /** BN254's field modulus and group order, and the prime factors of its twist's cofactor. */
 const P = 0x30644e72e131a029b85045b68181585d97816a916871ca8d3c208c16d87cfd47n

@@ -146,7 +146,8 @@ async function compareLenient({ world, twin }: AttachedRig, url: string): Promis
   const requests = lenientRequests({ address: world.holder(0), hash, number: HISTORY })
   for (const { method, form, canonical, lenient } of requests) {
     if (!expected.has(method)) expected.set(method, await send(url, method, canonical))
-    const [own, wanted] = [await send(url, method, lenient), expected.get(method)]
+    const own = await send(url, method, lenient)
+    const wanted = expected.get(method)
     // Each new filter has another id.
     if (methodOf(method)?.where === 'filter')
       assert.deepEqual(own.error, wanted?.error, `${method} with ${form}`)

@@ -160,7 +160,8 @@ class ProfiledClient {
     const method = isHash(block) ? 'eth_getHeaderByHash' : 'eth_getHeaderByNumber'
     const header = (await rpcCall(this.#url, method, [block])).result as Json | null | undefined
     if (!header) return undefined
-    const [number, hash] = [Number(header['number']), String(header['hash'])]
+    const number = Number(header['number'])
+    const hash = String(header['hash'])
     this.#numbers.set(hash, number)
     return { number, hash }
   }

@@ -36,7 +36,8 @@ test('Amsterdam changes what callers see in the same way at geth and at a gatewa
   timeout: scaled(180_000),
 }, async (t) => {
   await using stack = new AsyncDisposableStack()
-  const [sender, friend] = [new Wallet('sender'), new Wallet('friend')]
+  const sender = new Wallet('sender')
+  const friend = new Wallet('friend')
   const from = sender.address
   const amsterdamTime = Math.floor(Date.now() / 1_000) - 1_000
   const contracts = Object.fromEntries(

@@ -133,7 +133,8 @@ test(
     await grow(40, node)
     await untilStateSynced(replica)
     await sleep(RETAIN_MS) // so that these blocks are older than the retention
-    const [backupMs, backupBlock] = [Date.now(), chain.length]
+    const backupMs = Date.now()
+    const backupBlock = chain.length
     const restore = await backUpNode(node, master.url, stack)
     await grow(80, node).then(untilPublished)
     const created = drover('snapshot', 'create', ...common, '--datadir', replica.dataPath, '--duty-cycle=100')

@@ -101,7 +101,8 @@ test('filters return the same changes as geth’s, and lose nothing when a gatew
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
-  const [wallet, sender] = [new Wallet('filters'), new Wallet('pending')]
+  const wallet = new Wallet('filters')
+  const sender = new Wallet('pending')
   const rich = { balance: '0xde0b6b3a7640000' }
   const emitter = { balance: '0x0', code: EMITTER_CODE }
   const alloc = { [wallet.address]: rich, [sender.address]: rich, [EMITTER]: emitter }
@@ -181,7 +182,8 @@ test('filters return the same changes as geth’s, and lose nothing when a gatew
         assert.deepEqual(await fixture.read('logs', url), await fixture.read('logs', fixture.geth))
         assert.deepEqual(await fixture.read('blocks', url), await fixture.read('blocks', fixture.geth))
       }
-      const [sent, reported] = [[] as Hex[], [] as unknown[]]
+      const sent = [] as Hex[]
+      const reported = [] as unknown[]
       await fixture.readUpTo(await send(), 'transactions')
       for (let i = 0; i < 10; i++) {
         sent.push(await send())

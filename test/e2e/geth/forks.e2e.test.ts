@@ -116,7 +116,9 @@ test('an anvil fork reads new keys long after geth has dropped its state', {
       }
     })
     await t.test(`${name}: so do the methods that geth lacks`, async () => {
-      const [at, address, call] = [toHex(forkBlock.number), world.storageContract(50), sumOfSlots(51, 50)]
+      const at = toHex(forkBlock.number)
+      const address = world.storageContract(50)
+      const call = sumOfSlots(51, 50)
       assert.deepEqual(await result(url, 'eth_getAccountInfo', [address, at]), {
         balance: await result(archive, 'eth_getBalance', [address, at]),
         nonce: await result(archive, 'eth_getTransactionCount', [address, at]),
@@ -213,7 +215,8 @@ async function startOnDemand(
   dir: string,
   stack: AsyncDisposableStack,
 ): Promise<string> {
-  const [link, port] = [`unix:${join(dir, 'link')}`, await freePort()]
+  const link = `unix:${join(dir, 'link')}`
+  const port = await freePort()
   const masters = ['--masters', dev.addressesOf('master'), dev.secretArg]
   const processes = [
     new DroverProcess(

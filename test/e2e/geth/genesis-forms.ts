@@ -20,9 +20,11 @@ interface Parts {
   readonly edit?: (text: string) => string
 }
 
-const [A, B] = ['a1'.repeat(20), 'b2'.repeat(20)]
+const A = 'a1'.repeat(20)
+const B = 'b2'.repeat(20)
 const WORD = 'c3'.repeat(32)
-const [U64_MAX, U256_MAX] = [2n ** 64n - 1n, 2n ** 256n - 1n]
+const U64_MAX = 2n ** 64n - 1n
+const U256_MAX = 2n ** 256n - 1n
 const BLOBS = '{"target":6,"max":9,"baseFeeUpdateFraction":5007716}'
 
 const at0 = (keys: string, suffix: string): string =>

@@ -31,7 +31,11 @@ const word = (value: number): string => value.toString(16).padStart(64, '0')
 const addressOf = (value: number): Hex => `0x${word(value).slice(24)}`
 /** Runs `body` for each counter from the first word of the calldata down to 1. */
 const loop = (body: string): Hex => `0x5f355b${body}600190038060025700`
-const [CALLER, CALLEE, READER, LOGGER, UNRELATED] = [0x2000, 0x2001, 0x2002, 0x2003, 0x2004]
+const CALLER = 0x2000
+const CALLEE = 0x2001
+const READER = 0x2002
+const LOGGER = 0x2003
+const UNRELATED = 0x2004
 const CODES = {
   // Calls the address in the third word with as many bytes as the second one says, which start with the counter.
   [CALLER]: loop('805f525f5f6020355f6040355afa50'),
@@ -235,7 +239,8 @@ function post(url: string, body: unknown): Promise<Response> {
 /** Hashes a large body, without the line break that geth appends. */
 async function digest({ body }: { readonly body: AsyncIterable<Uint8Array> | readonly Uint8Array[] | null }) {
   const hash = createHash('sha256')
-  let [start, length] = ['', 0]
+  let start = ''
+  let length = 0
   for await (const piece of body ?? []) {
     hash.update(piece.at(-1) === 10 ? piece.subarray(0, -1) : piece)
     start += Buffer.from(piece.subarray(0, 400 - start.length)).toString()

@@ -367,11 +367,9 @@ test(
     const geth = spawn(GETH, ['--hoodi', '--datadir', join(dir, 'geth'), '--cache', '64', ...offline], {
       stdio: 'ignore',
     })
-    const [ipc, address, port] = [
-      join(dir, 'geth', 'geth.ipc'),
-      `unix:${join(dir, 'feed.sock')}`,
-      await freePort(),
-    ]
+    const ipc = join(dir, 'geth', 'geth.ipc')
+    const address = `unix:${join(dir, 'feed.sock')}`
+    const port = await freePort()
     const feed = new DroverProcess(
       'feed',
       'serve',

@@ -150,7 +150,8 @@ async function checkFeedDown(rig: AttachedGeth, batch: Batch): Promise<void> {
   const to = wallet.address
   const raw = await wallet.sign({ to })
   const rival = await wallet.sign({ to, nonce: 0, value: 1n })
-  const [alone, inBatch] = [await other.sign({ to }), await other.sign({ to })]
+  const alone = await other.sign({ to })
+  const inBatch = await other.sign({ to })
   const [filter] = await batch(['eth_newBlockFilter'])
   const number: Call = ['eth_blockNumber']
   let response: Promise<unknown[]>

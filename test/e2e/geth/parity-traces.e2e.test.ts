@@ -158,7 +158,8 @@ async function buildChain(
 ) {
   Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
   stack.defer(() => void (Wallet.gasScale = 1n))
-  const [programs, mixed] = [createPrograms('test', sized(8, 16)), createMixedChain('test')]
+  const programs = createPrograms('test', sized(8, 16))
+  const mixed = createMixedChain('test')
   const net = await Devnet.start({ alloc: { ...mixed.alloc, ...programs.alloc }, fork })
   stack.defer(() => net.stop())
   if (hasReth) await net.addNode({ kind: 'reth', args: ['--http.api', 'eth,trace'] })
@@ -182,7 +183,8 @@ async function buildChain(
 /** Lists traces of calls at these blocks, a filter that spans the start of the feed, and traces of nothing. */
 function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
   const addresses = Object.keys(programs.alloc)
-  const [from, to] = [addresses[0], addresses[3] as string]
+  const from = addresses[0]
+  const to = addresses[3] as string
   // PUSH20, BALANCE: more accounts than a trace may fetch one by one.
   const input = `0x${addresses.map((address) => `73${address.slice(2)}31`).join('')}`
   return [
@@ -202,7 +204,8 @@ function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
 
 /** Runs each opcode with too few and with enough operands, in an ordinary and in a static call. */
 function singleInstructions(): Call[] {
-  const [outer, inner] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
+  const outer = `0x${'c0'.repeat(20)}`
+  const inner = `0x${'c1'.repeat(20)}`
   const caller = `0x5f5f5f5f5f73${inner.slice(2)}61fffff15f5f5f5f73${inner.slice(2)}61fffffa`
   return Array.from({ length: 256 }, (_, opcode) => opcode.toString(16).padStart(2, '0')).flatMap((opcode) =>
     [0, 3, 7].map((depth): Call => {

@@ -271,7 +271,9 @@ async function traceHistory({ rig, cluster: { url }, blocks: [old, head] }: Stag
 
 /** The head's state is cold at first, and only the node has that of the old block and of `pending`. */
 async function useRethMethods(stage: Stage, client: 'geth' | 'reth'): Promise<void> {
-  const [{ rig }, { url }, [old, head]] = [stage, stage.cluster, stage.blocks]
+  const { rig } = stage
+  const { url } = stage.cluster
+  const [old, head] = stage.blocks
   const contract = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02' // EIP-4788
   for (const block of [old.number, old.hash, head.number, 'finalized', 'earliest', 'pending'])
     for (const address of [contract, new Wallet('payer').address, `0x${'43'.repeat(20)}`]) {

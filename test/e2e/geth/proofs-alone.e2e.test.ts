@@ -87,7 +87,8 @@ for (const fork of ['osaka', 'amsterdam'] as const)
     timeout: scaled(400_000),
   }, async (t) => {
     const net = await buildAdversarialChain(fork)
-    const [clock, http] = [createClock(), createHttpClient()]
+    const clock = createClock()
+    const http = createHttpClient()
     try {
       const connect = (timeoutMs: number): ExecutionClient =>
         createExecutionClient(

@@ -128,10 +128,8 @@ test('filters, subscriptions and cursors outlast reorgs', {
       (changes.events as { waiting?: boolean }[]).findLast((one) => 'waiting' in one)?.waiting
     await until('the report of a wait', () => assert.equal(isWaiting(), before !== undefined))
     const from = logs.cursor
-    const [logFilter, blockFilter] = [
-      await result(url, 'eth_newFilter', [FILTER]),
-      await result(url, 'eth_newBlockFilter'),
-    ]
+    const logFilter = await result(url, 'eth_newFilter', [FILTER])
+    const blockFilter = await result(url, 'eth_newBlockFilter')
     const added = await reorg(sibling)
     await served()
     const expected = [...logsOf(old, true), ...logsOf(added, false)]

@@ -157,7 +157,9 @@ async function dumpArchiveNode({ twin }: AttachedRig, dump: string): Promise<voi
           continue
         }
         decodeAccount(value, fields)
-        const [nonce, balance, hash] = [toHex(fields, 0, 8), toHex(fields, 8, 40), codeHashIn(value)]
+        const nonce = toHex(fields, 0, 8)
+        const balance = toHex(fields, 8, 40)
+        const hash = codeHashIn(value)
         rows.HashedAccounts.push([
           toHex(account),
           { nonce, balance, bytecode_hash: hash ? toHex(hash) : null },

@@ -54,7 +54,8 @@ test('subscribers receive the same events as from geth while replicas are killed
         return metrics.includes(`drover_master_client_head_block ${scenario.chain.length}\n`) || undefined
       })
     await served(gateway.url)
-    const [geth, user] = [await subscribe(node.webSocket), await subscribe(gateway.url, 'cursors')]
+    const geth = await subscribe(node.webSocket)
+    const user = await subscribe(gateway.url, 'cursors')
     subscribers.push(geth, user)
 
     await t.test('events match for new blocks and a reorg', async () => {
@@ -108,7 +109,8 @@ test('subscribers receive the same events as from geth while replicas are killed
 
 async function sameEvents(wanted: Subscriber, got: Subscriber): Promise<void> {
   for (const kind of KINDS) {
-    const [all, ours] = [wanted.events[kind], got.events[kind]]
+    const all = wanted.events[kind]
+    const ours = got.events[kind]
     // Either subscriber may lag behind the other.
     await waitFor(`as many events of ${kind} as geth has sent`, WAIT_MS, () =>
       all.length > 0 && ours.length === all.length ? true : undefined,

@@ -40,7 +40,8 @@ for (const [created, other] of [
     })
     stack.defer(() => cluster.stop())
     const { process: replica, url } = cluster.replicas[0] ?? assert.fail()
-    const [ours, theirs] = [overHttp(cluster.gateway.url), overHttp(node.http)]
+    const ours = overHttp(cluster.gateway.url)
+    const theirs = overHttp(node.http)
 
     const restartNode = async (args: readonly string[]): Promise<void> => {
       await node.stop()

@@ -110,7 +110,8 @@ test('a dump with any digit of its state changed is refused', () => {
   const digits = byTable((name) => digitsIn(TEXTS[name]))
   return fc.assert(
     fc.asyncProperty(table, fc.nat(), fc.integer({ min: 1, max: 15 }), async (name, drawn, change) => {
-      const [text, at] = [TEXTS[name], digits[name][drawn % digits[name].length] as number]
+      const text = TEXTS[name]
+      const at = digits[name][drawn % digits[name].length] as number
       const digit = (Number.parseInt(text.charAt(at), 16) ^ change).toString(16)
       const dump = dumpOf({ ...TEXTS, [name]: text.slice(0, at) + digit + text.slice(at + 1) })
       await assert.rejects(blockOf(dump), { code: REFUSED })
@@ -125,7 +126,9 @@ test('a dump with any byte replaced is refused, unless it still holds the same s
   const byte = fc.oneof(fc.constantFrom(...'[]{},:" \n-.e0x'.split('')), fc.nat(255).map(String.fromCharCode))
   await fc.assert(
     fc.asyncProperty(steps, table, fc.nat(), byte, async (steps, name, drawn, character) => {
-      const [text, at, staging] = [TEXTS[name], drawn % TEXTS[name].length, memoryKeyValue()]
+      const text = TEXTS[name]
+      const at = drawn % TEXTS[name].length
+      const staging = memoryKeyValue()
       const dump = dumpOf({ ...TEXTS, [name]: text.slice(0, at) + character + text.slice(at + 1) })
       await blockOf(dump, { steps, staging }).then(
         () => assert.deepEqual(entriesIn(staging), entriesIn(intact)),

@@ -82,7 +82,8 @@ test('a refused dump leaves the data directory as it was, and one that is not fi
   const { datadir, dump } = await prepare(t, 20_000, 'not finalized')
   const run = () => DroverProcess.run('state', 'import', '--datadir', datadir, '--min-free-disk', '0', dump)
   const contents = () => [readdirSync(datadir), readFileSync(dataFile(join(datadir, 'store')))]
-  const [before, path] = [contents(), join(dump, 'HashedStorages.json')]
+  const before = contents()
+  const path = join(dump, 'HashedStorages.json')
   const text = readFileSync(path, 'utf8')
   const damages = { mismatch: text.replace('"0x2710"', '"0x2711"'), malformed: text.slice(0, -50) }
   for (const [fault, damaged] of Object.entries(damages)) {
@@ -105,9 +106,11 @@ test('a refused dump leaves the data directory as it was, and one that is not fi
 async function prepare(t: TestContext, slots: number, finality: 'finalized' | 'not finalized' = 'finalized') {
   const dir = mkdtempSync(join(tmpdir(), 'drover-state-import-'))
   t.after(() => rmSync(dir, { recursive: true, force: true }))
-  const [datadir, dump] = [join(dir, 'r1'), join(dir, 'dump')]
+  const datadir = join(dir, 'r1')
+  const dump = join(dir, 'dump')
   mkdirSync(dump)
-  const [trie, owner] = [new RootBuilder(), toHex(ACCOUNT)]
+  const trie = new RootBuilder()
+  const owner = toHex(ACCOUNT)
   let text = '['
   for (let i = 1; i <= slots; i++) {
     const key = new Uint8Array(32)

@@ -38,7 +38,8 @@ test('the feed and the control store survive the loss of any one host', {
   })
   const hosts = ['h1', 'h2', 'h3'].map((name) => network.host(name))
   const user = network.host('user')
-  const [brokers, members] = [await startKafka(hosts, FAST_FAILOVER), await startEtcd(hosts)]
+  const brokers = await startKafka(hosts, FAST_FAILOVER)
+  const members = await startEtcd(hosts)
   const progress = (): Progress => JSON.parse(readFileSync(join(user.dir, 'progress.json'), 'utf8'))
   const viewAt = async ({ address }: Host) => {
     const broker = new Broker(`${address}:9092`, OPEN)
@@ -50,7 +51,8 @@ test('the feed and the control store survive the loss of any one host', {
   }
   /** Waits until values that were sent after this call have come back, and reports how long that took. */
   const resumed = async (fault: string): Promise<void> => {
-    const [startMs, before] = [performance.now(), await waitFor('the workload', WAIT_MS, progress)]
+    const startMs = performance.now()
+    const before = await waitFor('the workload', WAIT_MS, progress)
     const took = async (what: string, isBack: () => boolean): Promise<string> => {
       await waitFor(`${what} after ${fault}`, WAIT_MS, () => isBack() || undefined)
       return `${what} ${Math.round(performance.now() - startMs)} ms`

@@ -104,7 +104,9 @@ suite('a feed on Kafka', needs('kafka'), () => {
   })
 
   test('a new topic syncs every record, and one that does not is accepted with a warning', async () => {
-    const [created, older, kafka] = [newTopic(), newTopic(), client()]
+    const created = newTopic()
+    const older = newTopic()
+    const kafka = client()
     await kafka.create(older, 1, {
       'retention.ms': '-1',
       'max.message.bytes': '8388608',

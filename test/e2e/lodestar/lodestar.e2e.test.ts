@@ -62,7 +62,8 @@ test('a cluster beside Lodestar', { ...needs('geth', 'lodestar'), timeout: scale
   )
 
   await step('a restarted consensus client moves the head back, and the master leaves it there', async () => {
-    const [sent, head] = [await master.metric(SENT_METRIC), await served()]
+    const sent = await master.metric(SENT_METRIC)
+    const head = await served()
     const blocks = await lodestar.blocks()
     await lodestar.stop()
     await lodestar.start()

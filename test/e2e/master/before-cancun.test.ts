@@ -37,7 +37,9 @@ import { stored } from '#store/testing/stored.ts'
 import { sized } from '#test/support/size.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
-const [SENDER, FACTORY, ZERO] = [address(1), address(2), new Uint8Array(32)]
+const SENDER = address(1)
+const FACTORY = address(2)
+const ZERO = new Uint8Array(32)
 /** Destroys itself if it has no input, and otherwise stores its second word in the slot of its first. */
 const MORTAL = code(
   'CALLDATASIZE 6 JUMPI CALLER SELFDESTRUCT JUMPDEST 32 CALLDATALOAD 0 CALLDATALOAD SSTORE STOP',
@@ -61,7 +63,8 @@ test('before Cancun, every way of executing a block gives the delta of the two s
     const unapplied: Frame[] = []
     for (let nonce = 0; nonce < 150; nonce += 5) {
       const transactions = [0, 1, 2, 3, 4].map((i) => ({ from: SENDER, nonce: nonce + i, ...drawCall(prng) }))
-      const [unsealed, before] = [nextBlock(world, transactions), copyOf(world.view)]
+      const unsealed = nextBlock(world, transactions)
+      const before = copyOf(world.view)
       const executed = executeBlock(unsealed, world.rules, world.view)
       const witness = fullWitness(world.header, world.view)
       const block = sealBlock(unsealed, world)
@@ -143,7 +146,8 @@ function diffsOf(before: Contents, after: MapState): AccountDiff[] {
         }
       )
     }
-    const [old, now] = [before.slots.get(who), after.slots.get(who)]
+    const old = before.slots.get(who)
+    const now = after.slots.get(who)
     const slots = [...new Set([...(old?.keys() ?? []), ...(now?.keys() ?? [])])].map((key) => ({
       hash: keccak256(fromHex(key)),
       key: fromHex(key),

@@ -22,9 +22,11 @@ const HEAD = 3
 const RETAINED_STATES = 128
 const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } }
 /** Stores the result of CLZ, an opcode that Osaka has added. */
-const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
+const CLZ = `0x${'c1'.repeat(20)}` as Hex
+const CLZ_CODE = '0x60011e5f55'
 /** The excess blob gas of block 0 is below the chain's target, but above this one. So only block 1 breaks the rule. */
-const [EXCESS_BLOB_GAS, OTHER_BLOBS] = [500_000, { target: 1, max: 9, baseFeeUpdateFraction: 5_007_716 }]
+const EXCESS_BLOB_GAS = 500_000
+const OTHER_BLOBS = { target: 1, max: 9, baseFeeUpdateFraction: 5_007_716 }
 const KINDS = ['witness', 'proofs', 'store'] as const
 type Kind = (typeof KINDS)[number]
 
@@ -257,7 +259,8 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     masters.until(`the head ${hash}`, ({ headHash, frames }) => (headHash === hash ? frames : undefined))
 
   await t.test('a running master outlasts the loss of witnesses and proofs', async () => {
-    let [isRefusing, probes] = [false, 0]
+    let isRefusing = false
+    let probes = 0
     const refuses = ({ method }: Call): boolean => {
       if (isRefusing && method === 'debug_executionWitnessByBlockHash') probes++
       return isRefusing && /^debug_executionWitness|^eth_getProof/.test(method)

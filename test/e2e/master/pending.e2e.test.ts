@@ -23,7 +23,9 @@ const noSocket: WebSocketClient = {
 
 /** Collects the announcements of the node at this address. */
 async function listenTo(url: string, webSocket = createSocketClient()) {
-  const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
+  const clock = createClock()
+  const random = createRandom()
+  const http = createHttpClient()
   const deps = { clock, random, http, webSocket, log: silent }
   const client = createExecutionClient({ url, timeoutMs: 5_000 }, deps)
   const received: string[] = []

@@ -111,10 +111,8 @@ export async function isLocal(
   if (isForwarded && at === undefined) return false
   const explanation = String(headers['x-drover-explain'])
   for (const [id, call] of calls.entries()) {
-    const [actual, expected] = [
-      responses.find((one) => one.id === id),
-      await rpcCall(node, 'eth_call', [call, at]),
-    ]
+    const actual = responses.find((one) => one.id === id)
+    const expected = await rpcCall(node, 'eth_call', [call, at])
     const context = JSON.stringify({ call, at, explanation, actual, expected })
     assert.equal(outcomeOf(actual ?? assert.fail(context)), outcomeOf(expected), context)
   }

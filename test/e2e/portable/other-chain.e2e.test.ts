@@ -40,7 +40,8 @@ const [TOKEN, MARKED, DISGUISED, BLOCKED, SENDER] = [0x7001, 0x7002, 0x7003, 0x7
   Hex,
   Hex,
 ]
-const [NATIVE, WARM] = [at(between(0x64, 0x80)), at(between(0x80, 0xff))]
+const NATIVE = at(between(0x64, 0x80))
+const WARM = at(between(0x80, 0xff))
 const [OPCODE, ITS_EFFECT] = prng.pick([
   ['SAR', 'SHR'],
   ['SDIV', 'DIV'],
@@ -89,7 +90,8 @@ const contractOf = (index: number): Hex => at(0x8000 + index)
 const callTo = (to: Hex, argument: number): Call => ({ to, data: `0x70a08231${hexOf(argument)}` })
 /** Keeps the gateway from repeating the node's response to a call that was forwarded once. */
 const unique = (call: Call): Call => ({ ...call, data: `${call['data'] as Hex}${hexOf(between(0, 1e9), 4)}` })
-const [METER, CONTEXT] = [contractOf(100), contractOf(101)]
+const METER = contractOf(100)
+const CONTEXT = contractOf(101)
 const CODES: Record<Hex, Hex> = {
   ...Object.fromEntries(
     CASES.map(({ text }, i) => [contractOf(i), returning(`4 CALLDATALOAD @run JUMPI STOP :run ${text}`)]),
@@ -261,7 +263,8 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   await untilForwarded(callTo(METER, 0), 'call_gas')
   await untilForwarded({ ...callTo(TOKEN, 5), gas: '0x30000' }, 'call_gas')
 
-  const [startMs, callsBefore] = [performance.now(), chain.calls]
+  const startMs = performance.now()
+  const callsBefore = chain.calls
   for (let i = 0; i < 1_000; i += 50)
     await send(...Array.from({ length: 50 }, (_, k) => ({ ...callTo(TOKEN, 5), from: at(0x10000 + i + k) })))
   const budget = 20 * (2 + (performance.now() - startMs) / 1_000)

@@ -65,7 +65,9 @@ export interface Chain {
 
 /** Starts geth and the cluster, which stop when `stack` is disposed of. */
 export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
-  const [owner, atGeth, atGateway] = [new Wallet('owner'), new Wallet('geth'), new Wallet('gateway')]
+  const owner = new Wallet('owner')
+  const atGeth = new Wallet('geth')
+  const atGateway = new Wallet('gateway')
   const alloc = {
     ...fund(owner, atGeth, atGateway),
     ...Object.fromEntries(HISTORY_CONTRACTS.map((address) => [address, { balance: '0x1' }])),

@@ -69,7 +69,8 @@ test(
         .catch((error) => violations.push(messageOf(error)))
         .finally(() => over.abort()),
     ])
-    const [wanted, got] = [await eventsOf(theirs), await eventsOf(ours)]
+    const wanted = await eventsOf(theirs)
+    const got = await eventsOf(ours)
     const rows = 2 * HOLDERS.length * chain.blocks.length // a log and a call for each holder
     if (got.length !== rows || wanted.length !== rows)
       violations.push(`${got.length} rows at the gateway and ${wanted.length} at geth, not ${rows}`)

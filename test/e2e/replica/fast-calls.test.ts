@@ -55,7 +55,8 @@ const CONTRACTS = {
 type Contract = keyof typeof CONTRACTS
 const NAMES = Object.keys(CONTRACTS) as Contract[]
 const addressOf = (name: Contract): Uint8Array => makeAddress(0x1000 + NAMES.indexOf(name))
-const [RICH, POOR] = [makeAddress(0x2000), makeAddress(0x2001)]
+const RICH = makeAddress(0x2000)
+const POOR = makeAddress(0x2001)
 
 const codes = NAMES.map((name) => ({
   code: fromHex(CONTRACTS[name]),
@@ -159,7 +160,8 @@ function drawUsual(prng: Prng): object {
     ...paid,
   }
 
-  const [number, blockHash] = [quantity(prng.between(0, BLOCKS)), prng.pick(hashes)]
+  const number = quantity(prng.between(0, BLOCKS))
+  const blockHash = prng.pick(hashes)
   const block = prng.pick([
     [],
     ['latest'],
@@ -386,7 +388,8 @@ test(
       const response = await replica.send(JSON.stringify(loop(1, 500_000)))
       return { response, missed, slices }
     }
-    const [fast, reference] = [await run({}), await run({ methods: createMethods('test') })]
+    const fast = await run({})
+    const reference = await run({ methods: createMethods('test') })
 
     assert.deepEqual(fast.missed, [{ kind: 'slot', address: toHex(addressOf('loop')), slot: toHex(word(0)) }])
     assert.deepEqual(fast.response, reference.response)

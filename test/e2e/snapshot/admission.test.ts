@@ -17,7 +17,8 @@ import { createStateResponder, createStateRequester } from '#cluster/link/codec/
 import { memoryRepository } from './memory-objects.ts'
 
 async function setUp() {
-  const [clock, { objects, repository }] = [createVirtualClock(), memoryRepository()]
+  const clock = createVirtualClock()
+  const { objects, repository } = memoryRepository()
   const long = await repository.put(new Uint8Array(PIECE_BYTES + 1))
   const short = await repository.put(Uint8Array.of(1))
   const createServer = () => createStateResponder(objectReadHandlers(objects, objects, { clock }))

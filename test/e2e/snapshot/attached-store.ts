@@ -31,8 +31,10 @@ export async function allRows(stream: SortedRows): Promise<Row[]> {
 
 /** Creates a chain with real state roots, and a repository with a checked snapshot of its block 1. */
 export async function attachedCluster(seed: number, clearChance = 0) {
-  const [flat, location] = [await liveStore(seed), memoryRepository(400)]
-  const [{ repository }, plain] = [location, await flat.take()]
+  const flat = await liveStore(seed)
+  const location = memoryRepository(400)
+  const { repository } = location
+  const plain = await flat.take()
   const rows = (await allRows(flat.repository.state(plain.layers))).map((row) => ({
     key: row.key,
     value: splitPlainKey(row).value,
@@ -66,7 +68,9 @@ export async function attachedCluster(seed: number, clearChance = 0) {
 
   /** Adds a replica at block 1, which has restored the first snapshot or copied its state from a peer. */
   const addReplica = async (source: 'snapshot' | 'copy' = 'snapshot') => {
-    const [kv, copy, local] = [memoryKeyValue(), memoryKeyValue(), memoryRepository()]
+    const kv = memoryKeyValue()
+    const copy = memoryKeyValue()
+    const local = memoryRepository()
     await fetchChunks(first, { repository, base: local.repository, step })
     await restoreStore(
       first,

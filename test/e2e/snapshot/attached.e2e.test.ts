@@ -276,7 +276,8 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
         /match the state root/,
       )
       const kept = new RegExp(`records from ${checked?.position} on are kept`)
-      const [once, again] = [await drover(...retain, '--keep', '1'), await drover(...retain, '--keep', '1')]
+      const once = await drover(...retain, '--keep', '1')
+      const again = await drover(...retain, '--keep', '1')
       assert.deepEqual(
         [once, again].map((output) => [kept.test(output), output.includes('restored and verified')]),
         [

@@ -26,7 +26,9 @@ function temporary(t: TestContext): (...names: string[]) => string {
 
 test('a restore prefers the snapshot on its volume, reads only its join point, and writes nothing there', async () => {
   const { take, feed, repository: remote, objects } = await liveStore(9)
-  const [taken, volume, step] = [await take(), memoryRepository(), async () => {}]
+  const taken = await take()
+  const volume = memoryRepository()
+  const step = async () => {}
   const base = volume.repository
   await objects.remove(manifestName(taken.id))
   const cloned = await base.publish({ ...taken, hasPlainKeys: false })
@@ -34,7 +36,9 @@ test('a restore prefers the snapshot on its volume, reads only its join point, a
   const merged = [(await remote.put(Uint8Array.of(1))) as Chunk]
   await remote.publish({ ...cloned, layers: [merged], takenAtMs: cloned.takenAtMs + 1 })
 
-  const [{ get }, read, restored] = [volume.objects, [] as string[], [] as string[]]
+  const { get } = volume.objects
+  const read = [] as string[]
+  const restored = [] as string[]
   volume.objects.get = (name) => (read.push(name), get(name))
   volume.life.writesLeft = 0
   const deps = { kv: memoryKeyValue(), repository: base.withFallback(remote), base, compress: stored, step }
@@ -56,7 +60,8 @@ test('a restore prefers the snapshot on its volume, reads only its join point, a
 
 test('a replica refuses a volume with the snapshot of another feed, with or without a store', async () => {
   const { take, feed, repository } = await liveStore(9)
-  const [own, local] = [await take(), memoryRepository().repository]
+  const own = await take()
+  const local = memoryRepository().repository
   await local.publish({ ...own, feed: 'f'.repeat(own.feed.length) })
   for (const cursor of [undefined, own])
     await assert.rejects(

@@ -22,17 +22,13 @@ const LONG_MS = 20_000
 
 /** Sets up a store of an attached cluster, and a location with a snapshot of its finalized block. */
 async function replica(t: TestContext) {
-  const [chain, location, own, clock] = [
-    createChainBuilder(),
-    memoryRepository(),
-    memoryRepository(),
-    createVirtualClock(),
-  ]
+  const chain = createChainBuilder()
+  const location = memoryRepository()
+  const own = memoryRepository()
+  const clock = createVirtualClock()
   const { header } = chain.genesis
-  const [store, start] = [
-    openStore(memoryKeyValue(), { compress: stored }),
-    { header, hashesBelow: new Uint8Array(0) },
-  ]
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  const start = { header, hashesBelow: new Uint8Array(0) }
   store.initialise(chain.identity, start)
   const blobs: Blob[] = []
   for (let i = 0; i < CHUNKS; i++) blobs.push(await location.repository.put(Uint8Array.of(i)))

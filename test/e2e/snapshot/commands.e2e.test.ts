@@ -27,7 +27,8 @@ const WAIT_MS = 30_000
 const TRIM_SECRET = 'of operators alone'
 
 function folderFor(t: TestContext) {
-  const [dir, started] = [mkdtempSync(join(tmpdir(), 'drover-commands-')), [] as DroverProcess[]]
+  const dir = mkdtempSync(join(tmpdir(), 'drover-commands-'))
+  const started = [] as DroverProcess[]
   t.after(() =>
     Promise.all(started.map((one) => one.kill('SIGKILL'))).then(() => rmSync(dir, { recursive: true })),
   )
@@ -58,7 +59,8 @@ function folderFor(t: TestContext) {
 
 /** Sets up a stopped replica `r1` that started at genesis, and its feed. */
 async function stoppedReplica(t: TestContext, blocks: number) {
-  const [folder, made] = [folderFor(t), new Feed(createChainBuilder({ stateRoot: fromHex(EMPTY_TRIE_ROOT) }))]
+  const folder = folderFor(t)
+  const made = new Feed(createChainBuilder({ stateRoot: fromHex(EMPTY_TRIE_ROOT) }))
   await made.begin()
   const hosted = await folder.host(made)
   const kv = openLmdb({ path: folder.path('r1/store'), mode: 'writer', durable: false })
@@ -83,11 +85,9 @@ async function metricAt(port: number, series: string): Promise<number> {
 }
 
 test('a snapshot schedule reports its newest snapshot and its failed rounds', async (t) => {
-  const [{ create, process, path }, port, startedMs] = [
-    await stoppedReplica(t, 0),
-    await freePort(),
-    Date.now(),
-  ]
+  const { create, process, path } = await stoppedReplica(t, 0)
+  const port = await freePort()
+  const startedMs = Date.now()
   const schedule = process(...create, '--interval', '1s', '--metrics-port', `${port}`)
   schedule.start().catch(() => {}) // it never reports ready
   const round = (outcome: string) =>
@@ -173,7 +173,8 @@ test('an unreadable checkpoint is rejected before the wait for finality', async 
 })
 
 test('a replica that cannot reach the head serves finalized blocks, but is not ready', async (t) => {
-  const [{ path, process, host }, port] = [folderFor(t), await freePort()]
+  const { path, process, host } = folderFor(t)
+  const port = await freePort()
   const made = new Feed(createChainBuilder({ number: 300 }))
   const { header, config } = made.chain.genesis
   const chainConfig = JSON.stringify({ chainId: Number(config.chainId), homesteadBlock: 0 })

@@ -81,7 +81,8 @@ test('hasGapAfter and joinCheckFromRecords detect a gap from heartbeats that rep
 test('an ignored rebase record is not a gap, but only a heartbeat from a master that has read it shows that', async () => {
   const { feed, last } = await feedWithGap()
   const { header } = last.block
-  const [block, { next: position }] = [refOf(header), await feed.log.bounds()]
+  const block = refOf(header)
+  const { next: position } = await feed.log.bounds()
   const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
   await feed.publish('m2', { kind: 'rebase', after: block, base: block, baseHeader: header.rlp, startBlock })
   const isVoidAfter = async (heartbeats: number, readTo: number): Promise<boolean> => {

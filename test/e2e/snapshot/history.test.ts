@@ -132,7 +132,8 @@ test('after a gap or in a new generation, the blocks of earlier snapshots become
 })
 
 test('the history of another chain with the same id is not taken over', async () => {
-  const [other, own] = [await attached(4), await attached(5)]
+  const other = await attached(4)
+  const own = await attached(5)
   const foreign = await other.take(10, { into: own.repository })
   await own.repository.publish({ ...foreign, feed: 'another one' })
   await own.objects.remove(`manifests/${foreign.id}`)

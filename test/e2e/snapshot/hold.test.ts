@@ -24,7 +24,8 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
   await using scope = openScope('test')
   const dir = mkdtempSync(join(tmpdir(), 'drover-hold-'))
   scope.defer(() => rmSync(dir, { recursive: true }))
-  const [chain, store] = [createChainBuilder(), openStore(memoryKeyValue(), { compress: stored })]
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
   store.commit((writer) => {
     for (let i = 0; i < 10; i++) writer.apply(chain.next({}))

@@ -37,7 +37,8 @@ async function oneReplica(source?: 'copy') {
 test('every snapshot has the state root of its block, whichever replica takes it and whatever it is based on', async () => {
   const counts = { unchecked: 0, checked: 0, merged: 0 }
   for (let seed = 1; seed <= 8; seed++) {
-    const [prng, cluster] = [createPrng(seed), await attachedCluster(seed, seed % 2 === 0 ? 0.01 : 0)]
+    const prng = createPrng(seed)
+    const cluster = await attachedCluster(seed, seed % 2 === 0 ? 0.01 : 0)
     const replicas = [
       await cluster.addReplica(),
       await cluster.addReplica(),
@@ -135,7 +136,8 @@ const NEEDS_CHECK: Record<string, (cluster: Cluster, replica: Replica) => Promis
   'the new layer is not read back as it was written': ({ repository }, { take }) => {
     const skipping = repository.skipping.bind(repository)
     repository.skipping = (isStored) => {
-      const [target, rows] = [skipping(isStored), repository.rows.bind(repository)]
+      const target = skipping(isStored)
+      const rows = repository.rows.bind(repository)
       let reads = 0
       target.rows = (run) => rows(reads++ === 0 ? run.slice(1) : run)
       return target
@@ -176,7 +178,8 @@ function addWrongSlot({ kv }: Replica): void {
 test('a failed check withdraws the unchecked snapshots only if they are wrong, and a good replica recovers', async () => {
   for (const isLayerWrong of [false, true]) {
     const cluster = await attachedCluster(1)
-    const [bad, good] = [await cluster.addReplica(), await cluster.addReplica()]
+    const bad = await cluster.addReplica()
+    const good = await cluster.addReplica()
     cluster.grow()
     if (isLayerWrong) addWrongSlot(bad)
     const unchecked = await bad.take()
@@ -213,7 +216,8 @@ test('a failed check withdraws the unchecked snapshots only if they are wrong, a
 
 test('a replica that has failed the check publishes nothing, even after another has passed it', async () => {
   const cluster = await attachedCluster(1)
-  const [bad, good] = [await cluster.addReplica(), await cluster.addReplica()]
+  const bad = await cluster.addReplica()
+  const good = await cluster.addReplica()
   cluster.grow()
   addWrongSlot(bad)
   cluster.time.wallMs += WEEK_MS
@@ -252,7 +256,8 @@ for (const [what, source, hasPrevious] of [
   test(`${what} is finished by runs that are all killed early, with blocks and prunes in between`, async () => {
     const kinds = new Set<string | undefined>()
     for (let seed = 1; seed <= 8; seed++) {
-      const [prng, cluster] = [createPrng(seed), await attachedCluster(seed, seed % 4 === 0 ? 0.01 : 0)]
+      const prng = createPrng(seed)
+      const cluster = await attachedCluster(seed, seed % 4 === 0 ? 0.01 : 0)
       const { repository, objects, time } = cluster
       const replicas = [await cluster.addReplica(source), await cluster.addReplica(source)]
       if (!hasPrevious) await objects.remove(manifestName(cluster.first.id))

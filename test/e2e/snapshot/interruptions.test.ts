@@ -50,7 +50,8 @@ for (const [event, attempts] of [
   test(`a snapshot ${attempts === 1 ? 'continues' : 'starts over'} after ${event} in any phase`, async (t) => {
     for (const phase of PHASES) {
       const { repository, events, lock } = await lockedRepository(t.signal)
-      let [started, steps] = [0, 0]
+      let started = 0
+      let steps = 0
       const snapshot = await (await liveStore(1)).take({
         repository,
         lock,
@@ -162,7 +163,8 @@ test('a chunk is retried for 15 minutes, and a request that needs a lock is not 
 
 test('reads and a confirmed trim outlast an outage of the feed, but never move to another feed', async (t) => {
   const { clock, retry, lock } = await lockedRepository(t.signal)
-  let [downUntilMs, identity] = [0, 'first']
+  let downUntilMs = 0
+  let identity = 'first'
   const stop = () => (downUntilMs = clock.nowMs() + FIVE_MINUTES_MS)
   const connect = async () => {
     const openedMs = clock.nowMs()

@@ -38,7 +38,8 @@ test('a store restored 2,100 blocks above the finalized head tracks finality lik
   const feed = new Feed()
   await feed.begin()
   const frames = Array.from({ length: 2_100 }, () => feed.chain.next({}))
-  const [final, head] = [frames[9] as Frame, frames.at(-1) as Frame]
+  const final = frames[9] as Frame
+  const head = frames.at(-1) as Frame
   await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(head, frames[0]))
   const source = openStore(memoryKeyValue(), { compress: stored })
   await prepareStore(source, feed.chain.genesis, feed.log, new AbortController().signal)

@@ -92,7 +92,9 @@ class Walk {
     const { pick, between, chance } = this.#prng
     const frame = withView(this.#flat, (view) => {
       const state = view.stateAt(this.#frames.length)
-      const [address, key, value] = [pick(ADDRESSES), pick(WORDS), pick(WORDS)]
+      const address = pick(ADDRESSES)
+      const key = pick(WORDS)
+      const value = pick(WORDS)
       const exists = state.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
       const isDeleted = exists && address === this.#doomed() && chance(0.3)
       const after = isDeleted ? undefined : { nonce: 1n, balance: BigInt(between(1, 2)), codeHash }
@@ -199,7 +201,8 @@ class Walk {
     for (const address of ADDRESSES)
       for (const slot of [undefined, ...WORDS]) {
         const read = (view: StoreView, at: number) => {
-          const [state, out] = [view.stateAt(at), new Uint8Array(ACCOUNT_BYTES)]
+          const state = view.stateAt(at)
+          const out = new Uint8Array(ACCOUNT_BYTES)
           return { found: slot ? state.slot(address, slot, out) : state.account(address, out), out }
         }
         // A store that was restored from the same snapshot may have left its value in the base store.

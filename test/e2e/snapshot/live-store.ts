@@ -44,7 +44,9 @@ export async function liveStore(seed: number) {
     createChainBuilder({ stateRoot: chain.first.header.stateRoot, ...allocOf(chain.first) }),
   )
   await feed.begin()
-  const [kv, blocks, location] = [memoryKeyValue(), [chain.first], memoryRepository()]
+  const kv = memoryKeyValue()
+  const blocks = [chain.first]
+  const location = memoryRepository()
   const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
   await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
   const grow = async (): Promise<void> => {
@@ -76,7 +78,8 @@ export async function liveStore(seed: number) {
 
 /** Sets the header's roots to those of a block without transactions. */
 export function withRoots<T extends Pick<TestBlock, 'header' | 'frame'>>(made: T): T {
-  const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
+  const frame = made.frame as Frame
+  const empty = fromHex(EMPTY_TRIE_ROOT)
   const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }
   const header = headerFromFields({
     ...made.header,

@@ -175,7 +175,8 @@ test('members join and return', { ...needs('geth', 's3'), timeout: scaled(600_00
 
 /** Starts a TCP proxy that passes connections on, refuses them, or accepts them and never responds. */
 async function startGate(target: URL) {
-  const [port, sockets] = [await freePort(), new Set<Socket>()]
+  const port = await freePort()
+  const sockets = new Set<Socket>()
   let mode = 'works'
   const server = createServer((socket) => {
     const upstream = mode === 'works' ? [connect(Number(target.port), target.hostname)] : []

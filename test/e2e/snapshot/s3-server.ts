@@ -13,7 +13,8 @@ import { waitFor } from '#test/support/wait.ts'
 export async function startS3(dir: string) {
   const address = `127.0.0.1:${await freePort()}`
   mkdirSync(join(dir, 'bucket'), { recursive: true })
-  const [access, secret] = ['tests', 'not a secret']
+  const access = 'tests'
+  const secret = 'not a secret'
   Object.assign(process.env, {
     AWS_ACCESS_KEY_ID: access,
     AWS_SECRET_ACCESS_KEY: secret,

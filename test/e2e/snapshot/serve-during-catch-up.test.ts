@@ -39,11 +39,9 @@ type Call = readonly [method: string, ...params: unknown[]]
 
 /** Restores a view of block 16, whose finalized head is older. Alice's balance at block n is n. */
 async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
-  const [chain, kv, { repository, chunks }] = [
-    createChainBuilder({ number: 16 }),
-    memoryKeyValue(),
-    memoryRepository(),
-  ]
+  const chain = createChainBuilder({ number: 16 })
+  const kv = memoryKeyValue()
+  const { repository, chunks } = memoryRepository()
   const { header, config } = chain.genesis
   const row = { key: keccak256(ALICE), value: encodeAccount(new Uint8Array(8), bigintTo(16n, 32), codeHash) }
   const layers = [await repository.writeRun([[row]], 'none')]
@@ -126,7 +124,8 @@ test("the state of the view's block is served before any block is applied", asyn
 
 test('a finalized block is served with its own state and logs', async () => {
   const { grow, mark, request } = await restored()
-  const [final, head] = [grow(), grow()]
+  const final = grow()
+  const head = grow()
   mark(final, head)
   const [balance, block, logs] = await request([
     ['eth_getBalance', alice, '0x11'],
@@ -138,7 +137,8 @@ test('a finalized block is served with its own state and logs', async () => {
 
 test('a call whose result the rest of the feed could change is rejected, along with its batch', async () => {
   const { grow, mark, request } = await restored()
-  const [final, head] = [grow(), grow()]
+  const final = grow()
+  const head = grow()
   mark(final, head)
   const unknown = `0x${'55'.repeat(32)}`
   const calls: Call[] = [
@@ -187,7 +187,8 @@ test('an older block that is not stored yet is rejected, never reported as missi
 
 test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
   const { first, grow, mark, request } = await restored()
-  const [verified, final] = [grow(), grow()]
+  const verified = grow()
+  const final = grow()
   mark(final, verified)
   const calls: Call[] = [['eth_getBalance', alice, '0x11']]
   const head = { position: 0, head: first, safe: first, finalized: first }

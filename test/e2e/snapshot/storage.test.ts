@@ -55,7 +55,8 @@ test('a directory on a full disk rejects a chunk, but still accepts the lock of 
 test('the download of a snapshot that cannot fit does not start', async (t) => {
   const settings = { ...NO_SECURITY, s3Endpoint: undefined, freeDiskBytesMin: 0 }
   const open = () => openRepository({ ...settings, snapshots: [folderFor(t)] }, t.signal)
-  const [repository, base] = [await open(), await open()]
+  const repository = await open()
+  const base = await open()
   const joinPoint = await repository.put(Uint8Array.of(1))
   const manifest = { joinPoint, layers: [[{ hash: 'large', bytes: 1e15 }]], blocks: [], hot: [] }
   await assert.rejects(fetchChunks(manifest as never, { repository, base, async step() {} }), {

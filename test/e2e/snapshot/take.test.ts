@@ -100,7 +100,8 @@ test("a snapshot's trie grows in layers, is verified, and restores to the rows t
     const kv = memoryKeyValue()
     await restoreStore(manifest, { trie: true }, { kv, repository, base: repository, compress: stored, step })
     assert.ok(openStore(kv, { compress: stored }).keepsTrie())
-    const [tx, rows] = [kv.read(), [] as string[]]
+    const tx = kv.read()
+    const rows = [] as string[]
     for (let row = tx.seek('trie', Uint8Array.of(0)); row; row = tx.next('trie'))
       rows.push(`${row.key} ${row.value}`)
     return rows
@@ -132,7 +133,8 @@ test('a snapshot keeps reading during a large reorg above its block, but not dur
   const { grow, blocks, store } = await liveStore(2)
   const { read, point } = pinHead(store)
   await grow()
-  const [own, above] = [refOf(point.header), refOf((blocks.at(-1) as TestBlock).header)]
+  const own = refOf(point.header)
+  const above = refOf((blocks.at(-1) as TestBlock).header)
   const readDuring = (...undo: (typeof own)[]): number => {
     const from = withView(store, ({ heads }) => heads)
     store.commit((writer) => putPlan(writer, { undo, apply: [], dropped: [], from, decidedAt: 0 }))
@@ -203,7 +205,9 @@ test('no snapshot is taken while the earlier ones cannot be listed', async (t) =
 
 test('a restore prefers a complete snapshot to a newer one that lacks a chunk', async () => {
   const { take, repository, objects, feed } = await liveStore(11)
-  const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
+  const whole = await take()
+  const newer = await take()
+  const restored = [] as Manifest[]
   await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
   await restoreIfNeeded(
     { cursor: undefined, needs: 'state', restore: async (one) => void restored.push(one) },
@@ -227,7 +231,8 @@ test('a manifest that is not JSON stops only a process whose options request a s
 
 test('a snapshot is a layer on the previous one, unless that is damaged', async () => {
   const { take, objects, repository } = await liveStore(4)
-  const [first, second] = [await take(), await take()]
+  const first = await take()
+  const second = await take()
   assert.deepEqual([second.layers.length, second.layers[0]], [2, first.layers[0]])
   objects.readAll(chunkName(first.layers[0]?.[1]?.hash ?? ''))?.reverse()
   const third = await take()
@@ -277,7 +282,8 @@ test('the run after a kill writes only the chunks that are missing or damaged', 
 
 test('prune deletes the temporary files of killed writes, but no unrelated files', async () => {
   const { all, objects, repository } = memoryRepository()
-  const [hash, mark] = ['a'.repeat(64), crypto.randomUUID()]
+  const hash = 'a'.repeat(64)
+  const mark = crypto.randomUUID()
   for (const name of [`chunks/${hash}`, `manifests/${hash}`, 'trials/last'])
     await objects.put(`${name}.${mark}`, Uint8Array.of(1))
   const kept = ['trials/last', 'manifests/notes.txt']
@@ -313,7 +319,8 @@ test('fetchChunks fetches missed chunks first, then hot ones, and replaces a dam
   const { take, repository, objects } = await liveStore(7)
   const snapshot = await take()
   const [cold, hot, missed] = snapshot.layers[0] as [Chunk, Chunk, Chunk]
-  const [near, own] = [memoryRepository(), memoryRepository()]
+  const near = memoryRepository()
+  const own = memoryRepository()
   await fetchChunks(
     { ...snapshot, hot: [hot.hash] },
     { repository, base: near.repository, wanted: new Set([chunkName(missed.hash)]), step },
@@ -365,7 +372,8 @@ test('a prune and a writer exclude each other until the lock of a killed one exp
 })
 
 test('machines take turns at a scheduled job, and one takes over from a machine that was lost during a run', async () => {
-  let [nowMs, lastMs] = [0, undefined as number | undefined]
+  let nowMs = 0
+  let lastMs = undefined as number | undefined
   const { objects } = memoryRepository(1, () => nowMs)
   const deps = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
   const ageMs = async () => (lastMs === undefined ? undefined : nowMs - lastMs)
@@ -480,7 +488,8 @@ test('a snapshot has only the blocks that its store has not pruned, and restores
     writer.pruneHistory(14, 1_000)
     writer.pruneBlocks(14, 1_000)
   })
-  const [snapshot, kv] = [await take(), memoryKeyValue()]
+  const snapshot = await take()
+  const kv = memoryKeyValue()
   assert.equal(Number(snapshot.blocks[0]?.first), 14)
   await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
   withView(openStore(kv, { compress: stored }), (view) => {

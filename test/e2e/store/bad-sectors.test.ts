@@ -19,7 +19,8 @@ const run = (command: string, ...args: string[]): string =>
 
 function mountDisk(t: TestContext) {
   const root = fs.mkdtempSync(join(tmpdir(), 'drover-sectors-'))
-  const [image, path] = [join(root, 'image'), join(root, 'disk')]
+  const image = join(root, 'image')
+  const path = join(root, 'disk')
   const stack = new DisposableStack()
   t.after(() => stack.dispose())
   stack.defer(() => fs.rmSync(root, { recursive: true }))

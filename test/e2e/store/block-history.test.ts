@@ -52,7 +52,8 @@ const clock = createVirtualClock()
 
 /** @param start the start block of a partial-state store, or 0 for a store with the genesis */
 function replica({ start = 0, state = '128', finalityLag = 2 } = {}) {
-  const [kv, copy] = [memoryKeyValue(), memoryKeyValue()]
+  const kv = memoryKeyValue()
+  const copy = memoryKeyValue()
   const store = openStore(kv, { compress: stored, copy, blockHistory: Number.POSITIVE_INFINITY })
   store.initialise(builder.identity, start === 0 ? builder.genesis : startAt(start))
   const oldest = (): number => withView(store, ({ chainFrom }) => chainFrom)
@@ -253,7 +254,8 @@ async function respond(
 /** Lists calls of each method that takes a block, a hash or a filter, in each way to select this block. */
 function callsAt(number: number): [string, unknown[]][] {
   const { header, transactions } = blockAt(number).block
-  const [address, range] = [toHex(log.address), { fromBlock: hex(number), toBlock: hex(150) }]
+  const address = toHex(log.address)
+  const range = { fromBlock: hex(number), toBlock: hex(150) }
   const calls: [string, unknown[]][] = [
     ['eth_feeHistory', [hex(151 - number), hex(150), [50]]],
     ['drover_getLogs', [{}, cursorText(cursorAt({ position: 1, head: refAt(number - 1) }))]],
@@ -283,7 +285,8 @@ function callsAt(number: number): [string, unknown[]][] {
 }
 
 function wholeAndPruned(): [Store, Store] {
-  const [whole, pruned] = [replica(), replica()]
+  const whole = replica()
+  const pruned = replica()
   for (const one of [whole, pruned]) one.follow(200, 'all')
   pruned.follow(200, `${200 - BOUNDARY}`)
   return [whole.store, pruned.store]
@@ -294,7 +297,8 @@ test('each method responds as without pruning or passes the call on, even if pru
   const served = new Set<string>()
   for (const number of [5, BOUNDARY - 1, BOUNDARY, BOUNDARY + 1])
     for (const call of callsAt(number)) {
-      const [expected, text] = [await respond(call, [whole]), JSON.stringify(call)]
+      const expected = await respond(call, [whole])
+      const text = JSON.stringify(call)
       if (expected?.includes('"result"')) served.add(call[0])
       const mayPassOn = number < BOUNDARY || text.includes('earliest')
       const responses = [await respond(call, [pruned])]

@@ -64,7 +64,9 @@ const blocks = [SENDERS.slice(0, 80), SENDERS.slice(80)].map((senders) => {
 
 /** Proves both blocks, and applies, traces and merges them. Before each phase, `share` of the state's pages become cold. */
 function run(seed: number, share: number) {
-  const [memory, disk, random] = [memoryKeyValue(), new ColdDisk(), createPrng(seed)]
+  const memory = memoryKeyValue()
+  const disk = new ColdDisk()
+  const random = createPrng(seed)
   const store = openStore(disk.mount(memory), { compress: stored, trie: true })
   const { header, config, view, rules } = world
   const codes = [...view.codes].map(([hash, code]) => ({ hash: fromHex(hash), code }))

@@ -28,7 +28,8 @@ test(
     })
     t.after(stop)
     const { process: replica, url } = replicas[0] ?? assert.fail()
-    const [store, localStore] = [join(dir, 'r1', 'store'), join(dir, 'm1', 'local-store', 'store')]
+    const store = join(dir, 'r1', 'store')
+    const localStore = join(dir, 'm1', 'local-store', 'store')
     const headAt = (at: string) => result(at, 'eth_getBlockByNumber', ['latest', true])
     const servesNewBlock = async (): Promise<void> => {
       await rig.network.block()

@@ -86,7 +86,8 @@ test('below the floor, the audit log counts the lines that it drops', async (t) 
 })
 
 test("a copy counts another process's claim on its volume, until that process dies", { skip }, async (t) => {
-  const [dir, elsewhere] = [directory(t, 100), directory(t, 100)]
+  const dir = directory(t, 100)
+  const elsewhere = directory(t, 100)
   const code = `import { createSpaceClaim } from '${import.meta.resolve('#base/io/node/disk/free-space.ts')}'
     createSpaceClaim('${dir}/r1', 0).hold(${50 * MIB}); console.log(); process.stdin.resume()`
   const other = spawn(process.execPath, ['--input-type=module', '-e', code])
@@ -124,7 +125,8 @@ test('doctor says what the free space is enough for', { skip }, (t) => {
 test('fetched state stays within its limit, and bytecode is evicted whole', async (t) => {
   const path = directory(t)
   const kv = openLmdb({ path, mode: 'writer', durable: false, isDisposable: true })
-  const [base, first] = [openBaseStore(kv, 4 * MIB), '0x01' as BlockHash]
+  const base = openBaseStore(kv, 4 * MIB)
+  const first = '0x01' as BlockHash
   const codes: Extract<FetchedValue, { kind: 'code' }>[] = []
   for (let round = 0; round < 1_000; round++) {
     const code = { kind: 'code', hash: random(32), code: random(1 + ((round * 7_919) % 24_000)) } as const
@@ -202,7 +204,8 @@ test("doctor counts what a replica's and a master's directories still lack", { s
 })
 
 test("the default floor is low only where the node's data is known to be safe", { skip }, (t) => {
-  const [node, small] = [directory(t, 100), directory(t, 10)]
+  const node = directory(t, 100)
+  const small = directory(t, 10)
   const isLow = (path: string): boolean => defaultFloorBeside(`ipc:${node}/geth.ipc`, path, MIB) !== MIB
   assert.ok(!isLow(small), 'a socket alone does not show where the data is')
   mkdirSync(join(node, 'geth/chaindata/ancient'), { recursive: true })

@@ -51,7 +51,9 @@ async function cluster(seed: number) {
   const chain = createChangingChain(createPrng(seed), 0.05)
   const feed = new Feed(createChainBuilder({ stateRoot: chain.first.header.stateRoot }))
   await feed.begin(false, { chainConfig: '{}', hashesBelow: new Uint8Array() })
-  const [blocks, clock, stop] = [[chain.first], createVirtualClock(), new AbortController()]
+  const blocks = [chain.first]
+  const clock = createVirtualClock()
+  const stop = new AbortController()
   let finalized = 0
   const start = (options: Partial<FollowOptions>, deps: Partial<FollowDeps>, kv: KeyValue) => {
     const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
@@ -197,7 +199,8 @@ test('an on-demand replica stays exact and within its limit through reorgs, also
     let fetches = 0
     const fetchJoinPoint: FetchJoinPoint = (...args) => (fetches++, world.atHead(...args))
     const replica = await world.replica(ON_DEMAND, { fetchJoinPoint, stateBytesMax: stateBytesMax[kind] }, kv)
-    const [prng, firsts] = [createPrng(seed), new Set<number>()]
+    const prng = createPrng(seed)
+    const firsts = new Set<number>()
     for (let round = 0; round < 40; round++) {
       await world.grow(1, round === 0 ? 1 : prng.pick([0, 0, 0, 1, 3]))
       assertFollows(replica.store, world.blocks)
@@ -233,7 +236,8 @@ test('an on-demand replica that must start over waits for a known peer, and with
   for (const tried of [1, 0]) {
     using world = await cluster(7)
     await world.grow(6)
-    let [fetch, isMarked] = [world.atHead, false]
+    let fetch = world.atHead
+    let isMarked = false
     const replica = await world.replica(ON_DEMAND, {
       fetchJoinPoint: (...args) => fetch(...args),
       markDamaged: () => (isMarked = true),
@@ -333,7 +337,8 @@ test('a replica that cannot read snapshots starts without them, or names them wh
 })
 
 test('a replica that returns after a trim closes its gap from a snapshot, wherever in a chunk the gap ends', async () => {
-  const [CHUNK_BLOCKS, LAST] = [4, 12]
+  const CHUNK_BLOCKS = 4
+  const LAST = 12
   using world = await cluster(9)
   const stores = Array.from({ length: LAST - 1 }, memoryKeyValue)
   for (const kv of stores) {

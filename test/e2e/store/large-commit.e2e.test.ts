@@ -123,7 +123,8 @@ test('a reader thread sees only branch tips while large branches are applied and
   const atOnce = await applierOver(feed, whole, Number.POSITIVE_INFINITY)
   await takeAll(feed, atOnce)
   while (atOnce.compact());
-  const [found, expected] = [allRows(kv), allRows(whole)]
+  const found = allRows(kv)
+  const expected = allRows(whole)
   for (const table of Object.keys(expected) as (keyof typeof expected)[])
     assert.deepEqual(found[table], expected[table], table)
   await kv.close()

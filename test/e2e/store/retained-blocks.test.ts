@@ -17,7 +17,9 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
 
-const [FIRST, LAST, ANCESTOR_HASHES] = [101, 190, 4]
+const FIRST = 101
+const LAST = 190
+const ANCESTOR_HASHES = 4
 const NONE = new Uint8Array()
 const before = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }
 const builder = createChainBuilder({ number: FIRST - 1 })

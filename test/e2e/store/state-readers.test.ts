@@ -56,7 +56,8 @@ const READERS = {
 type Reader = (typeof READERS)[keyof typeof READERS]
 
 /** Few keys, so that blocks often change the ones that are cached. */
-const [ACCOUNTS, SLOTS_EACH] = [6, 4]
+const ACCOUNTS = 6
+const SLOTS_EACH = 4
 const SNAPSHOTS = { right: '11'.repeat(32), wrong: '22'.repeat(32) }
 const WRONG_WORLD = after(
   genesisWorld,
@@ -248,7 +249,8 @@ test(
   'the native reader finds each key of a synced state with many packs, and no other',
   NEEDS_ADDON,
   async () => {
-    const [contracts, slots] = [40, 400]
+    const contracts = 40
+    const slots = 400
     const valueOf = (i: number, j: number): bigint =>
       j % 2 === 0 && j < 10 * i ? BigInt(j + 1) << BigInt(j % 200) : 0n
     const keys = Array.from(
@@ -263,7 +265,8 @@ test(
         value: encodeSlot(word(valueOf(i, j))),
       }))
 
-    const [kv, copy] = [open(), open()]
+    const kv = open()
+    const copy = open()
     const { identity, genesis } = createChainBuilder()
     const counted = countingReads(copy)
     const store = openStore(kv, { compress: stored, copy: counted })

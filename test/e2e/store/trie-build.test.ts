@@ -76,7 +76,9 @@ test('a trie built over a synced state is correct in any interleaving', () => wa
 test('a trie built over a snapshot is correct in any interleaving', () => walkAll('snapshot'))
 
 function attached(builder: ReturnType<typeof worldBuilder>, entries: readonly Entry[]) {
-  const [kv, copy, { header }] = [memoryKeyValue(), memoryKeyValue(), builder.genesis]
+  const kv = memoryKeyValue()
+  const copy = memoryKeyValue()
+  const { header } = builder.genesis
   const store = openStore(kv, { compress: stored, trie: true, copy })
   store.initialise(builder.identity, { header, hashesBelow: new Uint8Array(0) })
   assert.deepEqual(build(store), { kind: 'waiting', reason: 'base-state' })

@@ -23,7 +23,8 @@ import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { Replica, World } from '#replica/state-sync/testing/world.ts'
 
 type Corruption = (entries: readonly Entry[]) => readonly Entry[]
-const [CONTRACT, NEVER_USED] = [keccak256(makeAddress(1)), makeAddress(99)]
+const CONTRACT = keccak256(makeAddress(1))
+const NEVER_USED = makeAddress(99)
 const isContract = ({ account }: Entry): boolean => equalBytes(account, CONTRACT)
 const isOwner = (entry: Entry): boolean => isContract(entry) && entry.slot.length === 0
 const withFlippedField =

@@ -242,7 +242,8 @@ class Walk {
 
   #rebase(): void {
     const marker = withView(this.#store, (view) => view.baseMarker())
-    const [block, { world }] = [this.#refAt(this.#final), this.#chain[this.#final] as Link]
+    const block = this.#refAt(this.#final)
+    const { world } = this.#chain[this.#final] as Link
     if (marker !== undefined && (marker.next.length > 0 || block.number < marker.sweptAt)) return
     if (marker !== undefined) this.#note('new base')
     const id = this.#snapshots.size.toString(16).padStart(64, '0')
@@ -334,8 +335,10 @@ class Walk {
   /** Compares one account's slots at one block. They may be missing, but never wrong. */
   #checkState(view: StoreView): void {
     const number = this.#prng.between(view.historyFrom, view.heads.head.number)
-    const [who, out] = [this.#prng.between(0, 15), new Uint8Array(32)]
-    const [state, account] = [view.stateAt(number), this.#chain[number - FIRST]?.world.get(who)]
+    const who = this.#prng.between(0, 15)
+    const out = new Uint8Array(32)
+    const state = view.stateAt(number)
+    const account = this.#chain[number - FIRST]?.world.get(who)
     for (const [i, slot] of SLOTS.entries())
       if (state.slot(ADDRESSES[who] as Uint8Array, slot, out) !== Lookup.missing)
         assert.equal(bigintFrom(out), account?.slots.get(i) ?? 0n, `slot ${i} of ${who} at block ${number}`)

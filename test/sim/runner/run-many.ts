@@ -46,8 +46,15 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   const deadlineMs = startedMs + 1_000 * many.seconds
   const failed: string[] = []
   const running = new Set<number>()
-  let [started, done, responses, onDemandReads, localBlocks, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0, 0]
-  let [framesWithoutRules, healedGaps] = [0, 0]
+  let started = 0
+  let done = 0
+  let responses = 0
+  let onDemandReads = 0
+  let localBlocks = 0
+  let maintenances = 0
+  let cpuMicros = 0
+  let framesWithoutRules = 0
+  let healedGaps = 0
   let reportedMs = startedMs
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))

@@ -224,10 +224,8 @@ function upgraded(scenario: Scenario): void {
       },
     })),
     async ({ request, broken }) => {
-      const [first, second] = [
-        await request({ headers: UPGRADE_HEADERS }),
-        await request({ headers: UPGRADE_HEADERS }),
-      ]
+      const first = await request({ headers: UPGRADE_HEADERS })
+      const second = await request({ headers: UPGRADE_HEADERS })
       first.send(utf8('x'))
       await first.read().catch(() => undefined)
       assert.match(String(broken), /not understood/)

@@ -60,7 +60,8 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   })
 
   test(`${name}: a request waits at the gate, and then proceeds, is rejected, or leaves with its client`, async () => {
-    const [entered, left] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const entered = Promise.withResolvers<void>()
+    const left = Promise.withResolvers<void>()
     const later = <T>(value: T) => new Promise<T>((resolve) => setTimeout(resolve, 5, value))
     const gate: HttpGate = {
       enter({ target }) {
@@ -76,7 +77,8 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     )
     const post = (target: string, length: number): string =>
       `POST ${target} HTTP/1.1\r\n${HOST}content-length: ${length}\r\n\r\n${'x'.repeat(length)}`
-    const [client, gone] = [connectRaw(server.port), connectRaw(server.port)]
+    const client = connectRaw(server.port)
+    const gone = connectRaw(server.port)
     client.send(post('/', 1) + post('/', 500_000) + post('/', 0) + post('/no', 1))
     assert.deepEqual(
       (await client.responses(4)).map(({ body }) => body),

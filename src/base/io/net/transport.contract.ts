@@ -40,7 +40,8 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
     'a Fault from a handler closes the connection with that cause and stops delivery',
     async (near, far) => {
       const got: string[] = []
-      const [nearLoss, farLoss] = [lossOf(near), lossOf(far)]
+      const nearLoss = lossOf(near)
+      const farLoss = lossOf(far)
       near.onMessage(() => {})
       far.onMessage((message) => {
         got.push(fromUtf8(message))

@@ -61,7 +61,9 @@ async function assertIntact(log: SegmentedLog, next = 2 * APPENDS): Promise<void
 
 /** Wraps a disk to count the bytes read, and the most files that were kept open at once. */
 function counted(disk: Disk): { disk: Disk; bytes(): number; openMost(): number } {
-  let [bytes, openNow, openMost] = [0, 0, 0]
+  let bytes = 0
+  let openNow = 0
+  let openMost = 0
   const count = (read: Uint8Array): Uint8Array => {
     bytes += read.length
     return read
@@ -180,7 +182,8 @@ test('opening detects a missing, shortened or extended segment', async () => {
 
 test('a bit flip in a finished segment fails its reads, never returns a wrong record, and spares other segments', async () => {
   await withSegments(async (dir, files) => {
-    const [file, after] = [files[3] as string, files[4] as string]
+    const file = files[3] as string
+    const after = files[4] as string
     const bytes = readFileSync(file)
     const { first } = decodeSegmentHead(bytes, checksum) as { first: number }
     const { first: next } = decodeSegmentHead(readFileSync(after), checksum) as { first: number }

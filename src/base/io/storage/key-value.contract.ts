@@ -125,7 +125,8 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       reading(kv, (tx) => {
         const first = tx.get('meta', bytes('one'))?.slice()
         const row = tx.seek('meta', bytes('one')) as Row
-        const [key, value] = [row.key.slice(), row.value.slice()]
+        const key = row.key.slice()
+        const value = row.value.slice()
         tx.get('meta', bytes('two'))
         tx.next('meta')
         for (const kept of [first, key, value]) assert.equal(text(kept), 'one')

@@ -34,7 +34,8 @@ function setUp() {
 
 test('ThreadCollector waits once for a busy thread, and then uses its previous snapshot', async () => {
   const { clock, collector, addThread, total } = setUp()
-  const [idle, busy] = [addThread(), addThread()]
+  const idle = addThread()
+  const busy = addThread()
   busy.calls.add(10)
   await collector.refresh()
 

@@ -75,7 +75,8 @@ export function startOtlpTracer(options: OtlpTracerOptions, deps: OtlpTracerDeps
       // Sampling comes before the SDK, so that an unsampled request does not pay for random IDs and a span.
       const parent = parseTraceparent(traceparent)
       if (!(parent === undefined ? sampleRoot() : parent.traceFlags !== 0)) return undefined
-      const [wallMs, startMs] = [clock.wallMs(), clock.nowMs()]
+      const wallMs = clock.wallMs()
+      const startMs = clock.nowMs()
       const context = parent === undefined ? ROOT_CONTEXT : trace.setSpanContext(ROOT_CONTEXT, parent)
       const span = tracer.startSpan('request', { kind: SpanKind.SERVER, startTime: hrTime(wallMs) }, context)
       const { traceId, spanId } = span.spanContext()

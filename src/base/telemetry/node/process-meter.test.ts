@@ -59,7 +59,8 @@ test('the first scrape loads the library, and reports the standard series since 
 
 test('a scrape through any thread aggregates the current values of all threads', async (t) => {
   const { meter, connect } = setUp(t)
-  const [a, b] = [connect(), connect()]
+  const a = connect()
+  const b = connect()
   a.calls.add(2, CALL)
   b.calls.add(3, CALL)
   b.calls.add(1, { method: 'a "quoted" \\ name' })
@@ -100,7 +101,8 @@ test('a scrape through any thread aggregates the current values of all threads',
 
 test('a thread that stops reports its final counts, and its gauges disappear', async (t) => {
   const { connect } = setUp(t)
-  const [old, successor] = [connect(), connect()]
+  const old = connect()
+  const successor = connect()
   old.calls.add(5, CALL)
   old.head.set(9)
   await old.stop()

@@ -164,7 +164,8 @@ export async function watchApiKeys(
 function parseKeys(items: readonly Item[], onInvalid: (reason: string) => void): ApiKeys {
   const keys = new Map<string, ApiKey>()
   for (const { key, value } of items) {
-    const [name, row] = [key.slice(KEYS.length), parsed(value)]
+    const name = key.slice(KEYS.length)
+    const row = parsed(value)
     const problem = validateApiKey(name, row)
     if (problem === undefined) keys.set(name, row as ApiKey)
     else onInvalid(problem)
@@ -189,7 +190,8 @@ async function rowOf(control: Control, name: string): Promise<Item> {
 async function put(control: Control, name: string, row: { key: ApiKey; old?: Item }): Promise<boolean> {
   const problem = validateApiKey(name, row.key)
   if (problem !== undefined) throw new Fault('control/invalid', problem)
-  const [key, value] = [KEYS + name, JSON.stringify(row.key)]
+  const key = KEYS + name
+  const value = JSON.stringify(row.key)
   if (value.length > (row.old?.value.length ?? 0)) await checkCapacity(control, { key, value })
   const { kind } = await control.write([{ key, value }], [{ key, revision: row.old?.revision ?? 0 }])
   return kind === 'done'

@@ -22,7 +22,9 @@ function createGateways(t: TestContext, seed: number) {
   const network = createNetwork(world)
   const disks = new Map<number, ReturnType<typeof createSimDisk>>()
   const running = new Map<number, SimProcess>()
-  let [created, starts, rolls] = [0, 0, 0]
+  let created = 0
+  let starts = 0
+  let rolls = 0
   const stop = (n: number): void => running.get(n)?.kill('is stopped')
   const start = (n: number, list: readonly number[]): void => {
     stop(n)

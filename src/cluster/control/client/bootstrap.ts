@@ -20,7 +20,8 @@ const SLOW_RETRY_MS = 1_000
 const QUIET_MS = 2_000
 const VOTERS = 3
 /** Nine digits make it unlikely that a gateway ever draws an id that the store has seen. */
-const [ID_MIN, IDS] = [100_000_000, 900_000_000]
+const ID_MIN = 100_000_000
+const IDS = 900_000_000
 
 export interface Candidate {
   /** This gateway's advertised address. */

@@ -110,11 +110,9 @@ export function errorReply(code: string, message: string, leader?: string): Erro
 const KEY_MAX = controlLimits.controlKeyMax.value
 const VALUE_MAX = controlLimits.controlValueMax.value
 const PUTS_MAX = controlLimits.controlPutsMax.value
-const [key, prefix, valueText] = [
-  boundedString(1, KEY_MAX),
-  boundedString(0, KEY_MAX),
-  boundedString(0, VALUE_MAX),
-]
+const key = boundedString(1, KEY_MAX)
+const prefix = boundedString(0, KEY_MAX)
+const valueText = boundedString(0, VALUE_MAX)
 const lease = matching('a lease id, as a string', /^[1-9]\d{0,14}$/)
 const readMode = v.union(
   [v.picklist(['linearizable', 'lease', 'follower', 'any']), v.strictObject({ staleMs: integer() })],

@@ -29,9 +29,14 @@ export interface EtcdResponse {
 }
 
 /** gRPC status codes. */
-export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
-const [EXHAUSTED, OUT_OF_RANGE] = [8, 11]
-const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
+export const NOT_FOUND = 5
+export const UNAVAILABLE = 14
+const EXHAUSTED = 8
+const OUT_OF_RANGE = 11
+const CANCELLED = 1
+const UNKNOWN = 2
+const DEADLINE = 4
+const INTERNAL = 13
 const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
 /** A call takes a round trip to the member, and another from there to a quorum. */

@@ -23,7 +23,9 @@ export function trackCompaction(
   { api, clock, log }: { readonly api: EtcdApi; readonly clock: Clock; readonly log?: Logger },
   revisionsMax = REVISIONS_MAX,
 ): (current: number) => boolean {
-  let [compacted, dueMs, hasWarned] = [0, -Infinity, false]
+  let compacted = 0
+  let dueMs = -Infinity
+  let hasWarned = false
   const probe = async (revision: number): Promise<void> => {
     dueMs = clock.nowMs() + PROBE_INTERVAL_MS
     try {

@@ -61,7 +61,9 @@ function run(commands: readonly string[]) {
   const states = history.records.map((record, position) => {
     const effects = machine.step(position, record)
     canonical = follow(canonical, effects)
-    const [heads, leader, mismatch] = [machine.heads(), machine.leader(), machine.mismatch()?.block]
+    const heads = machine.heads()
+    const leader = machine.leader()
+    const mismatch = machine.mismatch()?.block
     return { effects, bytes: machine.encode(), canonical, heads, leader, mismatch }
   })
   return { records: history.records, states }
@@ -274,7 +276,8 @@ test('the encoded machine state stays small', () => {
 })
 
 test('FeedMachine keeps the safe block when finality stalls beyond the retained chain', () => {
-  const [history, machine] = [new History(), createFeedMachine()]
+  const history = new History()
+  const machine = createFeedMachine()
   const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 finalized=2']
   for (let to = 55; to < 65_700; to += 50) commands.push(`chain m1 ${to - 49} ${to}`, `head m1 ${to}`)
   for (const command of commands) history.command(command)
@@ -285,7 +288,8 @@ test('FeedMachine keeps the safe block when finality stalls beyond the retained 
 
 test('a dev node rewinds the head only as far as the feed can resume from', () => {
   const headsAfter = (...commands: readonly string[]): number | undefined => {
-    const [history, machine] = [new History(), createFeedMachine()]
+    const history = new History()
+    const machine = createFeedMachine()
     for (const command of ['generation m1 rewind', 'chain m1 1 1030', 'head m1 1030', ...commands])
       history.command(command)
     history.records.forEach((record, position) => machine.step(position, record))

@@ -162,7 +162,8 @@ export class PublishQueue<F extends ProvenFrame> {
 
   /** Updates the node's safe and finalized blocks. A change is published with the last head. */
   setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
-    const [newSafe, newFinalized] = [safe ?? this.#safe, finalized ?? this.#finalized]
+    const newSafe = safe ?? this.#safe
+    const newFinalized = finalized ?? this.#finalized
     if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return
     this.#safe = newSafe
     this.#finalized = newFinalized

@@ -82,7 +82,9 @@ export class Broker {
         this.#connection = this.connect()
         this.#disconnected()
       }
-      const [connection, isSample, startMs] = [this.#connection, this.#isEstablished, performance.now()]
+      const connection = this.#connection
+      const isSample = this.#isEstablished
+      const startMs = performance.now()
       const view = viewOf(await requestMetadata(connection, topic))
       if (isSample) this.roundTrip.add(performance.now() - startMs)
       if (!connection.isClosed()) this.#connected(connection, view)

@@ -19,7 +19,8 @@ const APPEND_MS = kafkaLimits.kafkaAppendTimeoutMs.value
 const DISK_READ_MS = 2_000
 const PARTITION = 0
 const ALL_IN_SYNC = -1
-const [EARLIEST, LATEST] = [-2n, -1n]
+const EARLIEST = -2n
+const LATEST = -1n
 const NOT_A_REPLICA = -1
 const READ_UNCOMMITTED = 0
 /** The session ID and epoch of a fetch that belongs to no session. */

@@ -184,7 +184,9 @@ test('a silent feed host counts as lost while a request is pending, but not whil
     logWith({ append: () => never, trim: () => never, bounds: () => ({ first: 0, next: 0 }) }),
   )
   await start()
-  const [writer, idle, trimmer] = [await open(REPLICA), await open(REPLICA), await open(OPERATOR)]
+  const writer = await open(REPLICA)
+  const idle = await open(REPLICA)
+  const trimmer = await open(OPERATOR)
   const silentMs = FEED_HOST_TIMEOUT_MS
   const ended: unknown[] = []
   for (const pending of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])

@@ -37,7 +37,8 @@ export class FailureDetector {
 
   tick(): void {
     const { membership, gossip } = this.#deps
-    const [alive, failing] = [membership.others('alive'), membership.others('failing')]
+    const alive = membership.others('alive')
+    const failing = membership.others('failing')
     for (const { owner, reporters } of alive)
       if (reporters.size > 0 && !reporters.has(membership.self) && this.#isSelected(PROBERS_PER_TICK, alive))
         void this.probe(owner)

@@ -32,7 +32,8 @@ export async function holdStateSlot(
 ): Promise<never> {
   const hold = async (peer: string, link: string): Promise<string> => {
     try {
-      let [progress, movedMs] = [client.progress(), clock.nowMs()]
+      let progress = client.progress()
+      let movedMs = clock.nowMs()
       while (progress !== undefined && clock.nowMs() - movedMs < STALL_MS) {
         await sendRequest(peer, { kind: 'stateSlot', action: 'hold' })
         client.setServers([link])

@@ -46,12 +46,10 @@ export function createTestCluster(seed: number | string = 1) {
     settings: Partial<MemberSettings> = {},
     aheadMs = 0,
   ): Promise<TestMember> => {
-    const [address, scope, meter, errors] = [
-      `unix:m${n}`,
-      openScope('member'),
-      createMeterRegistry(),
-      [] as string[],
-    ]
+    const address = `unix:m${n}`
+    const scope = openScope('member')
+    const meter = createMeterRegistry()
+    const errors = [] as string[]
     const own: Clock = {
       ...clock,
       nowMs: () => clock.nowMs() + aheadMs,

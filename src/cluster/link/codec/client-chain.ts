@@ -14,7 +14,8 @@ export function writeClientChain(out: LinkWriter, chain: ClientChain): void {
 }
 
 export function readClientChain(reader: LinkReader): ClientChain {
-  const [head, length] = [reader.block(), reader.u8()]
+  const head = reader.block()
+  const length = reader.u8()
   if (length > head.number) throw malformed('a block is below the genesis block')
   return {
     blocks: [

@@ -204,7 +204,8 @@ test('requests that share a HeadMemo round-trip, whichever heads preceded them',
   })
   fc.assert(
     fc.property(fc.array(head, { minLength: 3, maxLength: 3 }), fc.array(request), (heads, requests) => {
-      const [written, read] = [createHeadMemo(), createHeadMemo()]
+      const written = createHeadMemo()
+      const read = createHeadMemo()
       for (const one of requests) {
         const message: ToServer = { ...one, head: heads[one.head] as LinkHead }
         const sent = encodeToServer(message, written)

@@ -174,7 +174,8 @@ function readUntrustedRules(reader: LinkReader): UntrustedRules {
 }
 
 function readPortableSummary(reader: LinkReader): PortableSummary {
-  const [state, samples] = [reader.oneOf(PORTABLE_STATES), reader.u64()]
+  const state = reader.oneOf(PORTABLE_STATES)
+  const samples = reader.u64()
   return { state, samples, problem: reader.text() || undefined, difference: reader.text() || undefined }
 }
 
@@ -187,7 +188,9 @@ function writeClientSummary(out: LinkWriter, summary: ClientSummary): void {
 }
 
 function readClientSummary(reader: LinkReader): ClientSummary {
-  const [version, source, sideChains] = [reader.text(), reader.text(), reader.oneOf(SIDE_CHAINS)]
+  const version = reader.text()
+  const source = reader.text()
+  const sideChains = reader.oneOf(SIDE_CHAINS)
   const other = reader.flag() && { isOtherClient: true }
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES) if (reader.flag()) oldest[resource] = reader.u64()

@@ -44,7 +44,8 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
 
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
 /** The bits of an item's kind that stand for `usedClient` and `isPortable`. */
-const [USED_CLIENT, IS_PORTABLE] = [0x80, 0x40]
+const USED_CLIENT = 0x80
+const IS_PORTABLE = 0x40
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
@@ -166,16 +167,16 @@ function decodeContent(
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') {
-    const [reason, otherwise, prunedBelow] = [
-      toForwardReason(reader.text()),
-      reader.text(),
-      reader.optionalU64(),
-    ]
+    const reason = toForwardReason(reader.text())
+    const otherwise = reader.text()
+    const prunedBelow = reader.optionalU64()
     const blocks = Array.from({ length: reader.u8() }, () => (reader.flag() ? reader.block() : undefined))
     return { kind, reason, otherwise, blocks, ...(prunedBelow !== undefined && { prunedBelow }) }
   }
   if (kind === 'retry') {
-    const [json, cause, block] = [reader.text(), reader.oneOf(RETRY_CAUSES), reader.optionalU64()]
+    const json = reader.text()
+    const cause = reader.oneOf(RETRY_CAUSES)
+    const block = reader.optionalU64()
     return { kind, json, cause, ...(block !== undefined && { block }) }
   }
   if (reader.peekLength() > TEXT_BYTES_MAX) return { kind: 'encoded', parts: keep(reader.sized()) }

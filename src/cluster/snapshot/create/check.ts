@@ -40,7 +40,8 @@ export async function needsCheck(
   { earlier, isStored }: Existing,
   { repository, retry, checkpointAt }: CheckDeps,
 ): Promise<boolean> {
-  const [[last], checked] = [earlier, earlier.find(isChecked)]
+  const [last] = earlier
+  const checked = earlier.find(isChecked)
   // After a withdrawal, replicas and masters must be able to start from the checked one.
   if (!last || !checked || !blobsOf(checked).every(isStored) || (checkpointAt && !checked.checkpoint))
     return true
@@ -71,7 +72,8 @@ export async function checkDraft(
   deps: CheckDeps,
 ): Promise<void> {
   const { record, repository, retry } = deps
-  const [prover, [last]] = [new Prover(draft, saved), earlier]
+  const prover = new Prover(draft, saved)
+  const [last] = earlier
   record.current = () => ({ kind: 'check', draft, prover: prover.save() })
   const failure = await failureOf(verifySnapshot(draft, { ...deps, prover }, last?.blocks)).finally(
     () => (record.current = undefined),

@@ -104,7 +104,8 @@ export function writeTrie(
 }
 
 function shouldMerge(layers: readonly Run[]): boolean {
-  const [older, newer] = [layers.at(-2), layers.at(-1)]
+  const older = layers.at(-2)
+  const newer = layers.at(-1)
   if (older === undefined || newer === undefined) return false
   return layers.length > LAYERS_MAX || bytesOf(newer) > bytesOf(older) / 2
 }

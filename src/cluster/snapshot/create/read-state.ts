@@ -39,7 +39,9 @@ import { storeMoved, type PinnedBlock } from './pinned-block.ts'
 
 /** Rows read per transaction of the replica's store. */
 const ROWS_MAX = 4_096
-const [PACKS_MAX, CODES_MAX, PAGES_MAX] = [128, 64, 4]
+const PACKS_MAX = 128
+const CODES_MAX = 64
+const PAGES_MAX = 4
 /** The fraction of rows that are accounts, as on mainnet. Used only to estimate progress. */
 const ACCOUNTS_SHARE = 0.25
 

@@ -39,9 +39,11 @@ import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
 const ATTEMPTS_MAX = 20
 /** Of those, how many may fail after so long that much work is lost. A reorg is usually noticed within seconds. */
-const [LONG_ATTEMPTS_MAX, LONG_ATTEMPT_MS] = [5, 600_000]
+const LONG_ATTEMPTS_MAX = 5
+const LONG_ATTEMPT_MS = 600_000
 const POLL_INTERVAL_MS = 200
-const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
+const HOT_BLOCKS = 32
+const HOT_CHUNKS_MAX = 1_024
 /** A smaller state is compared and checked in seconds, so by default every snapshot does that. */
 const LARGE_STATE_BYTES = 16 << 20
 /** The Faults that leave an unfinished snapshot worth continuing. After any other, its chunks may be the cause. */
@@ -99,10 +101,8 @@ export async function takeSnapshot(options: TakeOptions, given: TakeDeps): Promi
       return snapshot
     } catch (error) {
       if (deps.clock.nowMs() - startMs >= LONG_ATTEMPT_MS) longAttempts++
-      const [code, isLast] = [
-        faultCode(error),
-        attempt === ATTEMPTS_MAX || longAttempts === LONG_ATTEMPTS_MAX,
-      ]
+      const code = faultCode(error)
+      const isLast = attempt === ATTEMPTS_MAX || longAttempts === LONG_ATTEMPTS_MAX
       if (code !== 'snapshot/aborted' || isLast) {
         if (code !== undefined && !INTERRUPTIONS.test(code)) await record.discard()
         throw error
@@ -119,7 +119,8 @@ async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifes
   if (record.earlier?.kind !== 'check') return undefined
   const { draft, prover: saved } = record.earlier
   const { found } = await repository.list()
-  const [earlier, { point, read }] = [found.filter(({ feed }) => feed === draft.feed), pinHead(deps.store)]
+  const earlier = found.filter(({ feed }) => feed === draft.feed)
+  const { point, read } = pinHead(deps.store)
   const oldest = Math.max(earlier[0]?.block.number ?? 0, read(readForkChoiceState).startBlockNumber ?? 0)
   const isWanted = (draft.trie || !options.trie) && (draft.checkpoint || !deps.checkpointAt)
   record.earlier = undefined
@@ -134,7 +135,8 @@ async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifes
 
 async function takeHead(options: TakeOptions, deps: RunDeps): Promise<Manifest> {
   await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
-  const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
+  const pinned = pinHead(deps.store)
+  const takenAtMs = Math.floor(deps.clock.wallMs())
   const state = await readState(pinned.point.header.number, pinned.read, deps)
   await deps.holdHistory(undefined)
   await untilFinalized(pinned, options.waitMs, deps)
@@ -262,7 +264,8 @@ async function writeState(
 ): Promise<Pick<Manifest, 'layers' | 'checkedAtMs'>> {
   const { pinned, state, trie, checkEveryMs } = capture
   const { record, step, log } = deps
-  const [{ feed }, { number }] = [pinned.point.identity, pinned.point.header]
+  const { feed } = pinned.point.identity
+  const { number } = pinned.point.header
   const begun = record.earlier?.kind === 'base' && record.earlier.feed === feed ? record.earlier : undefined
   const continues =
     begun && state.unchangedSince <= begun.from && begun.to <= number && begun.run.every(isStored)
@@ -332,7 +335,8 @@ async function* blobsToConfirm(
  * no longer have them.
  */
 function requireOldBlocks(blocks: Run, before: Run): void {
-  const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(before[0]?.first)]
+  const from = Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY)
+  const had = Number(before[0]?.first)
   if (from > had)
     throw notReady(
       `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,

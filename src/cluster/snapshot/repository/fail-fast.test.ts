@@ -13,7 +13,8 @@ const OUTAGES = {
 for (const [name, outage] of Object.entries(OUTAGES))
   test(`failingFast rejects reads within seconds while the storage ${name}, and resumes afterwards`, async () => {
     const clock = createVirtualClock()
-    let [isDown, requests] = [true, 0]
+    let isDown = true
+    let requests = 0
     const respond = <T>(value: T) => (requests++, isDown ? outage() : Promise.resolve(value))
     const storage = { address: 's3://b', list: () => respond([]), get: () => respond(Uint8Array.of(1)) }
     const objects = failingFast(storage as unknown as ObjectStore, clock)

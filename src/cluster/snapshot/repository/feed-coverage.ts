@@ -23,7 +23,8 @@ export async function joinCheckFromBounds(
   feed: RecordLog,
   snapshots: readonly Manifest[],
 ): Promise<JoinCheck> {
-  const [identity, { first, next }] = [await feed.identity(), await feed.bounds()]
+  const identity = await feed.identity()
+  const { first, next } = await feed.bounds()
   const lost = new Set<string>()
   for (const { id, feed: own, position, lastDigest: digest } of snapshots)
     if (own === identity && digest && (await hasLost(feed, { position: position - 1, digest }))) lost.add(id)
@@ -64,7 +65,9 @@ export async function hasGapAfter(feed: RecordLog, snapshot: Manifest): Promise<
  */
 async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: Manifest) => boolean> {
   const { next } = await feed.bounds()
-  let [coveredTo, startNumber, rebasedAt] = [from, -1, -1]
+  let coveredTo = from
+  let startNumber = -1
+  let rebasedAt = -1
   for await (const { bytes } of recordsBetween(feed, Math.max(from, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
     if (body.kind !== 'heartbeat' || body.startBlockNumber === undefined) continue

@@ -51,7 +51,8 @@ export function newestOfEachFeed(found: readonly Manifest[], chainId: string): M
 
 /** Counts the distinct blocks of a snapshot's history. */
 export function countBlocks(history: readonly Segment[]): number {
-  let [count, next] = [0, 0]
+  let count = 0
+  let next = 0
   for (const { first, last } of history) {
     count += Math.max(0, last.number + 1 - Math.max(first, next))
     next = Math.max(next, last.number + 1)

@@ -95,7 +95,9 @@ export class Repository {
    * be read.
    */
   async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
-    const [found, faults, files] = [[] as Manifest[], [] as Fault[], new Set<string>()]
+    const found = [] as Manifest[]
+    const faults = [] as Fault[]
+    const files = new Set<string>()
     for (const location of this.locations)
       for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? []) files.add(file)
     for (const id of files) {
@@ -211,7 +213,8 @@ export class Repository {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
       throw new Fault('snapshot/damaged', `object name ${name} is not a hash`)
     for (let pauses = 0; ; pauses++) {
-      const [faults, { locations }] = [[] as Fault[], this]
+      const faults = [] as Fault[]
+      const { locations } = this
       for (const location of locations) {
         const earlier = faults.length
         const bytes = await collectFault(faults, location.get(name))

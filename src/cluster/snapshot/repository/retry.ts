@@ -6,7 +6,8 @@ import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 
 /** Together about 15 minutes. A deadline would pass while the process is stalled. */
-const [RETRIES_MAX, PAUSE_MS] = [60, 15_000]
+const RETRIES_MAX = 60
+const PAUSE_MS = 15_000
 const TRANSIENT = /^(snapshot\/(storage|busy)|feed\/(lost|closed|overloaded|topic-missing)|net\/unreachable)$/
 
 /** With `only`, a Fault with any other code is thrown at once. */

@@ -9,7 +9,8 @@ import type { Draft, Run } from '#store/chunks/manifest.ts'
 import type { SavedProver } from '#store/chunks/state-root.ts'
 import { collectFault, type Repository } from './repository.ts'
 
-const [NAME, FORMAT] = ['trials/unfinished', 'unfinished-snapshot 1']
+const NAME = 'trials/unfinished'
+const FORMAT = 'unfinished-snapshot 1'
 /** The time between two saves. It grows, because a save late in the check has a hash for each contract's code. */
 const SAVE_INTERVAL = { minMs: 10_000, maxMs: 600_000 }
 

@@ -150,7 +150,8 @@ export async function restoreHistory(
   const { store, repository, step } = deps
   const next = (): number => withView(store, ({ chainFrom }) => chainFrom - 1)
   const commit: Parameters<typeof storeBlocks>[1]['commit'] = (change) => store.commit(change) > 0
-  const [newest, oldest] = [next(), history[0]?.first ?? 0]
+  const newest = next()
+  const oldest = history[0]?.first ?? 0
   for (let number = newest; ; number = next()) {
     const segment = history.find(({ first, last }) => first <= number && number <= last.number)
     if (segment === undefined) return

@@ -8,7 +8,10 @@ import { createRandom } from '#base/io/node/random/random.ts'
 import { probeWrites } from '#cluster/snapshot/repository/probe.ts'
 import { openDirectoryStorage } from './directory.ts'
 
-const [ROOT, OWNER, OTHER, GROUP] = [0, 61_001, 61_002, 61_000]
+const ROOT = 0
+const OWNER = 61_001
+const OTHER = 61_002
+const GROUP = 61_000
 const skip = process.geteuid?.() !== ROOT && 'changing users needs root'
 
 process.umask(0o077)

@@ -51,7 +51,8 @@ test('block time is measured from parent to child, regardless of the order of re
     }
     return timelines.headerBlockTimeMs()
   }
-  const [isOdd, never] = [(n: number) => n % 2 === 1, () => false]
+  const isOdd = (n: number) => n % 2 === 1
+  const never = () => false
   assert.equal(gapMs(isOdd, never), 12_000)
   assert.equal(gapMs(isOdd, isOdd), null)
 })

@@ -33,7 +33,8 @@ export function independenceOf({
   const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))
   const using = (...sources: string[]): string =>
     masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
-  const [local, onClient] = [using('execute'), using('witness', 'bal', 'proofs')]
+  const local = using('execute')
+  const onClient = using('witness', 'bal', 'proofs')
   const notExecuting = using('notification', 'outcome', 'keys', 'walk', 'hints')
   return {
     syncProgress,

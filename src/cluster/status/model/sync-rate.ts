@@ -23,7 +23,8 @@ export function createSyncRate(): SyncRate {
       heads = [...heads.filter((each) => each.atMs > atMs - WINDOW_MS), { head, atMs }]
     },
     gain(blockTimeMs) {
-      const [first, last] = [heads[0], heads.at(-1)]
+      const first = heads[0]
+      const last = heads.at(-1)
       if (first === undefined || last === undefined || last.atMs - first.atMs < SPAN_MS_MIN) return undefined
       return (last.head - first.head) / (last.atMs - first.atMs) - 1 / blockTimeMs
     },

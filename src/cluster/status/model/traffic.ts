@@ -38,7 +38,8 @@ export function addSample(window: CounterWindow, counters: Counters, at: number)
 
 /** Returns how fast a counter has grown per second, or null with fewer than two samples. */
 function rateOf(window: CounterWindow, read: (counters: Counters) => number): number | null {
-  const [first, last] = [window[0], window.at(-1)]
+  const first = window[0]
+  const last = window.at(-1)
   return first && last && last.at > first.at
     ? (1_000 * (read(last) - read(first))) / (last.at - first.at)
     : null
@@ -96,7 +97,8 @@ export function quantileMs(
     const [count = 0, lower = 0] = [counts[i], bounds[i - 1]]
     if (count >= wanted) {
       const linear = lower + ((bound - lower) * wanted) / count
-      const [lowest, highest] = [bound * (1 - ERROR_MAX), lower * (1 + ERROR_MAX)]
+      const lowest = bound * (1 - ERROR_MAX)
+      const highest = lower * (1 + ERROR_MAX)
       return (lowest > highest ? linear : Math.min(Math.max(linear, lowest), highest)) * 1_000
     }
     wanted -= count

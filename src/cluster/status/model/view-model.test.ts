@@ -50,7 +50,8 @@ class Cluster {
   }
 
   #timed(report: MemberReport): MemberReport {
-    const [now, skew] = [this.at + 50, SKEW_MS[report.role] ?? 0]
+    const now = this.at + 50
+    const skew = SKEW_MS[report.role] ?? 0
     const heads = this.#blocks
       .flatMap((block) => (block.isPublished ? { ...block, ageMs: now - block.at - 40 } : []))
       .reverse()

@@ -62,7 +62,8 @@ test('/stream sends the document immediately and coalesces rapid changes', async
 
 test('/stream ends when the dashboard closes, and stops counting a page that disconnects', async () => {
   const page = pageOf()
-  const [one, two] = [page.stream.open() as ByteStream, page.stream.open() as ByteStream]
+  const one = page.stream.open() as ByteStream
+  const two = page.stream.open() as ByteStream
   await page.clock.advance(0)
   await Promise.all([next(one), next(two)])
   one.cancel()

@@ -38,7 +38,8 @@ function read(json: JsonObject): ChainConfig {
     ...BOR_FORKS.map((fork) => [fork, activationOf(bor, `${fork}Block`)] as const),
   ])
   const sprint = byNumber(bor, 'sprint', jsonNumber)
-  const [burnt, coinbase] = [byNumber(bor, 'burntContract', address), byNumber(bor, 'coinbase', address)]
+  const burnt = byNumber(bor, 'burntContract', address)
+  const coinbase = byNumber(bor, 'coinbase', address)
   const fixed = {
     stateReceiver: address(
       bor['stateReceiverContract'] ?? STATE_RECEIVER,

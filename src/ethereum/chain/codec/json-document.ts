@@ -13,8 +13,16 @@ import { foldKey } from './json-fields.ts'
  */
 export type Field = readonly number[]
 
-const [QUOTE, BACKSLASH, COMMA, COLON, SPACE, N] = [0x22, 0x5c, 0x2c, 0x3a, 0x20, 0x6e]
-const [OPEN_OBJECT, CLOSE_OBJECT, OPEN_LIST, CLOSE_LIST] = [0x7b, 0x7d, 0x5b, 0x5d]
+const QUOTE = 0x22
+const BACKSLASH = 0x5c
+const COMMA = 0x2c
+const COLON = 0x3a
+const SPACE = 0x20
+const N = 0x6e
+const OPEN_OBJECT = 0x7b
+const CLOSE_OBJECT = 0x7d
+const OPEN_LIST = 0x5b
+const CLOSE_LIST = 0x5d
 /** The depth of geth's deepest struct in a chain config, an entry of `blobSchedule`. */
 const STRUCT_DEPTH_MAX = 3
 

@@ -4,7 +4,8 @@ import '#test/support/wasm.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { firstDifference } from './delta-difference.ts'
 
-const [address, word] = [(n: number) => new Uint8Array(20).fill(n), (n: number) => new Uint8Array(32).fill(n)]
+const address = (n: number) => new Uint8Array(20).fill(n)
+const word = (n: number) => new Uint8Array(32).fill(n)
 
 /** Balances by account, and values by slot of account 1. */
 function deltaOf(balances: Record<number, bigint>, slots: Record<number, number>) {

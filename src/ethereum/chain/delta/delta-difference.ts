@@ -24,12 +24,14 @@ export interface DeltaDifference {
  */
 export function firstDifference(one: Delta, other: Delta): DeltaDifference | undefined {
   for (const rowsOf of [accountRows, slotRows, clearedRows, codeRows]) {
-    const [a, b] = [new Map(rowsOf(one)), new Map(rowsOf(other))]
+    const a = new Map(rowsOf(one))
+    const b = new Map(rowsOf(other))
     const [key] = [...a.keys(), ...b.keys()]
       .filter((each) => a.get(each)?.value !== b.get(each)?.value)
       .toSorted()
     if (key === undefined) continue
-    const [first, second] = [a.get(key), b.get(key)]
+    const first = a.get(key)
+    const second = b.get(key)
     return {
       key: first?.plainKey ?? second?.plainKey ?? key,
       values: [first?.value ?? 'no change', second?.value ?? 'no change'],

@@ -232,7 +232,8 @@ test('checkDelta rejects non-canonical deltas', () => {
   const everything = (): Delta => structuredClone(makeDelta(partsOf(vectors.at(-1) as Vector)))
   const deleted = everything().accounts.exists.indexOf(0)
   const rows = (bytes: Uint8Array, width: number): Uint8Array => {
-    const [first, second] = [bytes.slice(0, width), bytes.slice(width, 2 * width)]
+    const first = bytes.slice(0, width)
+    const second = bytes.slice(width, 2 * width)
     bytes.set(second)
     bytes.set(first, width)
     return bytes

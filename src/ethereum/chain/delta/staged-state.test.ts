@@ -43,7 +43,8 @@ function stateOf(steps: readonly StateChanges[]): MapState {
 
 function readAll(view: StateView): unknown[] {
   return FEW.map((who) => {
-    const [address, account] = [bigintTo(who, 20), new Uint8Array(ACCOUNT_BYTES)]
+    const address = bigintTo(who, 20)
+    const account = new Uint8Array(ACCOUNT_BYTES)
     const slots = FEW.map((key) => {
       const out = new Uint8Array(32).fill(9)
       return [view.slot(address, word(key), out), out]

@@ -121,7 +121,9 @@ export class StagedState implements StateView {
         continue
       }
       if (existed && equalBytes(before, after)) continue
-      const [nonce, balance, codeHash] = [copyOf(after, 0, 8), copyOf(after, 8, 32), copyOf(after, 40, 32)]
+      const nonce = copyOf(after, 0, 8)
+      const balance = copyOf(after, 8, 32)
+      const codeHash = copyOf(after, 40, 32)
       accounts.push({ address, after: { nonce, balance, codeHash } })
       const code = this.#codes.size === 0 ? undefined : this.#codes.get(wordKey(codeHash))
       if (code !== undefined && !(existed && equalBytes(before.slice(40), codeHash))) codes.push(code)

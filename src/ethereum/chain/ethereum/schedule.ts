@@ -120,7 +120,8 @@ function read(config: JsonObject): ChainConfig {
  */
 export function separateEip170(config: JsonObject): ScheduledFork[] {
   const eip158 = activationOf(config, 'eip158Block')
-  const [block, time] = [activationOf(config, 'eip170Block'), activationOf(config, 'eip170Time')]
+  const block = activationOf(config, 'eip170Block')
+  const time = activationOf(config, 'eip170Time')
   const key = 'separateEip170Block'
   // A timestamp and a block number are comparable only at genesis.
   if (time !== undefined && (time !== 0 || eip158 !== 0)) return [{ key, at: 0 }]

@@ -108,7 +108,8 @@ export function firstDifference(one: ChainConfig, other: ChainConfig, since = 0)
   const forks = [...forksIn(one.json), ...forksIn(other.json)].filter(isTimeFork)
   const times = new Set([since, ...forks.map(({ at }) => at).filter((at) => at > since)])
   for (const timestamp of [...times].sort((a, b) => a - b)) {
-    const [a, b] = [rulesAt(one, timestamp), rulesAt(other, timestamp)]
+    const a = rulesAt(one, timestamp)
+    const b = rulesAt(other, timestamp)
     if (a === 'unknown' || b === 'unknown' || (a === 'mismatch' && b === 'mismatch')) return undefined
     if (a === 'mismatch' || b === 'mismatch' || a.fork !== b.fork || !isSameBlob(a.blob, b.blob))
       return timestamp

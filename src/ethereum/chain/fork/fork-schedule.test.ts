@@ -188,7 +188,8 @@ test('EIP-170 keys are accepted when they coincide with eip158Block', () => {
     [presetConfig('sepolia'), { eip170Block: 0 }],
     [presetConfig('hoodi'), { eip170Time: 0 }],
   ] as const) {
-    const [config, plain] = [parseChainConfig({ ...base, ...extra }), parseChainConfig(base)]
+    const config = parseChainConfig({ ...base, ...extra })
+    const plain = parseChainConfig(base)
     const genesis = { number: 0, timestamp: 0 }
     assert.deepEqual(config.unknownForks, [])
     assert.deepEqual(config.schedule, plain.schedule)

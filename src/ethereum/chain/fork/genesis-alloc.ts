@@ -69,7 +69,8 @@ export class GenesisAlloc {
   }
 
   stateRoot(): Uint8Array {
-    const [accounts, slots] = [new RootBuilder(), new RootBuilder()]
+    const accounts = new RootBuilder()
+    const slots = new RootBuilder()
     for (const [hash, at] of this.#sorted(this.#alloc, (key) => hashOf(addressOf(key)))) {
       const { nonce, balance, code, storage } = this.#account(at)
       const root = this.#rootOf(storage, slots)

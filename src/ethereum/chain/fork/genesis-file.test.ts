@@ -35,7 +35,9 @@ test('parseGenesis accepts account fields in hex or decimal, with or without 0x'
       },
     },
   })
-  const [accounts, slots, codes] = [[...state.accounts], [...state.slots], [...state.codes]]
+  const accounts = [...state.accounts]
+  const slots = [...state.slots]
+  const codes = [...state.codes]
   assert.equal(accounts.length, 1)
   assert.equal(toHex(accounts[0]?.address ?? new Uint8Array(0)), A)
   assert.equal(accounts[0]?.after?.nonce, 2n)

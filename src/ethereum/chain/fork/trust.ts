@@ -108,7 +108,8 @@ export class RulesTrust {
   /** Returns why the nearest rules are not trusted for a block, or undefined if they are. */
   objection(config: ChainConfig, block: ChainPoint): string | undefined {
     const isOpen = (fork: ScheduledFork) => hasReached(block, fork) && !this.trusts(config, fork, block)
-    const [unknown, untested] = [config.unknownForks.filter(isOpen), config.untestedForks?.findLast(isOpen)]
+    const unknown = config.unknownForks.filter(isOpen)
+    const untested = config.untestedForks?.findLast(isOpen)
     const failure = this.#openFailure(config)
     // `--trust-rules-at` would cover them all, so the newest are named too.
     const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)

@@ -50,7 +50,8 @@ export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: U
 function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   const baseFee = slot(SLOT.baseFee)
   if (isAtLeast(fork, 'ecotone')) {
-    const [scalars, blobBaseFee] = [BigInt.asUintN(64, slot(SLOT.scalars) >> 64n), slot(SLOT.blobBaseFee)]
+    const scalars = BigInt.asUintN(64, slot(SLOT.scalars) >> 64n)
+    const blobBaseFee = slot(SLOT.blobBaseFee)
     // op-geth takes zeros for the first block of Ecotone, in any fork. op-reth, which alone has Karst, does not.
     if (scalars !== 0n || blobBaseFee !== 0n || isAtLeast(fork, 'karst'))
       return { baseFee, scalar: scalars >> 32n, blobBaseFee, blobScalar: BigInt.asUintN(32, scalars) }

@@ -91,10 +91,8 @@ const EXTRA_BYTES = [9, 17]
 
 function marketOf(extraData: Uint8Array): FeeMarket | undefined {
   if (extraData.length !== EXTRA_BYTES[extraData[0] ?? 0]) return undefined
-  const [denominator, elasticity] = [
-    bigintFrom(extraData.subarray(1, 5)),
-    bigintFrom(extraData.subarray(5, 9)),
-  ]
+  const denominator = bigintFrom(extraData.subarray(1, 5))
+  const elasticity = bigintFrom(extraData.subarray(5, 9))
   if (denominator === 0n || elasticity === 0n) return undefined
   return { denominator, elasticity, baseFeeMin: bigintFrom(extraData.subarray(9)) }
 }

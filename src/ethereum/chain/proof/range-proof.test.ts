@@ -123,7 +123,8 @@ test('descend finds exactly the leaves that differ', () => {
       return prng.chance(0.1) ? prng.pick(others) : [leaf]
     })
     const ours = serveTrie([...new Map(changed.map((leaf) => [toHex(leaf.key), leaf])).values()])
-    const [left, right] = [valuesOf(ours), valuesOf(theirs)]
+    const left = valuesOf(ours)
+    const right = valuesOf(theirs)
     const expected = [...new Set([...left.keys(), ...right.keys()])].filter(
       (key) => left.get(key) !== right.get(key),
     )

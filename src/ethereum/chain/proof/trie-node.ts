@@ -100,7 +100,8 @@ export class Branch {
 
   /** Returns a bit for each nibble at which both branches have the same unresolved child, or none. */
   sameChildren(other: Branch): number {
-    const [ours, theirs] = [this.#rlp, other.#rlp]
+    const ours = this.#rlp
+    const theirs = other.#rlp
     let same = 0
     for (let nibble = 0, at = payloadFrom(ours, 0), otherAt = payloadFrom(theirs, 0); nibble < 16; nibble++) {
       const end = payloadTo(ours, at)

@@ -24,7 +24,8 @@ export function leafState(
       const leaf = leafValue(rows, ACCOUNTS, hash)
       if (leaf === undefined) return Lookup.absent
       const fields = rlpList(decodeRlp(leaf), 'an account')
-      const [nonce, balance] = [rlpBytes(fields[0], 'nonce'), rlpBytes(fields[1], 'balance')]
+      const nonce = rlpBytes(fields[0], 'nonce')
+      const balance = rlpBytes(fields[1], 'balance')
       out.fill(0, 0, 40)
       out.set(nonce, 8 - nonce.length)
       out.set(balance, 40 - balance.length)
@@ -75,7 +76,8 @@ export function replaceLeaves(
     return leaf !== undefined && equalBytes(leaf, accountRlp(record, storageRootIn(leaf)))
   }
   const isSlotRight = (key: Uint8Array, i: number): boolean => {
-    const [leaf, claimed] = [leaves.get(key), slotLeaf(before.slotValues, 32 * i)]
+    const leaf = leaves.get(key)
+    const claimed = slotLeaf(before.slotValues, 32 * i)
     return leaf && claimed ? equalBytes(leaf, claimed) : leaf === claimed
   }
   return { root, isBeforeRight: keys.accounts.every(isAccountRight) && keys.slots.every(isSlotRight) }

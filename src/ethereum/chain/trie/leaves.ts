@@ -16,7 +16,8 @@ export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): G
       if (isAfter || compareBytes(key, from) >= 0) yield { key, value: leafValueOf(reference) }
       return
     }
-    let [at, order] = [depth, isAfter ? 1 : 0]
+    let at = depth
+    let order = isAfter ? 1 : 0
     for (const nibble of extensionOf(reference)) {
       order ||= nibble - nibbleAt(from, at)
       setNibble(path, at++, nibble)

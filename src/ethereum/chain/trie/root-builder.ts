@@ -90,7 +90,9 @@ export class RootBuilder {
 
   /** Finishes all nodes on the path of `key` below the branch at depth `fork`. Returns the highest one's reference. */
   #finishBelow(key: Uint8Array, fork: number): Uint8Array {
-    let [content, depth, isLeaf] = [this.#content, this.#nibbles, this.#isLeaf]
+    let content = this.#content
+    let depth = this.#nibbles
+    let isLeaf = this.#isLeaf
     for (;;) {
       if (fork > (this.#open.at(-1)?.depth ?? ABOVE_ROOT))
         this.#open.push((this.#byDepth[fork] ??= new Node(fork)))

@@ -29,7 +29,8 @@ test('stagedRows hides both staged and base rows of a dropped trie', () => {
 
 test('staged writes and deletions shadow earlier layers and the base', () => {
   const base = { get: () => Uint8Array.of(1) }
-  const [kept, dropped] = [storageOwner(new Uint8Array(32)), storageOwner(new Uint8Array(32).fill(1))]
+  const kept = storageOwner(new Uint8Array(32))
+  const dropped = storageOwner(new Uint8Array(32).fill(1))
   const keysOf = (owner: Uint8Array) =>
     [0, 1, 2, 3, 4].map((depth) => branchKey(owner, new Uint8Array(32), depth))
   const first = stagedRows(base)

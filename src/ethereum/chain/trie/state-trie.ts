@@ -218,7 +218,8 @@ export function stagedRows(
     tries,
     pageCache: base.pageCache,
     get(key) {
-      const [owner, path] = [ownerKey(key), pathOf(key)]
+      const owner = ownerKey(key)
+      const path = pathOf(key)
       const own = tries.get(owner)
       const row = own?.rows.get(path)
       if (row !== undefined || own?.isDropped) return row ?? undefined

@@ -80,7 +80,8 @@ export function wireOf(socket: Socket, address: string): Wire {
 
 /** Sends and receives messages after the handshake. */
 export function frames(wire: Wire, secrets: Secrets): PeerConnection {
-  const [egress, ingress] = [direction(secrets, secrets.egress), direction(secrets, secrets.ingress)]
+  const egress = direction(secrets, secrets.egress)
+  const ingress = direction(secrets, secrets.ingress)
   const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
     const bytes = await wire.read(length + BLOCK_BYTES)
     const text = bytes.subarray(0, length)
@@ -95,7 +96,8 @@ export function frames(wire: Wire, secrets: Secrets): PeerConnection {
       const frame = new Uint8Array(padded(1 + payload.length))
       frame[0] = code === 0 ? RLP_ZERO : code
       frame.set(payload, 1)
-      const [headerText, frameText] = [egress.crypt(header), egress.crypt(frame)]
+      const headerText = egress.crypt(header)
+      const frameText = egress.crypt(frame)
       wire.write(concatBytes(headerText, egress.headerMac(headerText), frameText, egress.frameMac(frameText)))
     },
     async receive() {

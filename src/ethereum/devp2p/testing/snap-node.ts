@@ -119,7 +119,8 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
 }
 
 function statusOf({ genesisHash, keepsDifficulty, extraStatus = [] }: SnapNode, version: number): RlpItem[] {
-  const [start, difficulty] = [[rlpOf(version), rlpOf(1)], rlpOf(1_000)]
+  const start = [rlpOf(version), rlpOf(1)]
+  const difficulty = rlpOf(1_000)
   const chain = [fromHex(genesisHash), [new Uint8Array(4), rlpOf(0)]]
   if (version === 68) return [...start, difficulty, ZERO_HASH, ...chain]
   return [

@@ -13,7 +13,8 @@ import { bigintTo, concatBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { deriveBlock } from './derive-block.ts'
 import { executeBlock } from './execute-block.ts'
 
-const [SENDER, FACTORY] = [address(1), address(2)]
+const SENDER = address(1)
+const FACTORY = address(2)
 /** Stores its value in the slots from 1 to that value, and deploys `CALLER SELFDESTRUCT`. */
 const INIT = code(
   'CALLVALUE JUMPDEST DUP1 CALLVALUE SWAP1 SSTORE 1 SWAP1 SUB DUP1 1 JUMPI 0x33ff 0 MSTORE 2 30 RETURN',
@@ -65,6 +66,7 @@ function recreate(call: (typeof CASES)[number]['call']) {
   const expected = { deltaHash: executed.deltaHash, before: valuesBefore(executed.delta, view) }
   const keys = new KeySet()
   for (const account of view.accounts.keys()) keys.add(account as Hex, [toHex(bigintTo(1n, 32))])
-  const [witness, nodesWithOneSlot] = [fullWitness(header, view), proofNodes(view, keys)]
+  const witness = fullWitness(header, view)
+  const nodesWithOneSlot = proofNodes(view, keys)
   return { block: sealBlock(unsealed, world), rules, witness, nodesWithOneSlot, expected }
 }

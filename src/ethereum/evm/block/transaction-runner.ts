@@ -64,7 +64,8 @@ function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
       return 0n
     },
     slot(address, slot) {
-      const [key, value] = [bigintTo(slot, 32), new Uint8Array(32)]
+      const key = bigintTo(slot, 32)
+      const value = new Uint8Array(32)
       if (evm.slot(address, key, value) === Lookup.missing)
         missing.push({ kind: 'slot', address: toHex(address), slot: toHex(key) })
       return bigintFrom(value)

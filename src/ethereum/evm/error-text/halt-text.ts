@@ -5,7 +5,9 @@ import { sizeText } from './size-text.ts'
 
 const STACK_ITEMS_MAX = 1_024
 const RETURN = 0xf3
-const [DUPN, SWAPN, EXCHANGE] = [0xe6, 0xe7, 0xe8]
+const DUPN = 0xe6
+const SWAPN = 0xe7
+const EXCHANGE = 0xe8
 /** The calls and SELFDESTRUCT. */
 const CHARGED_IN_STEPS = [0xf1, 0xf2, 0xf4, 0xfa, 0xff]
 
@@ -108,7 +110,8 @@ function hasImmediate(opcode: number): boolean {
 /** How many stack items a `DUPN`, `SWAPN` or `EXCHANGE` reaches (EIP-8024, `decode_single` and `decode_pair`). */
 function depthOf(opcode: number, immediate: number): number {
   if (opcode !== EXCHANGE) return ((immediate + 145) % 256) + (opcode === SWAPN ? 1 : 0)
-  const [row, column] = [(immediate ^ 143) >> 4, (immediate ^ 143) & 15]
+  const row = (immediate ^ 143) >> 4
+  const column = (immediate ^ 143) & 15
   return row < column ? column + 2 : 30 - row
 }
 

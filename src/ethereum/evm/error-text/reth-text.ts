@@ -12,7 +12,9 @@ export interface RethError {
 const withCode =
   (code: number) =>
   (message: string): RethError => ({ kind: 'rejected', code, message })
-const [invalidParams, invalidInput, rejected] = [withCode(-32602), withCode(-32000), withCode(-32003)]
+const invalidParams = withCode(-32602)
+const invalidInput = withCode(-32000)
+const rejected = withCode(-32003)
 
 export const rethErrors = {
   bothFees: invalidParams('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified'),

@@ -19,7 +19,10 @@ const BEACON_ROOTS = fromHex('0x000f3df6d732807ef1319fb7b8bb8522d0beac02')
 const WITHDRAWALS = fromHex('0x00000961ef480eb55e80d19ad83579a64c007002')
 const DEPOSITS = fromHex('0x00000000219ab540356cbb839cbe05303d7705fa')
 const IDENTITY = bigintTo(4n, 20)
-const [SENDER, COUNTER, HELPER, READER] = [address(1), address(2), address(3), address(4)]
+const SENDER = address(1)
+const COUNTER = address(2)
+const HELPER = address(3)
+const READER = address(4)
 const COUNTING = code('0 SLOAD BASEFEE ADD 1 ADD DUP1 0 SSTORE 0 MSTORE 32 0 RETURN')
 /** A system contract that depends on another account, and on a precompile. */
 const DEPENDING = code(
@@ -143,7 +146,8 @@ test('EmptyBlockCache skips system calls from the third simulation on a base', (
 })
 
 test('EmptyBlockCache does not reuse a block whose base state differs', () => {
-  const [first, second] = [rig('osaka', 5n), rig('osaka', 6n)]
+  const first = rig('osaka', 5n)
+  const second = rig('osaka', 6n)
   const emptyBlockCache = new EmptyBlockCache()
   for (let i = 0; i < 3; i++) first.run(COUNT, emptyBlockCache)
   assert.deepEqual(second.run(COUNT, emptyBlockCache), second.run(COUNT))
@@ -160,7 +164,8 @@ test('EmptyBlockCache keeps no block that was computed from guesses', () => {
 })
 
 test('EmptyBlockCache is invalidated by a newly announced fork', () => {
-  const [{ run }, { config }] = [rig('cancun'), rig('osaka')]
+  const { run } = rig('cancun')
+  const { config } = rig('osaka')
   const emptyBlockCache = new EmptyBlockCache()
   for (let i = 0; i < 3; i++) run(COUNT, emptyBlockCache)
   assert.deepEqual(run(COUNT, emptyBlockCache, config), run(COUNT, undefined, config))

@@ -20,7 +20,9 @@ import type { UnprovenState } from './derive-unproven.ts'
  */
 export type Prestate = readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
 
-const [ADDRESS_BYTES, WORD_BYTES, CODE_HASH_AT] = [20, 32, 40]
+const ADDRESS_BYTES = 20
+const WORD_BYTES = 32
+const CODE_HASH_AT = 40
 
 /**
  * Executes a block and returns the state that it read, along with its delta.

@@ -15,7 +15,10 @@ import { code } from '#ethereum/evm/testing/bytecode.ts'
 import { address, createWorld } from '#ethereum/evm/testing/world.ts'
 import { fromUtf8, toHex } from '#base/lib/bytes.ts'
 
-const [SENDER, INNER, OUTER, UNUSED] = [1, 2, 3, 9]
+const SENDER = 1
+const INNER = 2
+const OUTER = 3
+const UNUSED = 9
 const hexOf = (n: number) => toHex(address(n))
 const evm = createEvm()
 

@@ -84,10 +84,8 @@ test('a watcher receives frames in order, each with its outcome', () => {
     exit: ({ kind }: ExitedFrame) => void events.push(kind),
   }
   run(4, { frames })
-  const [inner, failed] = [
-    ['f1 5', 'success'],
-    ['f1 1', 'f1 5', 'success', 'revert'],
-  ]
+  const inner = ['f1 5', 'success']
+  const failed = ['f1 1', 'f1 5', 'success', 'revert']
   assert.deepEqual(events, [
     'f1 3',
     ...(failed as string[]),

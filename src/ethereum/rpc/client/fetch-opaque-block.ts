@@ -340,7 +340,8 @@ async function transactionChanges(
   const eachLog: FieldChanges[] = []
   for (const [index, receipt] of receipts.entries()) {
     await pause()
-    const [transaction, sender] = [block.transactions[index] as Transaction, block.senders[index] as Address]
+    const transaction = block.transactions[index] as Transaction
+    const sender = block.senders[index] as Address
     const position = { header: block.header, transaction, sender, index }
     const theirs = { transaction: client.transactions[index] ?? {}, receipt: client.receipts[index] ?? {} }
     changes.transactions.push(

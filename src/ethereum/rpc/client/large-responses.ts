@@ -15,8 +15,14 @@ const BUILT_DEPTH = 3
 /** The members of a response other than its result are short. */
 const ENVELOPE_BYTES_MAX = 4_096
 const CHECK_EVERY_BYTES = 16 * 1024 * 1024
-const [QUOTE, BACKSLASH, COMMA, COLON] = [0x22, 0x5c, 0x2c, 0x3a]
-const [OPEN_LIST, CLOSE_LIST, OPEN_OBJECT, CLOSE_OBJECT] = [0x5b, 0x5d, 0x7b, 0x7d]
+const QUOTE = 0x22
+const BACKSLASH = 0x5c
+const COMMA = 0x2c
+const COLON = 0x3a
+const OPEN_LIST = 0x5b
+const CLOSE_LIST = 0x5d
+const OPEN_OBJECT = 0x7b
+const CLOSE_OBJECT = 0x7d
 const decoder = new TextDecoder()
 
 /** How large a response may grow. */
@@ -28,7 +34,8 @@ export interface SizeLimits {
 
 /** Makes a sink throw Fault net/response-too-large above the limits. As much memory as it has taken must stay free. */
 export function withinLimits({ responseBytesMax, hasRoom }: SizeLimits, sink: MessageSink): MessageSink {
-  let [length, checked] = [0, 0]
+  let length = 0
+  let checked = 0
   return {
     write(piece) {
       if ((length += piece.length) > responseBytesMax)
@@ -68,7 +75,8 @@ export function parseInPieces(onValue: (value: unknown) => void): MessageSink {
  */
 export function extractResult(result: MessageSink): MessageSink {
   const pieces: Uint8Array[] = []
-  let [envelopeBytes, results] = [0, 0]
+  let envelopeBytes = 0
+  let results = 0
   let name: unknown
   return splitJson(1, {
     write(piece) {
@@ -95,7 +103,9 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
   return {
     write(piece) {
       let { depth, isInString, escaped: at } = state
-      let [from, quote, backslash] = [0, -1, -1]
+      let from = 0
+      let quote = -1
+      let backslash = -1
       const find = (byte: number): number => Math.min(piece.indexOf(byte, at) >>> 0, piece.length)
       for (; at < piece.length; at++) {
         if (isInString) {

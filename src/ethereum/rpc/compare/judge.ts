@@ -93,7 +93,8 @@ export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdic
   const verdict = judge(call, client, gateway)
   if (verdict.kind !== 'different' || !client.error || !gateway.error) return verdict
   if (kindOf(client.error) === 'unknownBlock' || kindOf(gateway.error) === 'unknownBlock') return verdict
-  const [theirs, ours] = [toGethError(call.method, client.error), toGethError(call.method, gateway.error)]
+  const theirs = toGethError(call.method, client.error)
+  const ours = toGethError(call.method, gateway.error)
   const hasReverted = theirs.code === CODE.reverted || ours.code === CODE.reverted
   // The translated message of a revert follows from its data, which a node may omit.
   const isSameRevert = theirs.message === ours.message && (theirs.data ?? ours.data) === ours.data

@@ -140,7 +140,8 @@ function filterEntries(filter: object): (readonly [string, unknown])[] {
   return Object.keys(filter)
     .sort()
     .flatMap((key) => {
-      const [name, value] = [nameOf(FILTER_FIELDS, key), (filter as Fields)[key]]
+      const name = nameOf(FILTER_FIELDS, key)
+      const value = (filter as Fields)[key]
       return name !== undefined && value === null ? [] : [[name ?? key, value] as const]
     })
 }

@@ -167,7 +167,8 @@ export function newLogsCriteria(filter: LogFilter, logQueryLimit: number): NewLo
 function boundsOf(from: NumberSelector, to: NumberSelector): { fromBlock?: number; toBlock?: number } {
   if (isTag(from, 'pending') || isTag(to, 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
-  const [fromBlock, toBlock] = [numberOf(from), numberOf(to)]
+  const fromBlock = numberOf(from)
+  const toBlock = numberOf(to)
   const isOpen = isTag(to, 'latest')
   if (isOpen && (fromBlock !== undefined || isTag(from, 'latest')))
     return fromBlock === undefined ? {} : { fromBlock }

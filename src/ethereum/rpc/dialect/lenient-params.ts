@@ -72,7 +72,8 @@ export function canonicalBody(bytes: Uint8Array): Uint8Array {
   if (changes.length === 0) return bytes
   // The calls are replaced in the body's text, which keeps the invalid elements of a batch in their places.
   const whole = decodeUtf8Lossy(bytes)
-  let [out, from] = ['', 0]
+  let out = ''
+  let from = 0
   for (const { old, text } of changes) {
     const at = whole.indexOf(old, from)
     out += whole.slice(from, at) + text

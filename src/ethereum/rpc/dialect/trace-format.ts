@@ -54,7 +54,8 @@ export function gethUnknownBlock(where: BlockSelector): RpcFailure {
  * @throws RpcFailure
  */
 export function gethFilterRange(filter: TraceFilter, heads: HeadContext, distanceMax: number): BlockRange {
-  const [from, to] = [numberOf(filter.from, heads), numberOf(filter.to, heads)]
+  const from = numberOf(filter.from, heads)
+  const to = numberOf(filter.to, heads)
   if (from > to) throw failed('invalidParams', 'fromBlock exceeds toBlock')
   if (exceeds(to - from, distanceMax)) throw traceRangeTooLarge(distanceMax)
   if (distanceMax === 0 && to - from >= BLOCKS_MAX)

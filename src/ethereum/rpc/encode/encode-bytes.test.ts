@@ -113,7 +113,9 @@ test('the byte encoding of a log matches logJson', () => {
 function inARow({ address, topics, data }: Log): RawLog {
   const before = new Uint8Array(7).fill(1)
   const bytes = concatBytes(before, address, ...topics, data, before)
-  const [addressAt, topicsAt, dataAt] = [7, 27, 27 + 32 * topics.length]
+  const addressAt = 7
+  const topicsAt = 27
+  const dataAt = 27 + 32 * topics.length
   const offsets = { addressAt, topicsAt, dataAt, dataTo: dataAt + data.length }
   return { bytes, topicCount: topics.length, ...offsets }
 }

@@ -218,7 +218,8 @@ function endOf(field: number): number {
 }
 
 function writeRecipient(out: JsonBytes, raw: Uint8Array, { to }: Layout): void {
-  const [from, end] = [fields.from[to] as number, fields.to[to] as number]
+  const from = fields.from[to] as number
+  const end = fields.to[to] as number
   if (from === end) out.put(JSON_TEXT.null)
   else out.hex(raw, from, end)
 }
@@ -249,7 +250,8 @@ const SMALL_END = 2n ** 48n
  * field.
  */
 function smallInteger(raw: Uint8Array, field: number): number | undefined {
-  const [from, to] = [fields.from[field] as number, fields.to[field] as number]
+  const from = fields.from[field] as number
+  const to = fields.to[field] as number
   if (to - from > SMALL_BYTES) return undefined
   let value = 0
   for (let i = from; i < to; i++) value = value * 256 + (raw[i] as number)

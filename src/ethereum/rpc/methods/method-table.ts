@@ -103,7 +103,8 @@ const read =
   (costClass: Method['costClass']) =>
   (workload: Workload, data: Method['data'], ...traits: Trait[]) =>
     ({ where: 'replica', costClass, workload, forwarded: true, repeatable: true, data, traits }) as const
-const [scan, compute] = [read('scan'), read('compute')]
+const scan = read('scan')
+const compute = read('compute')
 const light = (data: Method['data'], ...traits: Trait[]) => read('light')('read', data, ...traits)
 /** A method about the replica itself. A node would return a different result. */
 const own = (...traits: Trait[]) => ({ ...light('server', ...traits), forwarded: false }) as const

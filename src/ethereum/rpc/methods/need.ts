@@ -131,7 +131,8 @@ export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>):
 export function withoutTags(params: unknown, { blocks }: Need): unknown {
   return blocks.reduce((list, { param, number = 0, isTag }) => {
     if (!isTag) return list
-    const [given, value] = [(list as unknown[] | undefined)?.[param.index], quantityText(number)]
+    const given = (list as unknown[] | undefined)?.[param.index]
+    const value = quantityText(number)
     if (!isNested(param, given)) return withParam(list, param.index, value)
     const { field = 'blockNumber' } = param
     const names = fieldNames(field)

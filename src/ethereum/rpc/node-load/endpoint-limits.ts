@@ -53,7 +53,8 @@ export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unkn
  */
 export function hasSpentShare(params: Record<'given' | 'sent', unknown>, blocks: unknown): boolean {
   const callsOf = (list: unknown) => objectsAt(list, [0, 'blockStateCalls', '*', 'calls', '*'])
-  const [given, sent] = [callsOf(params.given), callsOf(params.sent)]
+  const given = callsOf(params.given)
+  const sent = callsOf(params.sent)
   return objectsAt(blocks, ['*', 'calls', '*']).some(({ status, gasUsed }, i) => {
     const gas = sent[i]?.['gas']
     return (
@@ -87,7 +88,8 @@ function firstParam(method: string, params: readonly unknown[], limits: Endpoint
 /** The cap is for a whole simulation, and no parameter sets that. So the calls that want more share it equally. */
 function withSharedGas(simulation: unknown, path: CallPath, limits: EndpointLimits): unknown {
   const wanted = objectsAt(simulation, path).map((call) => gasOf(call) ?? Infinity)
-  let [left, others] = [limits.callGasMax, wanted.length]
+  let left = limits.callGasMax
+  let others = wanted.length
   for (const gas of wanted.sort((a, b) => a - b))
     if (gas * others <= left) [left, others] = [left - gas, others - 1]
   if (others === 0) return simulation

@@ -70,7 +70,8 @@ export function unknownFormOf(call: ListedCall): string | undefined {
  * @throws RpcFailure if it has more blobs than any node accepts
  */
 export function weightOfSize(call: ListedCall): number {
-  const [blobs, max] = [blobsToProve(call), nodeLimits.nodeBlobsMax.value]
+  const blobs = blobsToProve(call)
+  const max = nodeLimits.nodeBlobsMax.value
   if (blobs > max) throw failed('server', `too many blobs in transaction (have=${blobs}, max=${max})`)
   if (call.method !== 'eth_simulateV1') return blobs
   // Memory costs gas quadratically, but anew in each call, so the output grows with the square root of their number.

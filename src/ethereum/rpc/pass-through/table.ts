@@ -115,8 +115,12 @@ const row =
     workload,
     ...(off && { off }),
   })
-const [read, dump, replay, unbounded] = [row('read'), row('dump'), row('replay'), row('unbounded')]
-const [range, witness] = [row('dump', 'range'), row('dump', 'witness')]
+const read = row('read')
+const dump = row('dump')
+const replay = row('replay')
+const unbounded = row('unbounded')
+const range = row('dump', 'range')
+const witness = row('dump', 'witness')
 const atHead = (clients: string): PassThroughMethod => ({ ...read(clients), readsHead: true })
 const like = (other: string, method: PassThroughMethod): PassThroughMethod => ({
   ...method,

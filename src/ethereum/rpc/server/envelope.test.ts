@@ -147,7 +147,9 @@ test('readBody reports invalid JSON as a parse error', () => {
 
 test('readBody checks the body limits before parsing', () => {
   const one = '{"jsonrpc":"2.0","id":3,"method":"m"}'
-  const [elementsMax, depthMax, valuesMax] = [1_000, 128, 200_000]
+  const elementsMax = 1_000
+  const depthMax = 128
+  const valuesMax = 200_000
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
   assert.equal(calls(read(batch(elementsMax))).length, elementsMax)
   assert.deepEqual(rejection(read(batch(elementsMax + 1))), [

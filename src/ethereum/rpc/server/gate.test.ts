@@ -47,7 +47,10 @@ const sized = (bytes: number) => ({ 'content-length': String(bytes) })
 
 test("a request over its caller's limit waits for a slot, and other callers do not", async () => {
   const { clock, enter, states, waits } = rig(2)
-  const [first, second, third, other] = [enter('a'), enter('a'), enter('a'), enter('b')]
+  const first = enter('a')
+  const second = enter('a')
+  const third = enter('a')
+  const other = enter('b')
   assert.deepEqual(await states(first, second, third, other), [0, 0, 'waits', 0])
   await clock.advance(300)
   first.leave()
@@ -56,7 +59,9 @@ test("a request over its caller's limit waits for a slot, and other callers do n
 
 test('after the timeout every body goes to the handler, but large ones only a few at a time', async () => {
   const { clock, enter, states } = rig(1)
-  const [first, small, chunked] = [enter('a'), enter('a'), enter('a')]
+  const first = enter('a')
+  const small = enter('a')
+  const chunked = enter('a')
   const large = Array.from({ length: 4 }, () => enter('a', sized(5 * MIB)))
   await clock.advance(TIMEOUT_MS)
   assert.deepEqual(await states(small, ...large), [TIMEOUT_MS, TIMEOUT_MS, TIMEOUT_MS, 'waits', 'waits'])
@@ -80,7 +85,8 @@ test("only light reads overtake their caller's backlog, and only on its spare sl
   const others = ['eth_call', 'eth_getLogs', 'eth_sendRawTransaction', 'unknown'].map((method) =>
     send('eth_chainId', method),
   )
-  const [light, second] = [send('eth_blockNumber', 'eth_getBalance'), send('eth_getBalance')]
+  const light = send('eth_blockNumber', 'eth_getBalance')
+  const second = send('eth_getBalance')
   assert.deepEqual(await states(light, second, ...others), [0, 'waits', 'waits', 'waits', 'waits', 'waits'])
   light.leave()
   const third = send('eth_getBalance')
@@ -95,7 +101,8 @@ test('under memory pressure only operator endpoints pass, and calls wait until i
   memory.isShort = true
   const early = [enter('a'), enter('a')]
   await clock.advance(TIMEOUT_MS / 2)
-  const [late, page] = [enter('b'), enter('a', {}, 'GET')]
+  const late = enter('b')
+  const page = enter('a', {}, 'GET')
   await clock.advance(TIMEOUT_MS / 2)
   assert.deepEqual(await states(...early, late, page), [TIMEOUT_MS, TIMEOUT_MS, 'waits', 0])
   memory.isShort = false

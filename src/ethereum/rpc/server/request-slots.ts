@@ -206,7 +206,8 @@ export class Reservation {
   /** After a timeout, waits briefly for room to read a large body that will only be rejected. */
   async acquireLateBytes(bytes: number): Promise<boolean> {
     const { clock, lateBytes } = this.#shared
-    const [caller, { signal }] = [this.#caller, this.#ended]
+    const caller = this.#caller
+    const { signal } = this.#ended
     this.bodyBytes = bytes
     const deadline = { clock, untilMs: clock.nowMs() + LATE_WAIT_MS }
     const outcome = await lateBytes.acquire({ caller, weight: bytes, signal, deadline })

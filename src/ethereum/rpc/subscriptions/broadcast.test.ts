@@ -88,7 +88,8 @@ test('Broadcast drops only the owner that is too many seconds behind', async () 
 
 test('Broadcast drops the owner that is furthest behind at the memory limit', async () => {
   const { clock, dropped, stalled, broadcast } = rig()
-  const [result, count] = [new Uint8Array(subscriptionLimits.queuedNotificationsBytesMax.value / 1_000), 300]
+  const result = new Uint8Array(subscriptionLimits.queuedNotificationsBytesMax.value / 1_000)
+  const count = 300
   for (const id of ['x', 'y']) stalled.set(id, new Promise(() => {}))
   for (const ids of [['x'], ['x'], ['x', 'y', 'z']]) broadcast(ids, result, count)
   await clock.advance(1)

@@ -57,7 +57,8 @@ test('a floor at a later position does not lower a leased node head', () => {
 })
 
 test('a takeover does not return to a node head that is known to be older', () => {
-  const [old, lower] = [nodeHead(0, 6), feedHead(9, 5)]
+  const old = nodeHead(0, 6)
+  const lower = feedHead(9, 5)
   const rollbacks = { ...NO_ROLLBACKS, head: 9, headFrom: 6 }
   assert.deepEqual(
     takeOver(old, [lower], { ready: { kind: 'ready', head: lower, isEnd: false, rollbacks } }),

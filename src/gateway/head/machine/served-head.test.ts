@@ -23,7 +23,8 @@ test('the served-head machine matches the scripts in testdata/served-head.txt', 
 
 test('stale replicas do not outvote one that follows the feed, but decide while all are stale', () => {
   const view = createServedHead(NONCE)
-  const [old, next] = [headIn('9:5:1'), headIn('10:6:1')]
+  const old = headIn('9:5:1')
+  const next = headIn('10:6:1')
   for (const id of ['r1', 'r2', 'r3']) step(view, { ...status(id, old, 0), isStale: true })
   step(view, { kind: 'feedEnd', nonce: NONCE, next: 10, nowMs: 1 })
   assert.deepEqual(servedHead(view), old)

@@ -287,7 +287,8 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
 function losesPart(view: ServedHead, next: DecidedHead): boolean {
   const served = servedHead(view)
   if (served === undefined) return false
-  const [before, after] = [holdersOf(view, served), holdersOf(view, next)]
+  const before = holdersOf(view, served)
+  const after = holdersOf(view, next)
   const hasState = (entries: readonly Entry[]): boolean => entries.some(([, one]) => one.hasFullState)
   return !covers(partOf(after), partOf(before)) || (hasState(before) && !hasState(after))
 }

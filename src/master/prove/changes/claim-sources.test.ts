@@ -181,7 +181,8 @@ function createScene(
   const name = method.startsWith('reth') ? 'outcome' : 'bal'
   const first = drawAccounts(prng, { mayWipe: false })
   const claims = drawAccounts(prng, { mayWipe: name === 'outcome' && nodes === 'witness' })
-  const [before, after] = [stateOf(first), stateOf(first, claims)]
+  const before = stateOf(first)
+  const after = stateOf(first, claims)
   // Neither header has a commitment to the access list.
   const parent = { hash: toHex(word(1)), stateRoot: rootOf(before) } as Header
   const header = { hash: toHex(word(2)), stateRoot: rootOf(after) } as Header
@@ -249,7 +250,8 @@ for (const method of Object.keys(FORMS) as (keyof typeof FORMS)[]) {
     for (let seed = 0; seed < 12; seed++)
       for (const nodes of ['witness', 'proofs', 'half a witness'] as const) {
         const { claims, before, after, fetch } = createScene(seed, method, nodes)
-        const [found, expected] = [await fetch(FORMS[method](claims)), changesBetween(before, after)]
+        const found = await fetch(FORMS[method](claims))
+        const expected = changesBetween(before, after)
         const what = `seed ${seed}, ${nodes}: ${'unavailable' in found && found.unavailable}`
         assert.ok('delta' in found, what)
         assert.deepEqual(

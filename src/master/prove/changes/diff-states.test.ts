@@ -54,7 +54,8 @@ test('bounded differences lead a store to a moving target, block by block or in 
     fc.boolean(),
     async (edits, leavesMax, isBulk) => {
       const { store, builder } = storeOf(genesisWorld)
-      let [world, target] = [genesisWorld, store]
+      let world = genesisWorld
+      let target = store
       for (let [step, isHealed] = [0, false]; !isHealed; step++) {
         if (step < edits.length) target = storeOf((world = after(world, edits[step] ?? []))).store
         const { accounts, isComplete } = await diff({ before: store, after: target }, leavesMax)

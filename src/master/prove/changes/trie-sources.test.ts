@@ -105,7 +105,8 @@ function expectedChanges(before: Served, after: Served) {
   ]
   return deltaFromDiffs(
     keysOf(before.state, after.state).map((hash) => {
-      const [old, now] = [before.state.get(hash), after.state.get(hash)]
+      const old = before.state.get(hash)
+      const now = after.state.get(hash)
       const slots = keysOf(old?.slots, now?.slots).map((slot) => ({
         hash: fromHex(slot),
         before: word(old?.slots.get(slot)),
@@ -139,7 +140,8 @@ class World {
       const fields = { number, timestamp: number, stateRoot: root, beneficiary: new Uint8Array(20) }
       return { ...fields, rlp, hash: toHex(keccak256(rlp)) } as Header
     }
-    const [parent, header] = [headerOf(before, 1), headerOf(after, 2)]
+    const parent = headerOf(before, 1)
+    const header = headerOf(after, 2)
     this.block = { parent, header, body: { header, ommers: [], transactions: [{} as never] } }
     this.node = {
       genesisHash: toHex(word(1)),
@@ -247,11 +249,9 @@ test('diffStates finds the changes between random states, and needs only the pat
 })
 
 /** A token and its holder change, among many accounts and slots that do not. */
-const [TOKEN, HOLDER, SLOT] = [
-  `0x${'a1'.repeat(20)}`,
-  `0x${'b2'.repeat(20)}`,
-  `0x${'c3'.repeat(32)}`,
-] as const
+const TOKEN = `0x${'a1'.repeat(20)}` as const
+const HOLDER = `0x${'b2'.repeat(20)}` as const
+const SLOT = `0x${'c3'.repeat(32)}` as const
 function transfer(holder: Hex = HOLDER): [Served, Served] {
   // Each key has a neighbour that shares eight nibbles with it, so that no other key's proof reaches its leaf.
   const withNeighbour = <T>(key: Hex, value: T, other: T): [Hex, T][] => [
@@ -375,7 +375,8 @@ test('walk dials when it is needed, redials a node that has restarted, and close
 
 test('walk gets into a full node that accepts one connection in 30 s, without dialling for every block', async () => {
   const world = new World(...TRANSFER)
-  let [isTrusted, throttledUntilMs] = [false, 0]
+  let isTrusted = false
+  let throttledUntilMs = 0
   world.methods['admin_addTrustedPeer'] = () => (isTrusted = true)
   world.node.tamper = (message) => (isTrusted ? message : { code: 1, data: encodeRlp([rlpOf(4)]) })
   let dials = 0

@@ -31,7 +31,8 @@ export async function fetchUnprovenState(
     const query = async (method: string, ...more: Hex[]): Promise<unknown> =>
       client.call(method, [address, ...more, at])
     if (!accounts.has(address)) {
-      const [nonce, balance] = [await query('eth_getTransactionCount'), await query('eth_getBalance')]
+      const nonce = await query('eth_getTransactionCount')
+      const balance = await query('eth_getBalance')
       const code = await query('eth_getCode')
       decodeState(address, () => {
         const bytes = jsonBytes(code, 'code')

@@ -21,7 +21,8 @@ const WAIT_MS = 60_000
 const FULL_STATE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
 const SYNCING: Prestate = []
 const chain = createChainBuilder()
-const [first, second] = [{ block: chain.next().block }, { block: chain.next().block }]
+const first = { block: chain.next().block }
+const second = { block: chain.next().block }
 /** Delivers messages immediately, regardless of the members' virtual time. */
 const NETWORK = {
   ...createVirtualClock(),

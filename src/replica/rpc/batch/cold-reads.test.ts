@@ -36,7 +36,9 @@ import type { RequestContext } from './batch.ts'
 import { createRpcHandler } from './rpc-handler.ts'
 
 const OPTIONS = { ...REPLICA_DEFAULTS, clientVersion: 'test' }
-const [BLOCKS, SLOTS, HOLDERS] = [300, 300, 40]
+const BLOCKS = 300
+const SLOTS = 300
+const HOLDERS = 40
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
 const quantity = (n: number): Hex => `0x${n.toString(16)}`
 const holder = (i: number): Uint8Array => makeAddress(0x1000 + i)

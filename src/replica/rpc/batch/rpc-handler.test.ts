@@ -233,7 +233,8 @@ test('during a large reorg, gateway requests are rejected and direct requests wa
 
 test('a gateway request is served at the head, safe and finalized blocks that it specifies', async () => {
   const { add, items } = replica()
-  const [first, second] = [add(), add()]
+  const first = add()
+  const second = add()
   add()
   const head = { ...at(second), finalized: refOf(first.block.header) }
   const calls = [
@@ -478,7 +479,8 @@ test('requests fail as not ready until the replica reaches the end of the feed',
 test('a replica that starts over, or whose state may be wrong, refuses those reads except from a gateway', async () => {
   const { add, items, sharedStatus } = replica()
   const head = at(add())
-  const [balance, number] = [call('eth_getBalance', alice, 'latest'), call('eth_blockNumber')]
+  const balance = call('eth_getBalance', alice, 'latest')
+  const number = call('eth_blockNumber')
 
   sharedStatus.setConditions(['replica/catching-up'])
   for (const read of [balance, number]) assert.match(error((await items(read))[0]).message, /^not ready/)
@@ -822,7 +824,8 @@ test('logs of a removed block above a shorter chain are served, unless the block
   const { add, grow, write, commit, items } = replica()
   add()
   const join = add()
-  const [first, second] = [add(), add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })]
+  const first = add()
+  const second = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })
   write((writer) => {
     for (const { block } of [second, first])
       retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))

@@ -31,7 +31,8 @@ function replica(
   json: object = SHANGHAI,
   marker: Partial<RepairMarker> = {},
 ) {
-  const [chain, methods] = [createChainBuilder(), createMethods('test')]
+  const chain = createChainBuilder()
+  const methods = createMethods('test')
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
   store.commit((writer) => writer.repair(marker))
@@ -75,7 +76,10 @@ function replica(
 
 const WHO = toHex(makeAddress(1))
 const CALL = { to: WHO }
-const [AT, HASH, TRANSACTION, RLP] = ['0x5', 'hash', 'transaction', 'rlp']
+const AT = '0x5'
+const HASH = 'hash'
+const TRANSACTION = 'transaction'
+const RLP = 'rlp'
 
 type Served = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
@@ -122,7 +126,8 @@ const OUTCOMES = {
 } satisfies Record<Served, readonly [string, ...unknown[]]> // biome-ignore format: one table
 
 test('at a block without rules, exactly the methods that run code or apply a fee rule are forwarded', () => {
-  const [without, withRules] = [replica([4, 5]), replica([])]
+  const without = replica([4, 5])
+  const withRules = replica([])
   const { header, transactions } = without.last
   const named = new Map<unknown, unknown>([
     [HASH, header.hash],
@@ -138,7 +143,8 @@ test('at a block without rules, exactly the methods that run code or apply a fee
 
 test('no method reads state from a mismatch until the root matches, and the others are still served', () => {
   for (const marker of [{ verdict: 'wrongBase' }, { verdict: 'wrongRows' }, { attempts: 2 }] as const) {
-    const [wrong, right] = [replica([], SHANGHAI, marker), replica([])]
+    const wrong = replica([], SHANGHAI, marker)
+    const right = replica([])
     const named = new Map<unknown, unknown>([
       [HASH, right.last.header.hash],
       [TRANSACTION, toHex(right.last.transactions[0]?.hash ?? assert.fail())],

@@ -32,7 +32,8 @@ export class CallHistory {
   }
 
   record(shape: string, slices: number): void {
-    const [suspended, long] = [Number(slices > 1), Number(slices > LONG_SLICES)]
+    const suspended = Number(slices > 1)
+    const long = Number(slices > LONG_SLICES)
     const bits = this.#shapes.get(shape)
     if (bits === undefined) return void this.#shapes.set(shape, { suspended, long: long * ALL })
     bits.suspended = ((bits.suspended << 1) | suspended) & ALL

@@ -96,7 +96,9 @@ const neverAborted = new AbortController()
 
 test('the compute queue runs calls in FIFO order, one at a time per worker', async () => {
   const { rpcThread, worker } = world()
-  const [a, b, c] = [rpcThread(), rpcThread(), worker()]
+  const a = rpcThread()
+  const b = rpcThread()
+  const c = worker()
   const first = a.offload(call(1), HEAD, neverAborted)
   const second = b.offload(call(2), HEAD, neverAborted)
   const third = a.offload(call(3), HEAD, neverAborted)
@@ -113,7 +115,8 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
 
 test('a full compute queue says so at once, and accepts again once it has capacity', async () => {
   const { rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   const max = Math.ceil(QUEUE_LENGTH * 0.8) // one caller's share
   const taken = Array.from({ length: max + 1 }, (_, i) => a.offload(call(i), HEAD, new AbortController()))
   assert.deepEqual(await a.offload(call(999), HEAD, neverAborted), { kind: 'full' })
@@ -125,7 +128,8 @@ test('a full compute queue says so at once, and accepts again once it has capaci
 
 test('a caller that floods the queue leaves another caller a slot and every second turn', () => {
   const { rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   const { signal } = neverAborted
   for (let i = 1; i <= QUEUE_LENGTH; i++)
     void a.offload(call(i), HEAD, { signal: new AbortController().signal, callerKey: 1 })
@@ -136,7 +140,8 @@ test('a caller that floods the queue leaves another caller a slot and every seco
 
 test('methods are scheduled round-robin, so a flood of one does not starve the others', () => {
   const { rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   for (let i = 1; i <= 4; i++) void a.offload(call(i), HEAD, neverAborted)
   for (const id of [5, 6]) void a.offload(call(id, 'eth_feeHistory'), HEAD, neverAborted)
   void a.offload(call(7, 'eth_getLogs'), HEAD, neverAborted)
@@ -146,7 +151,8 @@ test('methods are scheduled round-robin, so a flood of one does not starve the o
 
 test('a call may queue for longer than the call timeout, until its deadline', async () => {
   const { clock, rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   const running = a.offload(call(1), HEAD, neverAborted)
   const waiting = a.offload(call(2), HEAD, { signal: neverAborted.signal, timeoutMs: 30_000 })
   await clock.advance(CALL_TIME_MS + 1)
@@ -160,7 +166,8 @@ test('a call may queue for longer than the call timeout, until its deadline', as
 
 test("a call that cannot finish in time yields to its caller's next one, but not to another caller", async () => {
   const { clock, rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   const { signal } = neverAborted
   const send = (id: number, callerKey: number, timeoutMs: number) =>
     a.offload(call(id), HEAD, { signal, callerKey, timeoutMs })
@@ -174,7 +181,8 @@ test("a call that cannot finish in time yields to its caller's next one, but not
 
 test('one long call does not make the short ones behind it time out', async () => {
   const { clock, rpcThread, worker } = world()
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   for (const id of [1, 2, 3, 4])
     void offload(call(id, 'trace_block'), HEAD, { signal: neverAborted.signal, timeoutMs: 30_000 })
   for (const runMs of [10, 12_000, 10]) {
@@ -186,8 +194,10 @@ test('one long call does not make the short ones behind it time out', async () =
 
 test('an aborted call is dequeued, or cancelled if it is running', async () => {
   const { rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
-  const [one, two] = [new AbortController(), new AbortController()]
+  const a = rpcThread()
+  const c = worker()
+  const one = new AbortController()
+  const two = new AbortController()
   const running = a.offload(call(1), HEAD, one)
   const waiting = a.offload(call(2), HEAD, two)
   two.abort()
@@ -200,7 +210,9 @@ test('an aborted call is dequeued, or cancelled if it is running', async () => {
 
 test('removing an RPC thread cancels its calls and no others', async () => {
   const { rpcThread, worker } = world()
-  const [a, b, c] = [rpcThread(), rpcThread(), worker()]
+  const a = rpcThread()
+  const b = rpcThread()
+  const c = worker()
   void a.offload(call(1), HEAD, neverAborted)
   void a.offload(call(2), HEAD, neverAborted)
   const other = b.offload(call(3), HEAD, neverAborted)
@@ -231,7 +243,8 @@ test('a call whose worker exits is retried once, then fails', async () => {
 
 test('an unresponsive compute worker is killed', async () => {
   const { clock, rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   const stuck = a.offload(call(1), HEAD, neverAborted)
   await clock.advance(CALL_TIME_MS + OVERRUN_MAX_MS - 1)
   assert.equal(c.killed, 0)
@@ -245,7 +258,8 @@ test('an unresponsive compute worker is killed', async () => {
 
 test('a full queue still accepts the next page of a started response', async () => {
   const { rpcThread, worker } = world()
-  const [a, c] = [rpcThread(), worker()]
+  const a = rpcThread()
+  const c = worker()
   for (let i = 0; i < QUEUE_LENGTH; i++) void a.offload(call(i), HEAD, new AbortController())
   const page = a.offload({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, {
     signal: neverAborted.signal,
@@ -262,7 +276,8 @@ test('a trace runs past the EVM timeout until another caller or method needs its
   ] as const
   for (const [otherClient, otherMethod] of others) {
     const { clock, rpcThread, worker } = world()
-    const [{ offload }, one] = [rpcThread(), worker()]
+    const { offload } = rpcThread()
+    const one = worker()
     const send = (id: number, callerKey: number, method: string): void =>
       void offload(call(id, method), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
     send(1, 1, 'debug_traceBlockByNumber')
@@ -279,7 +294,8 @@ test('a trace runs past the EVM timeout until another caller or method needs its
 
 test('a trace keeps its worker for the EVM timeout while another caller waits', async () => {
   const { clock, rpcThread, worker } = world()
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   for (const callerKey of [1, 2])
     void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
   const { job } = one.orders[0] as ComputeJob
@@ -291,7 +307,8 @@ test('a trace keeps its worker for the EVM timeout while another caller waits', 
 
 test('the pool grows up to its limit while all workers stay busy, and an extra worker stops when it is idle', async () => {
   const { clock, rpcThread, worker, requested } = world(2)
-  const [{ offload }, first] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const first = worker()
   void offload(call(0), HEAD, neverAborted)
   await clock.advance(GROW_AFTER_MS - 1)
   first.finish()
@@ -315,7 +332,8 @@ test('the pool grows up to its limit while all workers stay busy, and an extra w
 
 test('a pool for many cores at most doubles at a time', async () => {
   const { clock, rpcThread, worker, requested } = world(63)
-  const [{ offload }, workers] = [rpcThread(), [worker()]]
+  const { offload } = rpcThread()
+  const workers = [worker()]
   for (let i = 0; i < 200; i++) void offload(call(i), HEAD, new AbortController())
   const sizes: number[] = []
   while (workers.length < 64) {
@@ -328,7 +346,8 @@ test('a pool for many cores at most doubles at a time', async () => {
 
 test('a trace past the EVM timeout is stopped for another caller only if no further worker can start', async () => {
   const { clock, rpcThread, worker, requested } = world(1)
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   for (const callerKey of [1, 2])
     void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, callerKey, timeoutMs: 30_000 })
   const { job } = one.orders[0] as ComputeJob
@@ -358,7 +377,8 @@ async function resultsOf(outcomes: readonly Promise<OffloadOutcome>[]): Promise<
 
 test('concurrent traces of a block and its transactions share one run, on any number of threads', async () => {
   const { rpcThread, worker } = world()
-  const [first, second] = [worker(), worker()]
+  const first = worker()
+  const second = worker()
   const outcomes = [undefined, undefined, 0, 1].map((index) =>
     rpcThread().offload(trace(index), HEAD, neverAborted),
   )
@@ -370,7 +390,8 @@ test('concurrent traces of a block and its transactions share one run, on any nu
 
 test('a burst of hits copies a bounded number of bytes, and the other calls wait for a worker', async () => {
   const { clock, rpcThread, worker } = world()
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   let served = 0
   for (let i = 0; i < 1_000; i++) void offload(trace(), HEAD, new AbortController()).then(() => served++)
   one.finishBlock(' '.repeat(200_000))
@@ -380,7 +401,8 @@ test('a burst of hits copies a bounded number of bytes, and the other calls wait
 
 test('the first trace of a transaction runs alone, and the second traces its block', async () => {
   const { rpcThread, worker } = world()
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   const outcomes = [0, 1, 0].map((index) => offload(trace(index), HEAD, neverAborted))
   one.finish('alone')
   one.finishBlock()
@@ -395,7 +417,8 @@ const FAILED_FILLS: Record<string, (one: ReturnType<ReturnType<typeof world>['wo
 for (const [what, end] of Object.entries(FAILED_FILLS))
   test(`if the trace of their block ${what}, transactions are traced one by one for a while`, async () => {
     const { clock, rpcThread, worker } = world()
-    const [{ offload }, one] = [rpcThread(), worker()]
+    const { offload } = rpcThread()
+    const one = worker()
     const outcomes = [0, 1, 0].map((index) => offload(trace(index), HEAD, neverAborted))
     one.finish('own')
     end(one)
@@ -410,7 +433,8 @@ for (const [what, end] of Object.entries(FAILED_FILLS))
 
 test("a trace does not wait for another caller's that is still queued, cancelled or slow", async () => {
   const { clock, rpcThread, worker } = world()
-  const [{ offload }, one] = [rpcThread(), worker()]
+  const { offload } = rpcThread()
+  const one = worker()
   const as = (callerKey: number, { signal } = neverAborted) => ({ signal, callerKey, timeoutMs: 4_000 })
   for (const key of ['x', 'y', 'z', 'a']) void offload(trace(undefined, key), HEAD, as(1))
   const cancelled = new AbortController()

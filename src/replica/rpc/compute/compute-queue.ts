@@ -228,7 +228,8 @@ class Scheduler implements ComputeQueue {
       this.#running.delete(worker)
       this.#setIdle(worker)
       const runMs = this.#deps.clock.nowMs() - job.startedMs
-      const [fill, isCancelled] = [fillOf(job), worker.cancelled.is(number)]
+      const fill = fillOf(job)
+      const isCancelled = worker.cancelled.is(number)
       const { method } = fill?.call ?? job.call
       this.#lastRunsMs.set(method, [runMs, this.#lastRunsMs.get(method)?.[0] ?? runMs])
       if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
@@ -428,7 +429,8 @@ class Scheduler implements ComputeQueue {
 
   /** Returns the fields in which a job for the trace cache differs from others. */
   #startTrace(job: Job): Partial<ComputeJob> | undefined {
-    const [{ traces }, { step }] = [job.call, job]
+    const { traces } = job.call
+    const { step } = job
     if (traces === undefined || step === undefined) return undefined
     const cachedTraces = this.#traces.start(traces, step)
     if (step.kind !== 'fill') return { cachedTraces }

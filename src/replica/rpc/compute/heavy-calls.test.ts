@@ -332,7 +332,8 @@ test('a suspended call gets a share of a thread whose event loop is slow', async
     await request(HEAVY)
     return turns
   }
-  const [idle, flooded] = [await turnsFor(0), await turnsFor(30)]
+  const idle = await turnsFor(0)
+  const flooded = await turnsFor(30)
   assert.ok(flooded > 1 && flooded <= idle / 8, `${flooded} turns instead of ${idle}`)
 })
 

@@ -133,7 +133,8 @@ function textOf(item: ResponseItem): string {
 
 test('a call returns the same result when its view is renewed while blocks are committed', async () => {
   // Use two stores with the same blocks, so that neither run benefits from the other's cache.
-  const [still, moving] = [compute(), compute()]
+  const still = compute()
+  const moving = compute()
   const who = toHex(ADDRESSES[WHO] as Uint8Array)
   const slots = SLOTS.map((slot) => toHex(slot))
   const old = `0x${(FIRST + 3).toString(16)}`

@@ -17,7 +17,8 @@ import { HeadUnavailable } from '#replica/rpc/view/rpc-context.ts'
 import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 
 /** A store serves no head during a commit of several transactions, and a reorg may interrupt a page. */
-const [RETRIES_MAX, RETRY_PAUSE_MS] = [50, 100]
+const RETRIES_MAX = 50
+const RETRY_PAUSE_MS = 100
 
 /**
  * Returns a stream that starts with `first` and requests each further page on demand.

@@ -83,11 +83,13 @@ export function* selectKeys(
   const clearedAccounts = cleared.map((hash, i) => ({ account: toHex(hash), address: plain('cleared', i) }))
   const wiped = new Set(clearedAccounts.map(({ account }) => account))
   const selected: ChangedKey[] = []
-  let [accounts, slots] = [0, 0]
+  let accounts = 0
+  let slots = 0
   for (const tagged of keys) {
     if (isSliceOver?.()) yield
     pace()
-    const [account, isSlot] = [toHex(tagged, 1, ACCOUNT_KEY_BYTES), tagged[0] === Tag.slot]
+    const account = toHex(tagged, 1, ACCOUNT_KEY_BYTES)
+    const isSlot = tagged[0] === Tag.slot
     if (isSlot && wiped.has(account)) continue
     const i = isSlot ? slots++ : accounts++
     if (wanted?.addresses?.has(account) === false) continue
@@ -121,7 +123,8 @@ export function* valuesAt(
   { storeView, pace, isSliceOver }: RpcContext,
 ): Steps<Required<StateDelta>> {
   const delta = emptyDelta()
-  const [record, word] = [new Uint8Array(ACCOUNT_BYTES), new Uint8Array(32)]
+  const record = new Uint8Array(ACCOUNT_BYTES)
+  const word = new Uint8Array(32)
   for (const { tagged, account, address, slot } of keys) {
     if (isSliceOver?.()) yield
     pace()
@@ -153,7 +156,8 @@ function* slotsAt(
   if (storeView.hasHashOnlySlots(hash, number)) return undefined
   const candidates = storeView.plainSlots(slotsOf(hash, keysMax + 1))
   if (candidates.length > keysMax) return undefined
-  const [view, value] = [viewAt(context, { kind: 'number', number }), new Uint8Array(32)]
+  const view = viewAt(context, { kind: 'number', number })
+  const value = new Uint8Array(32)
   const slots: Hex[] = []
   for (const candidate of candidates) {
     if (isSliceOver?.()) yield

@@ -171,10 +171,8 @@ export function transactionAt(
       heldBytes,
     }
   })
-  const [raw, sender] = [
-    cached?.transactions[index % GROUP_TRANSACTIONS],
-    cached?.senders[index % GROUP_TRANSACTIONS],
-  ]
+  const raw = cached?.transactions[index % GROUP_TRANSACTIONS]
+  const sender = cached?.senders[index % GROUP_TRANSACTIONS]
   const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
   if (cached && raw && sender) return { raw, sender, index, annex, block: cached.block }
   requireCommitted(storeView.annex(number))
@@ -260,7 +258,8 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
     if (full) offloadLargeBlock(context, number)
     const block = full ? context.storeView.rawBlock(number) : blockWithHashes(context, number)
     if (block === undefined) return undefined
-    const [annex, extraOf] = [context.storeView.annex(number), extraReader(context, number)]
+    const annex = context.storeView.annex(number)
+    const extraOf = extraReader(context, number)
     return annex === undefined
       ? encodedBlock({ ...block, extraOf, dialect: context.settings.dialect }, context.pace)
       : encodedOpaqueBlock({ ...block, annex }, { extraOf, pace: context.pace })

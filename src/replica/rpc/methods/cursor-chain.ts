@@ -71,7 +71,8 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
     *parts(from, to) {
       yield { from, to: Math.min(to, join), storeView }
       for (let number = Math.max(from, join + 1); number <= to; number++) {
-        const [range, logs] = [{ from: number, to: number }, fromNode.get(number)]
+        const range = { from: number, to: number }
+        const logs = fromNode.get(number)
         const side = logs
           ? undefined
           : sideBlock({ number, hash: hashes.get(number) as BlockHash }, head.head, context)

@@ -9,7 +9,8 @@ import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
 
 /** A range that starts further below the head is a backfill, and a filter with more terms belongs to one caller. */
-const [DEPTH_MAX, TERMS_MAX] = [32, 8]
+const DEPTH_MAX = 32
+const TERMS_MAX = 8
 /** Fewer matches are not worth an entry. */
 export const CACHED_LOGS_MIN = 4
 

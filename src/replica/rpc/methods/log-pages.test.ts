@@ -141,10 +141,12 @@ test('eth_getLogs gives the same result if it pauses at every block, paged or no
 })
 
 test('eth_getLogs gives the same results and errors with cached blocks, wherever earlier queries have paused', () => {
-  const [chain, prng] = [createChainBuilder(), createPrng('cached logs')]
+  const chain = createChainBuilder()
+  const prng = createPrng('cached logs')
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
-  const [addresses, topic] = [[1, 2].map(makeAddress), new Uint8Array(32)]
+  const addresses = [1, 2].map(makeAddress)
+  const topic = new Uint8Array(32)
   const counts = [150, 0, 90, CACHED_LOGS_MIN, 40, 150, 1, 90]
   for (const [i, length] of counts.entries()) {
     const logs = Array.from({ length }, () => ({

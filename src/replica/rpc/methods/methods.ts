@@ -69,7 +69,8 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     eth_chainId: withoutParams(({ config }) => quantityText(config.chainId)),
     eth_blockNumber: withoutParams(({ head }) => quantityText(head.head.number)),
     eth_syncing: withoutParams(({ head: { head }, announcedNumber, isHeadStale }) => {
-      const [currentBlock, highestBlock] = [head.number, Math.max(head.number, announcedNumber)]
+      const currentBlock = head.number
+      const highestBlock = Math.max(head.number, announcedNumber)
       return encodeSyncing(
         isHeadStale ? { startingBlock: currentBlock, currentBlock, highestBlock } : undefined,
       )

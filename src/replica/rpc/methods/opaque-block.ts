@@ -110,7 +110,9 @@ export function encodedOpaqueBlock(
 }
 
 export function transactionOf(block: RawBlock, index: number): AnnexedTransaction {
-  const [raw, hash, sender] = [block.transactions[index], block.hashes[index], block.senders[index]]
+  const raw = block.transactions[index]
+  const hash = block.hashes[index]
+  const sender = block.senders[index]
   assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a block has the transaction')
   return { raw, hash, sender, index, annex: block.annexes?.[index] }
 }
@@ -155,7 +157,8 @@ export function writeOpaqueReceipt(
     const source = { raw, hash, sender, index, receipt: stored, blobGasPrice: undefined, added }
     return writeReceipt(out, receiptContext, source)
   }
-  const [transaction, receipt] = [decodeAnyTransaction(raw, hash), withRawReceipt(stored, decoded)]
+  const transaction = decodeAnyTransaction(raw, hash)
+  const receipt = withRawReceipt(stored, decoded)
   const own = ownReceipt({ header: receiptContext.header, transaction, sender, index, receipt })
   const json = withChanges(own, decoded.receipt)
   const logs = (json['logs'] as readonly JsonObject[]).map((log, i) =>

@@ -173,7 +173,8 @@ function slowStore() {
         const own = opened.view()
         const stateAt = (number: number): StateView => {
           const view = own.stateAt(number)
-          const [code, blockHash] = [view.code.bind(view), view.blockHash.bind(view)]
+          const code = view.code.bind(view)
+          const blockHash = view.blockHash.bind(view)
           return { account: slow(view.account.bind(view)), slot: slow(view.slot.bind(view)), code, blockHash }
         }
         return { ...own, stateAt }
@@ -209,7 +210,8 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
   const [ours, theirs] = mailboxPair<ChannelMessage>()
   queue.addRpcThread(ours)
   const offload = createOffload(theirs)
-  let [heldMs, offloaded] = [0, 0]
+  let heldMs = 0
+  let offloaded = 0
   const onRpcThread = <T>(run: () => T): T => {
     const startMs = clock.nowMs()
     const result = run()
@@ -251,7 +253,8 @@ for (const [method, cases] of Object.entries({ ...HEAVY, ...OTHERS }))
   test(`${method} does its work once, and does not block the RPC thread`, async () => {
     for (const params of cases) {
       const body = batchOf(method, params)
-      const [least, { texts, rows, heldMs }] = [await measure(body, 'one'), await measure(body, 'two')]
+      const least = await measure(body, 'one')
+      const { texts, rows, heldMs } = await measure(body, 'two')
       assert.match(least.texts[0] ?? '', /^\{"jsonrpc":"2.0","id":1,"result"/)
       assert.ok(texts[0] === least.texts[0], 'the results are equal')
       assert.ok(rows <= least.rows + SETUP_ROWS_MAX, `it read ${rows} rows instead of ${least.rows}`)

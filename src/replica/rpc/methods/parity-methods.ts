@@ -136,7 +136,8 @@ export function parityMethods() {
         const number = source.findBlock(where)
         if (number === undefined) return null
         if (number === 0) return []
-        const [replay, of] = [source.replay(number), context.fill?.of ?? 'block']
+        const replay = source.replay(number)
+        const of = context.fill?.of ?? 'block'
         return writeTrace(context, (output) => {
           const around = (i: number, trace: () => void): void => {
             if (i > 0) output.out.text(',')
@@ -291,7 +292,8 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const { last } = progress
   let { next, matched } = progress
   const format = context.settings.traceFormat
-  const [matches, wants] = [matcher(filter), involves(filter)]
+  const matches = matcher(filter)
+  const wants = involves(filter)
   const write = (output: TraceOutput, buffer: SpillBuffer): void => {
     const { out } = output
     if (resumed === undefined) out.text('[')

@@ -21,11 +21,13 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 
 /** An item may straddle two rows in one block, and not in the other. */
 const EXTRA_ROWS_MAX = 4
-const [small, large] = [openBlock(64), openBlock(2_048)]
+const small = openBlock(64)
+const large = openBlock(2_048)
 
 for (const method of Object.keys(small.calls))
   test(`${method} reads no more rows of a large block than of a small one`, async () => {
-    const [few, many] = [await small.rowsReadBy(method), await large.rowsReadBy(method)]
+    const few = await small.rowsReadBy(method)
+    const many = await large.rowsReadBy(method)
     assert.ok(many <= few + EXTRA_ROWS_MAX, `it read ${many} rows instead of ${few}`)
   })
 
@@ -38,7 +40,9 @@ test('every method of a replica that is named after one item has an example', ()
 
 /** Returns the parameters that select the transaction at `index` of block 1, its log, or a part of that block. */
 function callsFor(block: string, hash: string, index: number): Record<string, readonly unknown[]> {
-  const [number, at, call] = ['0x1', quantityText(index), { to: toHex(makeAddress(0xb001)) }]
+  const number = '0x1'
+  const at = quantityText(index)
+  const call = { to: toHex(makeAddress(0xb001)) }
   return {
     eth_getHeaderByNumber: [number],
     eth_getHeaderByHash: [block],

@@ -49,7 +49,8 @@ const ADDRESSES = [1, 2, 3].map(makeAddress)
 /** As with an array, one slot is the hash of another. */
 const SLOTS = [word(0), word(1), keccak256(word(1))]
 const [A, B] = ADDRESSES.map((address) => toHex(address)) as [`0x${string}`, `0x${string}`]
-const [ONE, HASH_OF_ONE] = [toHex(word(1)), toHex(keccak256(word(1)))]
+const ONE = toHex(word(1))
+const HASH_OF_ONE = toHex(keccak256(word(1)))
 const FILTERS: readonly StateFilter[] = [
   {},
   { address: [A] },
@@ -109,7 +110,8 @@ function rig({ isPartial = false, blockReadMs = 0 } = {}) {
     return { ...(keys === 'plain' ? frame : withoutPreimages(frame)), ...before }
   }
 
-  const [scope, meter] = [openScope('test'), createMeterRegistry()]
+  const scope = openScope('test')
+  const meter = createMeterRegistry()
   const reads: string[] = []
   let failure: RpcError | undefined
   const request = async (body: Uint8Array): Promise<RpcResponse> => {
@@ -194,7 +196,8 @@ function drawBlock(prng: Prng, state: MapState): NextBlock {
     [K in 'accounts' | 'slots' | 'cleared']: NonNullable<NextBlock[K]>[number][]
   }
   for (const address of ADDRESSES) {
-    const [fields, slots] = [state.accounts.get(toHex(address)), state.slots.get(toHex(address))]
+    const fields = state.accounts.get(toHex(address))
+    const slots = state.slots.get(toHex(address))
     if (fields !== undefined && prng.chance(0.1)) {
       block.accounts.push({ address, after: undefined })
       if (slots?.size) block.cleared.push(address)
@@ -483,7 +486,8 @@ test('a block with too many keys ends only the subscriptions that select them', 
   await using replica = rig()
   await replica.serve()
   const { subscribe, socket } = replica.connect()
-  const [wide, narrow] = [await subscribe({ address: A }), await subscribe({ address: A, slots: [ONE] })]
+  const wide = await subscribe({ address: A })
+  const narrow = await subscribe({ address: A, slots: [ONE] })
   replica.add(writes(replicaRpcLimits.deltaKeysMax.value + 1, 3))
   replica.add({})
   await replica.serve()
@@ -521,7 +525,8 @@ test('subscriptions wait while the head follows the node, also for a block that 
   replica.add({})
   await replica.serve()
   await replica.serve(1, refOf(headerOf(replica.build({}))))
-  const [resumed, begun] = [await subscribe({ cursor }), await subscribe({})]
+  const resumed = await subscribe({ cursor })
+  const begun = await subscribe({})
   await replica.clock.advance(1_000)
   replica.reads.length = 0
   await replica.clock.advance(10 * BLOCK_READ_TIMEOUT_MS)
@@ -539,7 +544,8 @@ test('a subscription that asks for it is told when it waits for replicas, and wh
   await replica.serve()
   const { subscribe } = replica.connect()
   const followNode = () => replica.serve(1, refOf(headerOf(replica.build({}))))
-  const [plain, asking] = [await subscribe({ cursor }), await subscribe({ cursor, waiting: true })]
+  const plain = await subscribe({ cursor })
+  const asking = await subscribe({ cursor, waiting: true })
   const steps: readonly (readonly [what: string, act: () => unknown, expected: readonly unknown[]])[] = [
     ['a resumption', () => {}, [2, false]],
     ['a block', () => (replica.add({}), replica.serve()), [3]],
@@ -587,7 +593,8 @@ test('a read is retried, and the connection is closed if it keeps failing', asyn
 test('a caller that stops reading pauses without delaying others, and then continues without a gap', async () => {
   await using replica = rig()
   await replica.serve()
-  const [slow, fast] = [replica.connect(), replica.connect()]
+  const slow = replica.connect()
+  const fast = replica.connect()
   const paused = await slow.subscribe({})
   for (let i = 0; i < 30; i++) slow.send({})
   const other = await fast.subscribe({})

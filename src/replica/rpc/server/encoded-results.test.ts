@@ -132,7 +132,8 @@ for (const cacheBytes of [0, 10_000_000]) {
       for (const index of [0, 1, 58, 69]) {
         const hash = toHex(transactions[index]?.hash as Uint8Array)
         assert.equal(await request('eth_getTransactionReceipt', hash), response(receiptJsons[index] as Json))
-        const [transaction, sender] = [transactions[index], senders[index]]
+        const transaction = transactions[index]
+        const sender = senders[index]
         assert.ok(transaction !== undefined && sender !== undefined)
         assert.equal(
           await request('eth_getTransactionByHash', hash),

@@ -48,7 +48,8 @@ export function linkStatus({
     const seconds = cover?.seconds
     const headAtMs = sharedStatus.headAtMs()
     const copied = storeView.stateSyncMarker()
-    const [history, base] = [sharedStatus.backfillProgress(), sharedStatus.baseProgress()]
+    const history = sharedStatus.backfillProgress()
+    const base = sharedStatus.baseProgress()
     const conditions = sharedStatus.conditions()
     // A progress bar would suggest that waiting helps.
     const hasSource = !conditions.includes('state-sync/no-source')

@@ -30,7 +30,8 @@ test('the multiplexer broadcasts each head change to every RPC thread', () => {
 
 test('a replacement RPC thread is notified that the store is open, but not of earlier messages', () => {
   const { all, add } = createRpcThreadMux()
-  const [old, young] = [thread(), thread()]
+  const old = thread()
+  const young = thread()
   const remove = add(old.end)
   all.post({ kind: 'opened' })
   all.post({ kind: 'moved' })
@@ -43,7 +44,8 @@ test('a replacement RPC thread is notified that the store is open, but not of ea
 
 test('a feed-end reply goes only to the requesting thread', async () => {
   const { all, add } = createRpcThreadMux()
-  const [first, second] = [thread(), thread()]
+  const first = thread()
+  const second = thread()
   add(first.end)
   add(second.end)
   assert.equal(await first.request(), undefined, 'the applier has not started')

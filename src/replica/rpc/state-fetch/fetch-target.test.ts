@@ -75,7 +75,8 @@ function walk(seed: number, counts: Record<'right' | 'fetched' | 'onSideChains',
     })
   const block = (stores = [whole, partial]): void => {
     const frame = withView(whole, (storeView) => {
-      const [state, address] = [storeView.stateAt(frames.length), pick(ADDRESSES)]
+      const state = storeView.stateAt(frames.length)
+      const address = pick(ADDRESSES)
       const isDeleted = state.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found && chance(0.2)
       const made = chain.next({
         parent: frames.at(-1) ?? chain.genesis,
@@ -113,7 +114,8 @@ function walk(seed: number, counts: Record<'right' | 'fetched' | 'onSideChains',
       if (onSide) counts.onSideChains++
       // The served head may be behind the store's.
       const head = onSide ? last : between(Math.max(oldest, last - 2), last)
-      const [number, i] = [between(Math.max(oldest, head - 3), head), between(0, KEYS.length - 1)]
+      const number = between(Math.max(oldest, head - 3), head)
+      const i = between(0, KEYS.length - 1)
       const expected = states.get(storeView.hashAt(number) ?? '')?.[i]
       const where = `seed ${seed}, key ${i}, block ${number}`
       const missed = ({ first, block: at }: MissingKeys): void => {

@@ -102,7 +102,8 @@ export class GuessedKeys {
       slot(who, key, out) {
         const lookup = state.slot(who, key, out)
         if (lookup !== Lookup.missing) return lookup
-        const [address, slot] = [toHex(who), toHex(key)]
+        const address = toHex(who)
+        const slot = toHex(key)
         if (!guess({ kind: 'slot', address, slot }, `${address}${slot.slice(2)}`)) return lookup
         out.set(GUESSED_SLOT)
         return Lookup.found

@@ -35,7 +35,8 @@ export function createKeyServer(
     if (keys.length > PEER_KEYS_MAX || keys.some(({ length }) => !KEY_LENGTHS.includes(length)))
       throw new Fault('state-sync/malformed', 'request has too many keys, or one of the wrong length')
     if (!sharedStatus.isReady()) throw notReady('replica is catching up')
-    const [reads, trials] = [new KeyReads(keys), new Trials()]
+    const reads = new KeyReads(keys)
+    const trials = new Trials()
     for (;;) {
       const { head, pageCache, isCold } = withView(store, (storeView) => {
         const { heads, pageCache, sequence, historyFrom, catchingUpTo } = storeView
@@ -87,7 +88,8 @@ class KeyReads {
 
   /** Reads the remaining keys after block `number`. Returns true if some are on pages that are still being loaded. */
   advance(storeView: StoreView, number: number, trials: Trials): boolean {
-    const [state, missesBefore] = [storeView.stateAt(number), trials.totalMisses]
+    const state = storeView.stateAt(number)
+    const missesBefore = trials.totalMisses
     storeView.pageCache.run(trials, () => {
       for (const [i, key] of this.#keys.entries()) {
         if (this.#codeBytes > CODE_BYTES_MAX && i > 0) break
@@ -111,7 +113,8 @@ class KeyReads {
 
   #read(state: StateView, key: Uint8Array): Uint8Array | undefined {
     if (key.length === PEER_KEY_BYTES.code) return this.#addCode(state, key) ? NOTHING : undefined
-    const [address, slot] = [key.subarray(0, PEER_KEY_BYTES.account), key.subarray(PEER_KEY_BYTES.account)]
+    const address = key.subarray(0, PEER_KEY_BYTES.account)
+    const slot = key.subarray(PEER_KEY_BYTES.account)
     const value = new Uint8Array(slot.length > 0 ? 32 : ACCOUNT_BYTES)
     const lookup = slot.length > 0 ? state.slot(address, slot, value) : state.account(address, value)
     if (lookup !== Lookup.found) return lookup === Lookup.absent ? NOTHING : undefined

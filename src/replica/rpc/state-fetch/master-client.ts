@@ -197,7 +197,8 @@ export function createMasterClient(
     )
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
-    const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]
+    const first = preferred
+    const untilMs = deps.clock.nowMs() + deadlineMs
     let rounds = 1
     const responses = new NodeResponses(needOf({ method, params }), (address) => statuses.get(address))
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {

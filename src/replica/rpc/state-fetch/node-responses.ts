@@ -79,7 +79,8 @@ export class NodeResponses {
   }
 
   #mayKeepMore(address: string): boolean {
-    const [missing, other] = [this.#missing, this.#statusOf(address)]
+    const missing = this.#missing
+    const other = this.#statusOf(address)
     if (missing === undefined) return false
     if (missing.isUnknownBlock) return true
     if (oldestAt(missing.client, missing.read) === 0) return false

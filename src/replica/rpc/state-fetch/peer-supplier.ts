@@ -68,7 +68,8 @@ function createPeerSupplier(
   const fromNode = deps.fromNode(account)
   const timeMaxMs = account.handOverAfterMs ?? TIME_MAX_MS
   const untilMs = Math.min(clock.nowMs() + timeMaxMs, account.untilMs ?? Number.POSITIVE_INFINITY)
-  let [rounds, bytes] = [0, 0]
+  let rounds = 0
+  let bytes = 0
   let subject: Subject | undefined
   /** The next run may still need what the node has supplied, such as the pending block. */
   let supplied: SuppliedState | undefined

@@ -55,7 +55,10 @@ import { createStateFetcher } from './state-fetcher.ts'
 import { BEHIND, PEER_TIMEOUT_MS, PROBE_INTERVAL_MS, StatePeers } from './state-peers.ts'
 
 const OPTIONS = { ...REPLICA_DEFAULTS, clientVersion: 'test' }
-const [BLOCKS, SLOTS, HOLDERS, LARGE_CODE_BYTES] = [12, 1_000, 100, 24_000]
+const BLOCKS = 12
+const SLOTS = 1_000
+const HOLDERS = 100
+const LARGE_CODE_BYTES = 24_000
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
 const quantity = (n: number): Hex => `0x${n.toString(16)}`
 const holder = (i: number): Uint8Array => makeAddress(0x1000 + i)
@@ -144,7 +147,8 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
   dropInstances()
   const base = openBaseStore(memoryKeyValue())
   const store = exchanges ? partialStore(applied, base, joined) : complete
-  const [sharedStatus, timers] = [readyStatus(), createVirtualClock()]
+  const sharedStatus = readyStatus()
+  const timers = createVirtualClock()
   const counts = { node: 0, peer: 0, units: 0 }
   const errors: unknown[] = []
   const log = { ...silent, error: (...logged: unknown[]) => void errors.push(logged) }
@@ -243,7 +247,8 @@ function drawCalls(random: Prng): Call[] {
 test('drawn calls get the responses of a complete replica, and none reaches the node', async () => {
   const reference = replica()
   for (let seed = 0; seed < 8; seed++) {
-    const [random, disk] = [createPrng(seed), new ColdDisk()]
+    const random = createPrng(seed)
+    const disk = new ColdDisk()
     const { send, counts } = replica([serve(seed % 2 ? complete : completeStore(frames, disk))])
     disk.evict(random, 0.5, ['accounts', 'storage', 'code'])
     const calls = drawCalls(random)

@@ -149,7 +149,8 @@ export class StatePeers {
   /** @throws Fault net/*, handshake/*, chain/* */
   async #send(peer: Peer, request: ValuesRequest): Promise<ValuesResponse> {
     const { clock } = this.#deps
-    const [reused, startMs] = [peer.idle.pop(), clock.nowMs()]
+    const reused = peer.idle.pop()
+    const startMs = clock.nowMs()
     const connection = reused ?? this.#connect(peer)
     this.#deps.onRequest?.()
 
@@ -188,7 +189,8 @@ function fetchedValues(keys: readonly Uint8Array[], { values, codes }: ValuesRes
     if (key === undefined || (value.length > 0 && value.length !== valueBytes))
       throw new Fault('state-sync/malformed', 'response has too many values, or one of the wrong length')
     if (key.length === PEER_KEY_BYTES.code) return []
-    const [address, slot] = [key.subarray(0, PEER_KEY_BYTES.account), key.subarray(PEER_KEY_BYTES.account)]
+    const address = key.subarray(0, PEER_KEY_BYTES.account)
+    const slot = key.subarray(PEER_KEY_BYTES.account)
     return slot.length > 0
       ? { kind: 'slot', address, slot, value: value.length > 0 ? value : new Uint8Array(32) }
       : { kind: 'account', address, account: value.length > 0 ? value : undefined }

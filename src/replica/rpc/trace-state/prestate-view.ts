@@ -59,7 +59,8 @@ export class PrestateView implements StateView {
   account(address: Address, out: Uint8Array): Lookup {
     const name = toHex(address)
     const account = this.#listed(name, this.#withCode)[0] ?? this.#read(name)
-    const [nonce, balance] = [integerOf(account['nonce'], 64), integerOf(account['balance'], 256)]
+    const nonce = integerOf(account['nonce'], 64)
+    const balance = integerOf(account['balance'], 256)
     const code = account['code'] === undefined ? NO_CODE : jsonBytes(account['code'], 'code')
     if (nonce === 0n && balance === 0n && code.length === 0) return Lookup.absent
     const hash = keccak256(code)
@@ -71,7 +72,8 @@ export class PrestateView implements StateView {
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const [name, key] = [toHex(address), toHex(slot)]
+    const name = toHex(address)
+    const key = toHex(slot)
     const valueIn = ({ storage }: Fields): unknown => jsonObject(storage ?? {}, 'storage')[key]
     const value =
       this.#listed(name)

@@ -56,7 +56,8 @@ test('without a witness, the supplier returns the oldest state that the node rep
 
 test('the supplier gives up after its round limit, after its timeout, or on abort', async () => {
   const { requested, begin, clock } = rig()
-  const [eager, slow] = [begin(), begin()]
+  const eager = begin()
+  const slow = begin()
   for (let i = 0; i < FETCH_ROUNDS_MAX; i++) assert.ok(await eager(KEYS, signal))
   assert.equal(await eager(KEYS, signal), undefined)
   await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value + 1)

@@ -105,7 +105,8 @@ test('a traced call takes only keys from the prestate tracer, never values', () 
   const call = (context: RpcContext): void =>
     void stateOfCalls(context, 0, [{ call: {} }])?.account(address(1), new Uint8Array(72))
   assert.equal(forwardOf({ kind: 'nothing' }, call)?.need?.kind, 'prestates')
-  const [who, slot] = [toHex(address(2)), toHex(bigintTo(5n, 32))]
+  const who = toHex(address(2))
+  const slot = toHex(bigintTo(5n, 32))
   const jsons = [undefined, { garbled: 1, [who]: { storage: { [slot]: '0x1' } } }]
   const need = forwardOf({ of: 'calls', kind: 'prestates', jsons }, call)?.need
   assert.deepEqual(need?.kind === 'keys' && need.cold.keys.slice(1), [

@@ -19,7 +19,12 @@ export interface Erc7562TracerConfig {
   readonly withLog?: boolean
 }
 
-const [SLOAD, SSTORE, GAS, TLOAD, PUSH0, SWAP16] = [0x54, 0x55, 0x5a, 0x5c, 0x5f, 0x9f]
+const SLOAD = 0x54
+const SSTORE = 0x55
+const GAS = 0x5a
+const TLOAD = 0x5c
+const PUSH0 = 0x5f
+const SWAP16 = 0x9f
 /** ADD, MUL, SUB, DIV, the comparisons, AND, OR, NOT, SHL, SHR and POP, and every PUSH, DUP and SWAP. */
 const IGNORED_BY_DEFAULT: ReadonlySet<number> = new Set([
   0x01, 0x02, 0x03, 0x04, 0x10, 0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x19, 0x1b, 0x1c, 0x50,

@@ -262,7 +262,8 @@ class ClientSource implements TraceSource {
   }
 
   replay(number: number, index?: number): Replayable {
-    const [context, client] = [this.#context, this.#client]
+    const context = this.#context
+    const client = this.#client
     requireRules(context, number) // before the block is decoded
     const hash = this.#hashAt(number)
     const json = this.#block(hash, true)
@@ -341,7 +342,8 @@ class ClientSource implements TraceSource {
       ['debug_traceBlockByHash', [header.hash, PRESTATE_TRACER]],
       ['eth_getBlockReceipts', [header.hash]],
     )
-    const [traces, receipts] = [jsonList(results[0], 'prestates'), jsonList(results[1], 'receipts')]
+    const traces = jsonList(results[0], 'prestates')
+    const receipts = jsonList(results[1], 'receipts')
     return transactions.map((_, i) => inputOf(i, jsonObject(traces[i], 'a trace')['result'], receipts[i]))
   }
 

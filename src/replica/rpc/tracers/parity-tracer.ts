@@ -257,7 +257,9 @@ function actionOf({
   input,
   value = 0n,
 }: EnteredFrame): Readonly<Record<string, Json>> {
-  const [sender, wei, name] = [toHex(from), quantityText(value), nameOf(opcode).toLowerCase()]
+  const sender = toHex(from)
+  const wei = quantityText(value)
+  const name = nameOf(opcode).toLowerCase()
   switch (typeOf(opcode)) {
     case 'suicide':
       return { address: sender, balance: wei, refundAddress: toHex(to) }
@@ -331,7 +333,8 @@ function accountDiff(account: TouchedAccount): Json | undefined {
   const storage = slots
     .filter((slot) => !equalBytes(slot.before, slot.after))
     .map((slot) => [toHex(slot.key), changed(toHex(slot.before), toHex(slot.after))] as const)
-  const [balance, nonce] = [quantity(before.balance, after.balance), quantity(before.nonce, after.nonce)]
+  const balance = quantity(before.balance, after.balance)
+  const nonce = quantity(before.nonce, after.nonce)
   const isSame = balance === '=' && nonce === '=' && equalBytes(before.codeHash, after.codeHash)
   if (isSame && storage.length === 0 && atDeletion === undefined) return undefined
   const code = isDeployed ? changed(toHex(before.code), toHex(after.code)) : '='

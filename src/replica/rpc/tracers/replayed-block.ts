@@ -80,7 +80,8 @@ export function replayOf(
     parent.number >= storeView.historyFrom
   if (isFirst) requireTrustedState(storeView)
   const view = isFirst ? storeView.stateAt(parent.number) : viewAt(context, parent)
-  const [header, count] = [storeView.header(number), storeView.blockSummary(number)?.transactionCount]
+  const header = storeView.header(number)
+  const count = storeView.blockSummary(number)?.transactionCount
   if (header === undefined || count === undefined) throw prunedHistory(context)
   // A witness is requested once for a block, so all of the state that it proves is kept.
   const range =
@@ -103,14 +104,17 @@ function readTransactions(
   header: Header,
   { from, to }: { readonly from: number; readonly to: number },
 ): ReplayedBlock {
-  const [transactions, senders] = [new Array<Transaction>(from), new Array<Address>(from)]
+  const transactions = new Array<Transaction>(from)
+  const senders = new Array<Address>(from)
   const hashes = storeView.logContext(header.number)
   let group: Group | undefined
   for (let i = from; i < to; i++) {
     const at = i % GROUP_TRANSACTIONS
     if (i === from || at === 0)
       group = storeView.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
-    const [raw, sender, hash] = [group?.transactions[at], group?.senders[at], hashes?.transactionHash(i)]
+    const raw = group?.transactions[at]
+    const sender = group?.senders[at]
+    const hash = hashes?.transactionHash(i)
     assert(raw !== undefined && sender !== undefined && hash !== undefined, 'a stored block is complete')
     transactions.push(decodeKnownTransaction(raw, hash))
     senders.push(sender)
@@ -124,7 +128,8 @@ function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Repla
   // A first trial shows by itself whether the state is cold.
   if (pageCache.trials?.totalMisses === 0) return
   const { header } = block
-  const [transactions, senders] = [block.transactions.slice(first), block.senders.slice(first)]
+  const transactions = block.transactions.slice(first)
+  const senders = block.senders.slice(first)
   // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
   const view = storeView.stateAt(header.number - 1)
   prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })

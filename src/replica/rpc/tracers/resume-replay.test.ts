@@ -46,7 +46,8 @@ const TRACERS = [
 
 for (const fork of ['homestead', 'london', 'osaka', 'amsterdam'] as const)
   test(`a resumed replay gives the same traces as one from the start of the block, in ${fork}`, () => {
-    const [replay, context] = [drawReplay(fork), createContext()]
+    const replay = drawReplay(fork)
+    const context = createContext()
     assert.equal(resumeReplay(context, replay, LAST), replay)
     for (let index = 0; index <= LAST; index++)
       assert.equal(tracesOf(resumeReplay(context, replay, index), index), tracesOf(replay, index))
@@ -72,7 +73,8 @@ test('resumeReplay caches nothing of a step in which a read throws or finds a ke
 })
 
 test('a resumed replay fails at an invalid transaction, as one from the start does', () => {
-  const [valid, context] = [drawReplay('osaka'), createContext()]
+  const valid = drawReplay('osaka')
+  const context = createContext()
   const senders = valid.block.senders.with(STEP_TRANSACTIONS + 1, address(7))
   const replay = { ...valid, block: { ...valid.block, senders } }
   resumeReplay(context, replay, LAST)
@@ -93,7 +95,9 @@ function createContext() {
 
 /** Draws a block that calls the accounts above and an absent one, creates contracts and calls those. */
 function drawReplay(fork: Fork): Replay {
-  const [world, prng, from] = [createWorld(ACCOUNTS, fork), createPrng(fork), address(1)]
+  const world = createWorld(ACCOUNTS, fork)
+  const prng = createPrng(fork)
+  const from = address(1)
   const targets = [2, 3, 4, 5, 6, 7].map(address)
   const drawn = Array.from({ length: LAST + 1 }, (_, nonce): WorldTransaction => {
     if (nonce % 20 > 0) return { from, nonce, to: prng.pick(targets), value: prng.chance(0.2) ? 1n : 0n }

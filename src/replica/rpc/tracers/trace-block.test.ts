@@ -135,7 +135,8 @@ function traceToJson(replay: Omit<Replay, 'pace'>, config: TraceConfig) {
 
 /** Traces a call with 100 wei and a tip to a contract on Polygon, and returns the JSON. */
 function traceOnPolygon(bytecode: string, config: TraceConfig) {
-  const [user, contract] = [toHex(address(1)), toHex(address(2))]
+  const user = toHex(address(1))
+  const contract = toHex(address(2))
   const genesis = parseGenesis(
     JSON.stringify({
       config: borConfig(137, { coinbase: { 0: toHex(address(3)) } }),
@@ -144,7 +145,8 @@ function traceOnPolygon(bytecode: string, config: TraceConfig) {
       baseFeePerGas: '7',
     }),
   )
-  const [view, rules] = [MapState.fromGenesis(genesis), genesis.config.rulesAt(1, 0)]
+  const view = MapState.fromGenesis(genesis)
+  const rules = genesis.config.rulesAt(1, 0)
   const block = nextBlock({ ...genesis, view, rules }, [{ ...send(2, 0), value: 100n }])
   const transactions = block.transactions.map((one) => ({ ...one, maxPriorityFeePerGas: 1n }))
   return traceToJson({ block: { ...block, transactions }, rules, view }, config)

@@ -32,7 +32,8 @@ function shared() {
 
 test('requests share the view of the latest commit', () => {
   const { bound, views } = shared()
-  const [first, second] = [views.acquire(), views.acquire()]
+  const first = views.acquire()
+  const second = views.acquire()
   assert.equal(first, second)
   first.release()
   second.release()
@@ -43,7 +44,8 @@ test('once a commit is announced, each request opens its own view until one cont
   const { sharedStatus, bound, committed, views } = shared()
   const old = views.acquire()
   sharedStatus.setSequence(2)
-  const [during, alsoDuring] = [views.acquire(), views.acquire()]
+  const during = views.acquire()
+  const alsoDuring = views.acquire()
   assert.notEqual(during, alsoDuring)
   committed()
   const after = views.acquire()

@@ -26,7 +26,9 @@ export const RETRY_AFTER_MS = 10_000
  * long responses wait for a worker like any other.
  */
 const COPIES = { bytesPerMs: 256_000, burstMs: 250, freeBytesMax: 64 * 1024 }
-const [OPEN, CLOSE, COMMA] = [utf8('['), utf8(']'), 0x2c]
+const OPEN = utf8('[')
+const CLOSE = utf8(']')
+const COMMA = 0x2c
 
 /** The call that traces a whole block. Its parameters are the block's number and `options`. */
 export interface BlockTracing {

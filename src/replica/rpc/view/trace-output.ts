@@ -20,7 +20,8 @@ const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
 /** Finished trace output held in memory; the rest is spooled to a file. */
 const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
 /** The same for the inputs and outputs of one transaction's frames, and the size of the writes that spill them. */
-const [UNSPOOLED_DATA_BYTES_MAX, DATA_WRITE_BYTES] = [8 * 1024 * 1024, 1024 * 1024]
+const UNSPOOLED_DATA_BYTES_MAX = 8 * 1024 * 1024
+const DATA_WRITE_BYTES = 1024 * 1024
 /** Shorter data takes less memory than the getter that would replace it. */
 const GETTER_BYTES = 512
 /** How much a tracer may grow between two checks of the free memory. */
@@ -93,7 +94,8 @@ export function writeTrace(
 
 /** Creates a budget with fixed limits for each transaction. */
 export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceBudget {
-  let [held, steps] = [0, 0]
+  let held = 0
+  let steps = 0
   const reserve = (bytes: number): void => requireAtMost((held += bytes), heldBytesMax)
   return {
     reserve,
@@ -105,7 +107,9 @@ export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceB
 
 function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBudget {
   if (spools === undefined) return createTraceBudget()
-  let [held, granted, dataBytes] = [0, HELD_BYTES_MAX, 0]
+  let held = 0
+  let granted = HELD_BYTES_MAX
+  let dataBytes = 0
   let spilled: SpillBuffer | undefined
   const reserve = (bytes: number): void => {
     if ((held += bytes) <= granted) return

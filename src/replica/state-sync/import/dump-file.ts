@@ -9,7 +9,12 @@ import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 const PIECE_BYTES = 1 << 20
 /** Far more than the row of the largest contract. */
 const PIECE_BYTES_MAX = 64 << 20
-const [OPEN, CLOSE, COMMA, QUOTE, NEWLINE, SPACE] = [0x5b, 0x5d, 0x2c, 0x22, 0x0a, 0x20]
+const OPEN = 0x5b
+const CLOSE = 0x5d
+const COMMA = 0x2c
+const QUOTE = 0x22
+const NEWLINE = 0x0a
+const SPACE = 0x20
 /** `JSON.parse` would round these. */
 const LARGE_NONCE = /("nonce"\s*:\s*)(\d{16,20})\b/g
 

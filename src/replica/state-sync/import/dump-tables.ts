@@ -76,7 +76,8 @@ export class TableReader<T> {
 export function decodeAccountRow(account: Uint8Array, value: unknown): Entry | undefined {
   const { nonce: count, balance: wei, bytecode_hash: hash } = fieldsIn(value)
   const nonce = integerIn(Number.isSafeInteger(count) ? `0x${(count as number).toString(16)}` : count, 8)
-  const [balance, codeHash] = [integerIn(wei, 32), hash === null ? NO_CODE : hashIn(hash)]
+  const balance = integerIn(wei, 32)
+  const codeHash = hash === null ? NO_CODE : hashIn(hash)
   if (nonce === undefined || balance === undefined || codeHash === undefined) return undefined
   return { account, slot: NO_SLOT, value: encodeAccount(nonce, balance, codeHash) }
 }
@@ -84,7 +85,8 @@ export function decodeAccountRow(account: Uint8Array, value: unknown): Entry | u
 /** The value of the result is empty if the slot is zero. */
 export function decodeSlotRow(account: Uint8Array, value: unknown): Entry | undefined {
   const fields = fieldsIn(value)
-  const [slot, word] = [hashIn(fields['key']), integerIn(fields['value'], 32)]
+  const slot = hashIn(fields['key'])
+  const word = integerIn(fields['value'], 32)
   return slot && word && { account, slot, value: encodeSlot(word) }
 }
 

@@ -10,7 +10,8 @@ import { pauseAfter } from '#store/progress/throttle.ts'
 import { withView, type Store } from '#store/store.ts'
 
 /** A response ends with the block that reaches one of these. */
-const [RESPONSE_BYTES_MAX, WORK_MS_MAX] = [4 << 20, 50]
+const RESPONSE_BYTES_MAX = 4 << 20
+const WORK_MS_MAX = 50
 /** Callers that may wait for their turn. Any other gets no frames, and tries another replica. */
 const WAITING_MAX = 4
 
@@ -27,7 +28,8 @@ export function createBlockServer(
   { store, election, clock }: BlockServerDeps,
 ): (range: BlockRange) => Promise<BlockResponse> {
   let turn: Promise<unknown> = Promise.resolve()
-  let [waiting, resumeMs] = [0, Number.NEGATIVE_INFINITY]
+  let waiting = 0
+  let resumeMs = Number.NEGATIVE_INFINITY
   const respond = ({ newest, count }: BlockRange): BlockResponse => {
     // Read the claim first: a replica gives it up only after it has stored what it fetched.
     const own = election()

@@ -14,7 +14,8 @@ export function rowsOf({ accounts }: TestBlock): DumpRows {
   for (const [i, { address, slots: keys }] of KEYS.entries()) {
     const { balance, code, slots } = accounts[i] as TestBlock['accounts'][number]
     if (balance === 0n) continue
-    const [account, codeHash] = [hashOf(address), code.length === 0 ? null : hashOf(code)]
+    const account = hashOf(address)
+    const codeHash = code.length === 0 ? null : hashOf(code)
     rows.HashedAccounts.push([
       account,
       { nonce: 1, balance: `0x${balance.toString(16)}`, bytecode_hash: codeHash },

@@ -52,12 +52,14 @@ const DAMAGES: Readonly<Record<string, Damage>> = {
     bytes.set(prng.bytes(bytes.length - 20), 20)
   },
   "another page's content": (_, page) => {
-    const [target, source] = [page(), page()]
+    const target = page()
+    const source = page()
     target.set(source.subarray(0, 16))
     target.set(source.subarray(20), 20)
   },
   'a branch whose children are all one page, or itself': (_, page, prng) => {
-    const [target, child] = [page(), page()]
+    const target = page()
+    const child = page()
     const view = new DataView(target.buffer, target.byteOffset, target.length)
     const number = (prng.chance(0.5) ? target : child).slice(16, 20)
     target[10] = 1

@@ -77,7 +77,8 @@ export function writeDatabase({
       return rows.length === 0 ? [] : { key, ...file.duplicates(rows.sort(compareBytes)) }
     }),
     Bytecodes: [...codes.values()].map((code) => {
-      const [padded, length] = [concatBytes(code, new Uint8Array(33)), bigintTo(BigInt(code.length), 8)]
+      const padded = concatBytes(code, new Uint8Array(33))
+      const length = bigintTo(BigInt(code.length), 8)
       const row = concatBytes(bigintTo(BigInt(padded.length), 4), padded, Uint8Array.of(2), length)
       return { key: keccak256(code), ...file.value(row) }
     }),

@@ -26,7 +26,8 @@ type TrieCondition = (typeof TRIE_CONDITIONS)[number]
 
 /** The time for which a step should run, and so the longest that a new block waits for one. */
 const STEP_MS = 5
-const [STEP_LEAVES_MIN, STEP_LEAVES_MAX] = [64, 8_192]
+const STEP_LEAVES_MIN = 64
+const STEP_LEAVES_MAX = 8_192
 /** The build loads only this machine, so it may work more than state sync, which spares its source. */
 const DUTY_CYCLE_PERCENT_MIN = 50
 const POLL_INTERVAL_MS = 250
@@ -279,7 +280,8 @@ function createProgress({ clock, log, meter, sharedStatus }: TrieBuilderDeps): (
       start = undefined
       return sharedStatus.setTrieSecondsLeft(0)
     }
-    const [{ fraction, leaves, stage }, nowMs] = [status, clock.nowMs()]
+    const { fraction, leaves, stage } = status
+    const nowMs = clock.nowMs()
     if (start === undefined || fraction < start.fraction) start = { fraction, atMs: nowMs }
     const leftMs =
       fraction > start.fraction ? ((nowMs - start.atMs) * (1 - fraction)) / (fraction - start.fraction) : 0

@@ -35,10 +35,8 @@ function replica(json = configAtFork('prague', 1)) {
   store.initialise(identity, chain.genesis)
   const first = chain.next({})
   store.commit((writer) => writer.apply(first))
-  const [given, sharedStatus] = [
-    parseChainConfig(json),
-    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
-  ]
+  const given = parseChainConfig(json)
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: { set() {} } })
   const forks = createForkTracker(given, { store, sharedStatus, conditions })
   const receive = (by: string, ...announced: ScheduledFork[]) => {

@@ -36,11 +36,9 @@ function heartbeatWith(frame: Frame, ...forks: ScheduledFork[]): Heartbeat {
 
 /** Follows the feed until the replica is ready. Returns the fork that readers see at each head of the store. */
 async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
-  const [kv, sharedStatus, stop] = [
-    memoryKeyValue(),
-    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
-    new AbortController(),
-  ]
+  const kv = memoryKeyValue()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const stop = new AbortController()
   const seen = new Map<number, string>()
   const rules = storedConfig(config, () => store, sharedStatus)
   let isOpen = false

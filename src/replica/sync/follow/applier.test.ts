@@ -135,7 +135,8 @@ test('the store has the same heads whether records are applied in one batch or o
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
-      const [slow, fast] = [await replica(feed), await replica(feed)]
+      const slow = await replica(feed)
+      const fast = await replica(feed)
       while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
       await fast.take()
       assert.deepEqual(
@@ -153,7 +154,8 @@ test('gateways are notified of every head in a commit, as if each had been commi
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
-      const [slow, fast] = [await replica(feed), await replica(feed)]
+      const slow = await replica(feed)
+      const fast = await replica(feed)
       while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
       await fast.take()
       assert.deepEqual(fast.notified, slow.notified.slice(-PASSED_HEADS_MAX))
@@ -170,7 +172,8 @@ test('gateways are notified of the blocks removed and added by each head move, e
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
-      const [slow, fast] = [await replica(feed), await replica(feed)]
+      const slow = await replica(feed)
+      const fast = await replica(feed)
       const lineage = createLineage(1_000)
       let head = slow.head()
       while (slow.applier.position() < (await feed.log.bounds()).next) {

@@ -258,7 +258,8 @@ test('a batch is full at its byte limit, and takes ownership of the rows added t
   store.initialise(feed.chain.identity, feed.chain.genesis)
   const [rows] = feed.branch(undefined, '', 1).map((frame) => blockRows(frame, stored))
   assert.ok(rows !== undefined && rows.accounts.length > 0)
-  const [small, large] = [store.bulk(1), store.bulk(1e9)]
+  const small = store.bulk(1)
+  const large = store.bulk(1e9)
   assert.deepEqual([small.isFull(), large.isFull()], [false, false])
   for (const bulk of [small, large]) {
     const given: BlockRows = structuredClone(rows)
@@ -469,7 +470,8 @@ test('a store catches up when its branch grows and is then replaced by a shorter
   const feed = new Feed()
   await feed.begin()
   const kv = memoryKeyValue()
-  const [doomed, kept] = [feed.branch(undefined, 'd', 3), feed.branch(undefined, 'k', 9)]
+  const doomed = feed.branch(undefined, 'd', 3)
+  const kept = feed.branch(undefined, 'k', 9)
   for (const [i, one] of doomed.entries()) {
     await feed.publish('m1', ...partsOf(one), headAt(one))
     if (i === 0) await runReplica(feed, kv, 'block by block')
@@ -481,7 +483,8 @@ test('a store catches up when its branch grows and is then replaced by a shorter
 })
 
 test('catch-up prunes the blocks that leave the block history window, even below the disk floor', async () => {
-  const [feed, kv] = [new Feed(), memoryKeyValue()]
+  const feed = new Feed()
+  const kv = memoryKeyValue()
   await feed.begin()
   for (const one of feed.branch(undefined, 'k', 200))
     await feed.publish('m1', ...partsOf(one), headAt(one, one))
@@ -489,7 +492,8 @@ test('catch-up prunes the blocks that leave the block history window, even below
   const write: typeof kv.write = (change, space) =>
     kv.write((tx) => {
       const oldest = () => tx.seek('headers', new Uint8Array(1))?.key.join()
-      const [before, result] = [oldest(), change(tx)]
+      const before = oldest()
+      const result = change(tx)
       if (before !== undefined && before !== oldest()) assert.equal(space, 'reserve')
       return result
     })

@@ -53,7 +53,8 @@ export function createChainWatch({ sharedStatus, clock, metrics, conditions, hea
   let chain: ChainPace | undefined
   /** @param isReceiving whether the feed delivers records */
   return (isReceiving: boolean): void => {
-    const [number, own] = [sharedStatus.announcedNumber(), head()]
+    const number = sharedStatus.announcedNumber()
+    const own = head()
     announced.observe(number)
     if (applied.observe(own) || chain === undefined) chain = pace()
     const ageMs = chain === undefined ? 0 : clock.wallMs() - chain.headTimestampMs

@@ -15,7 +15,8 @@ import { stored } from '#store/testing/stored.ts'
 import { Compactor } from './compaction.ts'
 
 test('Compactor spreads a merge over blocks that arrive quickly, and finishes it when idle', () => {
-  const [chain, store] = [createChainBuilder(), openStore(memoryKeyValue(), { compress: stored })]
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
   let nowMs = 0
   const clock = { ...createVirtualClock(), nowMs: () => nowMs }

@@ -142,7 +142,8 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
     conditions.set('replica/behind', sharedStatus.isReady() && behindMs > BEHIND_MS_MAX, { records })
   }
   return (nowMs: number): void => {
-    const [feed, position] = [deps.feed(), deps.position()]
+    const feed = deps.feed()
+    const position = deps.position()
     if (
       isPolling ||
       feed === undefined ||

@@ -4,7 +4,8 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { createThinning, type FinalizedBlock } from './feed-scan.ts'
 
 test('thinning a day of 200 ms blocks visits each entry only a few times', () => {
-  const [thin, blocks] = [createThinning(undefined), 432_000]
+  const thin = createThinning(undefined)
+  const blocks = 432_000
   let settled: FinalizedBlock[] = []
   let looks = 0
   for (let number = 1; number <= blocks && looks < 3 * blocks; number++) {

@@ -339,7 +339,8 @@ test('below the floor, a new store waits, and compaction continues while blocks 
   const feed = new Feed()
   await feed.begin()
   const kv = memoryKeyValue()
-  let [isLow, fromReserve] = [true, 0]
+  let isLow = true
+  let fromReserve = 0
   const { clock, look, close, ready } = follow(feed, {
     ...kv,
     write(change, space) {
@@ -427,7 +428,8 @@ test('a replica continues after a feed gap and follows the later blocks', async 
 
 for (const code of ['feed/too-old', 'replica/incomplete-batch'])
   test(`a store that a lost tail leaves with ${code} is rebuilt, unless it is an archive`, async () => {
-    const [feed, kv] = [new Feed(), memoryKeyValue()]
+    const feed = new Feed()
+    const kv = memoryKeyValue()
     await feed.begin()
     await publish(feed, feed.branch(undefined, 'a', 5))
     const first = follow(feed, kv)

@@ -47,7 +47,8 @@ export async function joinAtHead(
   { store, feed, fetchJoinPoint, sharedStatus, clock, log, moved, markDamaged }: Deps,
   signal: AbortSignal,
 ): Promise<void> {
-  const [identity, { first, next }] = [store.identity(), await feed.bounds()]
+  const identity = store.identity()
+  const { first, next } = await feed.bounds()
   if (identity && withView(store, isOfCompleteReplica))
     throw new Fault(
       'options/invalid',

@@ -98,7 +98,8 @@ test('a store rejoins a feed that was cut at any position, on whichever branch t
   await publish(feed, 'm1', right.slice(0, 2), trunk[1])
   for (let length = 0; length < (await feed.log.bounds()).next; length++)
     for (const branch of [left, right, unseen]) {
-      const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+      const replica = await replicaOf(feed)
+      const rest = await truncated(feed, length)
       const before = replica.heads()
       if (length === 0) await rest.begin()
       await publish(rest, 'm2', trunk)
@@ -114,7 +115,8 @@ test('a store rejoins a feed that was cut at any position, on whichever branch t
 
 test('a store waits for the feed to finalize as much, and never leaves its finalized block', async () => {
   const feed = new Feed()
-  const [own, other] = [feed.branch(undefined, 'own', 3), feed.branch(undefined, 'other', 4)]
+  const own = feed.branch(undefined, 'own', 3)
+  const other = feed.branch(undefined, 'other', 4)
   await feed.begin()
   await publish(feed, 'm1', own, own[1])
   for (const [frames, finalized] of [
@@ -134,7 +136,8 @@ test('a store does not wait for finality if a master may be healing a gap from i
   await publish(feed, 'm2', frames, frames[0])
   for (const level of ['root', 'healed'] as const)
     for (const hasTrie of [false, true]) {
-      const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+      const replica = await replicaOf(feed)
+      const rest = await truncated(feed, length)
       await publish(
         rest,
         'm3',
@@ -157,7 +160,8 @@ test('a store rejoins a trimmed feed from a checkpoint, if it has one in common'
     await publish(feed, 'm1', [frame])
   }
   for (const length of [600, 450, 300, 220]) {
-    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    const replica = await replicaOf(feed)
+    const rest = await truncated(feed, length)
     await publish(rest, 'm2', frames)
     await rest.log.trim(200)
     if (length > 256) assert.ok(await replica.rejoin(rest.log))
@@ -170,7 +174,8 @@ test('a store keeps what it has since a gap, if a trimmed feed loses that gap an
     ...Array.from({ length: 130 }, () => heartbeatAt(refOf(head.block.header))),
     headAt(head, head),
   ])
-  const [replica, rest] = [await replicaOf(feed), await truncated(feed, 140)]
+  const replica = await replicaOf(feed)
+  const rest = await truncated(feed, 140)
   const before = replica.tables()
   await rest.publish('m1', heartbeatAt(replica.heads().head))
   await rest.log.append((await recordsOf(feed.log, 140)).map(({ bytes }) => bytes))
@@ -191,10 +196,12 @@ test('a store never mixes its own frames of a gap with those that replace them o
     [exact, healedWith(other), last],
     [exact, healedWith(other), exact[0]], // it cannot undo its frames, and is reset
   ] as const) {
-    const [before, rest] = [await truncated(feed, length), await truncated(feed, length)]
+    const before = await truncated(feed, length)
+    const rest = await truncated(feed, length)
     await publish(before, 'm2', lost.slice(0, 2), finalized)
     await publish(rest, 'm3', again, finalized)
-    const [replica, fresh] = [await replicaOf(before), await replicaOf(rest)]
+    const replica = await replicaOf(before)
+    const fresh = await replicaOf(rest)
     assert.ok(await replica.rejoin(rest.log))
     await replica.follow(rest.log)
     assert.deepEqual(replica.heads(), fresh.heads())
@@ -213,7 +220,8 @@ test('a store keeps a finalized gap, unless the feed now has another frame at or
   await publish(feed, 'm2', frames.slice(1, 5), frames[1])
   for (const changed of [-1, 0, 1, 2]) {
     const again = frames.map((frame, i) => (i === changed ? { ...frame, delta, deltaHash } : frame))
-    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    const replica = await replicaOf(feed)
+    const rest = await truncated(feed, length)
     await publish(rest, 'm3', again.slice(0, 1))
     await publish(rest, 'm3', again.slice(1), frames[1])
     assert.ok(await replica.rejoin(rest.log))
@@ -231,7 +239,8 @@ test('a store that is ahead of the feed reports up to which block of a gap they 
   await publish(feed, 'm2', frames, frames[3])
   for (const changed of [0, 1, 2, 3]) {
     const again = frames.map((frame, i) => (i === changed ? { ...frame, delta, deltaHash } : frame))
-    const [replica, rest] = [await replicaOf(feed), await truncated(feed, length)]
+    const replica = await replicaOf(feed)
+    const rest = await truncated(feed, length)
     await publish(rest, 'm3', again.slice(0, 3))
     assert.equal(await replica.rejoin(rest.log), false)
     assert.deepEqual(replica.progress(), { feedHead: 506, common: 503 + changed })

@@ -159,7 +159,8 @@ class Replay {
 
   /** Resets the store at the feed's head, once that is past the gap and past the store's. */
   #resetAfterGap(base: BlockRef, record: LogRecord): boolean {
-    const [machine, frame] = [this.#machine, this.#frames.decoded(base)]
+    const machine = this.#machine
+    const frame = this.#frames.decoded(base)
     const isAtRest =
       machine.unfinished().size === 0 && machine.side().every(({ block }) => block.number <= base.number)
     if (!frame || !isAtRest || base.number <= Math.max(machine.healingTo(), this.#stored.heads.head.number))
@@ -216,12 +217,15 @@ class Replay {
 
   /** Moves the store to the feed's head. Returns false if that needs a bad frame, or would undo a finalized block. */
   #commit({ position, bytes }: LogRecord): boolean {
-    const [stored, machine, decidedAt] = [this.#stored, this.#machine, this.#decidedAt]
+    const stored = this.#stored
+    const machine = this.#machine
+    const decidedAt = this.#decidedAt
     const join = machine.canonical().findLast((block) => this.#has(block))
     if (join === undefined || join.number < this.#floor) return false
     const above = (one: FeedMachine): BlockRef[] =>
       one.canonical().filter(({ number }) => number > join.number)
-    const [removed, added] = [above(stored.machine).reverse(), above(machine)]
+    const removed = above(stored.machine).reverse()
+    const added = above(machine)
     if (added.some(({ hash }) => stored.sideChain.rejectionReason(hash) !== undefined)) return false
     const needed = new Set([...added, ...machine.side().map(({ block }) => block)].map(({ hash }) => hash))
     const change = new PendingHeadChange()

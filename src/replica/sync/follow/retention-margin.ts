@@ -32,7 +32,8 @@ export function retentionMarginSeconds(
   samples: readonly BoundsSample[],
   position: number,
 ): number | undefined {
-  const [oldest, newest] = [samples[0], samples.at(-1)]
+  const oldest = samples[0]
+  const newest = samples.at(-1)
   if (oldest === undefined || newest === undefined) return undefined
   if (newest.first === 0) return Number.POSITIVE_INFINITY
   const seconds = (newest.atMs - oldest.atMs) / 1_000

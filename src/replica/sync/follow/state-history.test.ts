@@ -87,7 +87,8 @@ test('on a low disk, a history with a size limit stops growing, unless it is sma
     { kind: 'blocks', blocks: 900, bytes: 16e9 },
     { kind: 'bytes', bytes: 16e9 },
   ] as const) {
-    const [large, small] = [limited(horizon), limited(horizon)]
+    const large = limited(horizon)
+    const small = limited(horizon)
     assert.deepEqual(
       [large(1e9, low), large(1e9 + 1, low), large(1e9 + 1)],
       [

@@ -159,7 +159,8 @@ export async function blockSecondsInFeed(
 /** Returns a lower bound: timestamps are whole seconds, so their difference may be one second too long. */
 function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
   if (older === undefined || newer === undefined) return undefined
-  const [seconds, blocks] = [newer.timestamp - older.timestamp - 1, newer.number - older.number]
+  const seconds = newer.timestamp - older.timestamp - 1
+  const blocks = newer.number - older.number
   return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
 }
 

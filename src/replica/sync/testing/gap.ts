@@ -40,7 +40,8 @@ export async function feedWithGap(
   readonly last: Frame
   readonly young: ChainBuilder
 }> {
-  const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
+  const old = createChainBuilder({ number: 300 })
+  const young = createChainBuilder({ number: 500 })
   const feed = new Feed(old)
   const { header, config } = old.genesis
   await feed.publish('m1', {

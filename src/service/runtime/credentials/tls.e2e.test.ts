@@ -14,7 +14,8 @@ test('transportFor rejects missing, invalid and mismatched TLS files', needs('op
   const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const authority = makeAuthority(dir, 'cluster')
-  const [own, other] = [authority.issue('own'), authority.issue('other')]
+  const own = authority.issue('own')
+  const other = authority.issue('other')
   const all = { tlsCertPath: own.cert, tlsKeyPath: own.key, tlsCaPath: own.ca }
   const assertRejects = (settings: TlsSettings, message: RegExp): void =>
     assert.throws(() => transportFor(settings), { code: 'options/tls', message })
@@ -36,7 +37,8 @@ test(
     const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
     t.after(() => rmSync(dir, { recursive: true }))
     const authority = makeAuthority(dir, 'cluster')
-    const [own, renewed] = [authority.issue('own', -1), authority.issue('renewed')]
+    const own = authority.issue('own', -1)
+    const renewed = authority.issue('renewed')
     const transport = transportFor({ tlsCertPath: own.cert, tlsKeyPath: own.key, tlsCaPath: own.ca })
     const listener = await transport.listen('127.0.0.1:0', () => {})
     t.after(() => listener.close())
@@ -59,7 +61,8 @@ test(
     const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
     t.after(() => rmSync(dir, { recursive: true }))
     const authority = makeAuthority(dir, 'cluster')
-    const [rsa, ec] = [authority.issue('rsa', 2, 'rsa'), authority.issue('ec')]
+    const rsa = authority.issue('rsa', 2, 'rsa')
+    const ec = authority.issue('ec')
     const suiteAt = (port: number, options: ConnectionOptions) =>
       new Promise<string | undefined>((resolve) => {
         const socket = connectTls({ host: '127.0.0.1', port, rejectUnauthorized: false, ...options }, () => {

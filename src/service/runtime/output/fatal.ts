@@ -11,7 +11,8 @@ import { createLogger, escapeControls, writeToStandardError } from '#base/teleme
 import { ERASE_LINE, isStyled } from './terminal.ts'
 
 const SHARED_KEY = 'drover.logState'
-const [CLOSED, WRITERS] = [0, 1]
+const CLOSED = 0
+const WRITERS = 1
 /** A thread that was terminated in the middle of a write never decrements its count. */
 const WRITERS_WAIT_MS = 100
 

@@ -114,7 +114,8 @@ function judgeHeaders(
 ): void {
   let validators: string | undefined
   for (const [i, header] of headers.entries()) {
-    const [parent, rules] = [headers[i - 1], config.rulesAt(header.number, header.timestamp)]
+    const parent = headers[i - 1]
+    const rules = config.rulesAt(header.number, header.timestamp)
     assert.equal(parent && headerDifference(header, parent, rules), undefined)
     assert.notEqual(
       validators?.includes(toHex(rules.set.feeRecipient(header)).slice(2)),

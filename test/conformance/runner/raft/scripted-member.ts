@@ -103,7 +103,8 @@ export class ScriptedMember {
   }
 
   #carryOut(effects: Effects): string[] {
-    const [write, apply] = [this.#writeJob(effects), this.#applyJob(effects)]
+    const write = this.#writeJob(effects)
+    const apply = this.#applyJob(effects)
     const sent = effects.send.map(envelopeOf)
     const queued: string[] = []
     if (this.raft.options.storage === 'background') {

@@ -98,7 +98,8 @@ export class Player {
   /** Waits for `expected` messages or a timeout, and then until no message has arrived for a while. */
   async #waitUntilIdle(expected: number): Promise<void> {
     const endMs = performance.now() + MESSAGES_WAIT_MS
-    let [count, sinceMs] = [-1, 0]
+    let count = -1
+    let sinceMs = 0
     for (; ; await sleep(10)) {
       const nowMs = performance.now()
       if (this.#inbox.length !== count) [count, sinceMs] = [this.#inbox.length, nowMs]

@@ -147,7 +147,8 @@ async function firstDifference(
 
 /** Describes the first stream of messages that differs, or returns undefined if all are equal. */
 export function difference(wanted: readonly Message[], got: readonly Message[]): string | undefined {
-  const [ours, theirs] = [streamsOf(got), streamsOf(wanted)]
+  const ours = streamsOf(got)
+  const theirs = streamsOf(wanted)
   for (const name of new Set([...theirs.keys(), ...ours.keys()]))
     if (!isDeepStrictEqual(theirs.get(name), ours.get(name)))
       return `${name}\n  wanted ${shown(theirs.get(name))}\n  got    ${shown(ours.get(name))}`

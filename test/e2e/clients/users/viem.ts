@@ -35,7 +35,8 @@ export const viem: LibraryWorkload = {
   async send(task) {
     const { token: address, holder } = task
     const client = clientFor(task)
-    const [received, ready] = [Promise.withResolvers<unknown>(), Promise.withResolvers<void>()]
+    const received = Promise.withResolvers<unknown>()
+    const ready = Promise.withResolvers<void>()
     const stop = client.watchContractEvent({
       abi,
       address,

@@ -179,7 +179,8 @@ function stalledHead(fixture: VerdictFixture): VerdictCases {
 
 function backlogs(fixture: VerdictFixture): VerdictCases {
   const { cluster, anvil } = fixture
-  const [masters, r2] = [pause(...cluster.masters), pause(membersOf(fixture).r2)]
+  const masters = pause(...cluster.masters)
+  const r2 = pause(membersOf(fixture).r2)
   // At full speed the replica could catch up between two dashboard updates.
   const slowR2 = throttle(membersOf(fixture).r2)
   const mine = () => anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)

@@ -176,7 +176,8 @@ test(
 
     await rig.client.stop()
     await rig.client.node.stop()
-    const [ours, theirs] = [await resultsOf(url, calls, 50), await resultsOf(rig.twin, calls, 50)]
+    const ours = await resultsOf(url, calls, 50)
+    const theirs = await resultsOf(rig.twin, calls, 50)
     for (const [i, call] of calls.entries()) assert.deepEqual(ours[i], theirs[i], JSON.stringify(call))
     assert.equal((await rpcCall(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32000)
     assert.equal((await rpcCall(url, 'eth_getBalance', [rig.world.token, '0x2'])).error?.code, -32000)

@@ -27,7 +27,8 @@ test(
     await using stack = new AsyncDisposableStack()
     const net = stack.adopt(await Devnet.start({ nodes: 0, alloc: {} }), (it) => it.stop())
     const options = { kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,testing'] } as const
-    const [good, stuck] = [await net.addNode(options), await net.addNode(options)]
+    const good = await net.addNode(options)
+    const stuck = await net.addNode(options)
     const client = [good, stuck].map(({ ipc }) => `ipc:${ipc}`)
     const cluster = stack.adopt(
       await startCluster({ client, genesisFile: net.genesisFile, masters: 2, replicas: 1 }),

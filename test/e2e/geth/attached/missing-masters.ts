@@ -13,7 +13,8 @@ const WAIT_MS = 120_000
 
 export async function assertMissingMastersNamed(cluster: AttachedCluster): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-no-masters-'))
-  const [link, port] = [`unix:${join(dir, 'link')}`, await freePort()]
+  const link = `unix:${join(dir, 'link')}`
+  const port = await freePort()
   const url = `http://127.0.0.1:${port}`
   const replica = new DroverProcess(
     'replica',

@@ -19,7 +19,8 @@ import { startAttachedRig } from './rig.ts'
 
 const HISTORY = 8
 const LIMITS = { gas: 900_000, callMs: 4_000, requestMs: 30_000, blocks: 3, transactions: 1 }
-const [TRUSTED, METERED] = ['the-key-of-a-simulator', 'the-key-with-a-low-rate']
+const TRUSTED = 'the-key-of-a-simulator'
+const METERED = 'the-key-with-a-low-rate'
 /** A proxy closes all its connections when a call has this text. */
 const FATAL = 'dead'.repeat(10)
 /** With this text too, it first waits for longer than a light fetch may take. */
@@ -107,7 +108,8 @@ test('callers cannot make geth exceed the limits', {
       rlp: String(await socketResult(rig.socket, 'debug_getRawBlock', [hash])),
     }
   }
-  const [old, head] = [await blockAt(2), await blockAt(HISTORY + 1)]
+  const old = await blockAt(2)
+  const head = await blockAt(HISTORY + 1)
   const drawAll = async (seed: string): Promise<void> => {
     const random = createPrng(seed)
     let traces = 0

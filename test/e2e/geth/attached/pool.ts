@@ -59,7 +59,9 @@ export async function startPool(
     return process
   }
   const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
-    const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
+    const port = await freePort()
+    const link = linkOf(id)
+    const dataPath = join(dir, id)
     const memberArgs = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--listen', link]
     const url = `http://127.0.0.1:${port}`
     const metric = async (name: string): Promise<number> =>

@@ -85,7 +85,8 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const replica = (id: string, ...more: string[]) =>
     pool.replica(id, '--state-history', '128', ...fast, ...more)
   const snapshots = ['--snapshots', path('snapshots')]
-  const [control, port] = [pool.linkOf('control'), await freePort()]
+  const control = pool.linkOf('control')
+  const port = await freePort()
   const gateway = `http://127.0.0.1:${port}`
   const [r1, r2] = await Promise.all([
     // One keeps its synced state, and the other rebases onto each snapshot. Blocks are 12 s apart.

@@ -48,7 +48,8 @@ async function startBehindProxy(t: TestContext, lie: Lie) {
   const proxy = await startProxy(rig.twin, lie, {})
   t.after(() => proxy.stop())
   const dir = mkdtempSync(join(tmpdir(), 'drover-self-check-'))
-  const [file, address] = [join(dir, 'drover.yaml'), `127.75.${process.pid % 250}.2`]
+  const file = join(dir, 'drover.yaml')
+  const address = `127.75.${process.pid % 250}.2`
   const configure = (lists: object): void => {
     const document = {
       cluster: 'test',
@@ -67,7 +68,8 @@ async function startBehindProxy(t: TestContext, lie: Lie) {
   const run = new DroverProcess('run', '--config', file, '--machine', 'a')
   t.after(() => run.stop().then(() => rmSync(dir, { recursive: true })))
   await run.start()
-  const [url, admin] = [`http://${address}:8545`, `http://${address}:8611`]
+  const url = `http://${address}:8545`
+  const admin = `http://${address}:8611`
   const head = await result(rig.twin, 'eth_blockNumber')
   await waitFor('the head', 120_000, async () => (await result(url, 'eth_blockNumber')) === head || undefined)
   return { run, proxy, url, admin, configure }

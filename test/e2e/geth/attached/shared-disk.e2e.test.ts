@@ -19,7 +19,9 @@ import { startPool, SYNC_PROGRESS_METRIC, untilStateSynced } from './pool.ts'
 import { startAttachedRig } from './rig.ts'
 
 const MIB = 2 ** 20
-const [DISK_MIB, FLOOR_MIB, GETH_FLOOR_MIB] = [768, 256, 64]
+const DISK_MIB = 768
+const FLOOR_MIB = 256
+const GETH_FLOOR_MIB = 64
 const WAIT_MS = 60_000
 const FETCHED = 'drover_replica_state_keys_fetched_total{source="node"}'
 const skip = needs('geth').skip || smallDisksMissing() || false

@@ -48,7 +48,8 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     })
   let [r1, gateway] = await Promise.all([pool.replica('r1', '--state=sync', ...FAST), pool.gateway(['r1'])])
   const snapshots = join(dirname(r1.dataPath), 'snapshots')
-  const [storer, holder] = [world.storageContract(8), world.holder(499)]
+  const storer = world.storageContract(8)
+  const holder = world.holder(499)
   const readSlot = ['eth_getStorageAt', [storer, world.storageSlot(3), 'latest']] as const
   const readCode = ['eth_getCode', [storer, 'latest']] as const
   const proofAt = (block: string) => ['eth_getProof', [storer, [world.storageSlot(3), '0x5'], block]] as const
@@ -121,7 +122,8 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
 
   await step('stops using a wrong copy, and the gateway sends proofs to the node', async () => {
     const copy = openLmdb({ path: syncedStatePath(r1), mode: 'writer', durable: true })
-    const [account, slot] = [keccak256(fromHex(storer)), keccak256(fromHex(world.storageSlot(3)))]
+    const account = keccak256(fromHex(storer))
+    const slot = keccak256(fromHex(world.storageSlot(3)))
     const lost = { account: keccak256(fromHex(holder)), slot: NO_SLOT }
     rewriteCopy(copy, (entries) =>
       entries

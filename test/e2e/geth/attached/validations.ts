@@ -20,7 +20,8 @@ export async function assertValidationsStayOffNode(
   { url }: AttachedCluster,
   proxy: SocketProxy,
 ): Promise<void> {
-  const [entryPoint, factory] = [world.storageContract(71), world.storageContract(72)]
+  const entryPoint = world.storageContract(71)
+  const factory = world.storageContract(72)
   const sender = world.holder(1_234)
   // Reads a deposit, increments a nonce, checks the factory's code, and reads the sender's balance of a token.
   const simulation = code(`

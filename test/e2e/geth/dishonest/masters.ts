@@ -114,7 +114,9 @@ async function runMaster(
   { clientUrl: url, store, hasPeer, trustRulesAt }: MasterSetup,
   { id, feed, log, signal }: { id: string; feed: RecordLog; log: Logger; signal: AbortSignal },
 ): Promise<void> {
-  const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
+  const clock = createClock()
+  const random = createRandom()
+  const http = createHttpClient()
   const client = createExecutionClient(
     { url, timeoutMs: 30_000 },
     { clock, random, http, webSocket: createWebSocketClient(), log },

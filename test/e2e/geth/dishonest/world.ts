@@ -11,7 +11,9 @@ const [PAYEE, NEWCOMER, COUNTER] = ['aa', 'bb', 'cc'].map((byte) => `0x${byte.re
 /**
  * These digits occur nowhere else, so a lie can find them in every kind of response, even within a trie node.
  */
-const [BALANCE, COUNT, LOGGED] = ['1ba1a2ce1ba1a2ce', '2c0c072c0c072c0c', '3106ed3106ed3106']
+const BALANCE = '1ba1a2ce1ba1a2ce'
+const COUNT = '2c0c072c0c072c0c'
+const LOGGED = '3106ed3106ed3106'
 /** Adds one to slot 0, and logs slot 1. */
 const COUNTER_CODE = '0x5f546001015f556001545f5260205fa0'
 

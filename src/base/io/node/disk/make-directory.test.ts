@@ -8,7 +8,8 @@ import { makeDirectory } from './make-directory.ts'
 test('makeDirectory creates missing parents, accepts an existing directory, and rejects a file', (t) => {
   const root = mkdtempSync(join(tmpdir(), 'drover-mkdir-'))
   t.after(() => rmSync(root, { recursive: true }))
-  const [nested, file] = [join(root, 'a', 'b', 'c'), join(root, 'file')]
+  const nested = join(root, 'a', 'b', 'c')
+  const file = join(root, 'file')
   assert.equal(makeDirectory(nested), join(root, 'a'))
   assert.equal(makeDirectory(nested), undefined)
   assert.ok(statSync(nested).isDirectory())

@@ -25,7 +25,8 @@ function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
 
 test('a spool returns what was written and is deleted after it is read', async (t) => {
   const { folder, spools } = rig(t)
-  const [read, cancelled] = [spools.create(), spools.create()]
+  const read = spools.create()
+  const cancelled = spools.create()
   const bytes = randomBytes(1_500_000)
   for (const name of [read, cancelled]) assert.ok(spools.append(name, bytes))
   assert.ok(await spools.write(read, bytes))
@@ -36,7 +37,8 @@ test('a spool returns what was written and is deleted after it is read', async (
 
 test('spools share one quota; an expired spool is evicted and its reader fails', async (t) => {
   const { folder, spools } = rig(t, { bytesMax: 10 })
-  const [old, young] = [spools.create(), spools.create()]
+  const old = spools.create()
+  const young = spools.create()
   assert.ok(spools.append(old, new Uint8Array(6)))
   assert.ok(!spools.append(young, new Uint8Array(5)))
   utimesSync(join(folder, old.name), 0, 0)

@@ -55,7 +55,8 @@ export function createSpools(
   }
   /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
-    let [all, ofCaller] = [bytesMax, callerBytesMax]
+    let all = bytesMax
+    let ofCaller = callerBytesMax
     for (const name of readdirSync(dir)) {
       const stat = statSync(join(dir, name), { throwIfNoEntry: false })
       if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
@@ -78,9 +79,11 @@ export function createSpools(
     return false
   }
   const readAt: Spools['readAt'] = (spool, offset, length) => {
-    const [path, from] = [join(dir, spool.name), offset - (offset % PAGE_BYTES)]
+    const path = join(dir, spool.name)
+    const from = offset - (offset % PAGE_BYTES)
     const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
-    const [file, pages] = [openSync(path, 'r'), new Uint8Array(to - from)]
+    const file = openSync(path, 'r')
+    const pages = new Uint8Array(to - from)
     try {
       verify(pages.subarray(0, readSync(file, pages, 0, pages.length, from)), spool, { path, from, to })
       return pages.slice(offset - from, offset - from + length)

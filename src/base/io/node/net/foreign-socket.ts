@@ -68,7 +68,8 @@ export interface SocketWatcher {
 
 /** Watches a socket until it is destroyed or the returned function is called. */
 export function watchSocket(socket: Socket, { probe, onDead, onSilent }: SocketWatcher): () => void {
-  let [bytesRead, silentChecks] = [socket.bytesRead, 0]
+  let bytesRead = socket.bytesRead
+  let silentChecks = 0
   let isWatching = true
   const stop = (): void => {
     isWatching = false

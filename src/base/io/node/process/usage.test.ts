@@ -11,7 +11,8 @@ import { directoryBytes, ownUsage, processUsage } from './usage.ts'
 const onLinux = process.platform === 'linux' ? {} : { skip: 'requires Linux' }
 
 test('ownUsage agrees with processUsage for the same process', onLinux, () => {
-  const [own, seen] = [ownUsage(), processUsage(process.pid)]
+  const own = ownUsage()
+  const seen = processUsage(process.pid)
   assert.ok(own.cpuSeconds > 0)
   assert.ok(seen !== undefined)
   assert.ok(Math.abs(seen.cpuSeconds - own.cpuSeconds) < 0.2)
@@ -22,7 +23,8 @@ test('ownUsage agrees with processUsage for the same process', onLinux, () => {
 test('findListenerPid finds the process behind a port or a socket', onLinux, async () => {
   const folder = mkdtempSync(join(tmpdir(), 'drover-listener-'))
   const path = join(folder, 'node.ipc')
-  const [tcp, unix] = [createServer(), createServer()]
+  const tcp = createServer()
+  const unix = createServer()
   try {
     await Promise.all([once(tcp.listen(0, '127.0.0.1'), 'listening'), once(unix.listen(path), 'listening')])
     const { port } = tcp.address() as AddressInfo

@@ -105,7 +105,8 @@ test('the client pings a silent peer and disconnects a minute after its last byt
   await once(mute, 'listening')
   const accepted = once(mute, 'connection')
   const connection = await client.connect(`ws://127.0.0.1:${(mute.address() as AddressInfo).port}`, limits)
-  const [received, lost] = [Promise.withResolvers<string>(), Promise.withResolvers<unknown>()]
+  const received = Promise.withResolvers<string>()
+  const lost = Promise.withResolvers<unknown>()
   connection.onMessage(received.resolve)
   connection.onLost(lost.resolve)
   const [peer] = (await accepted) as [WebSocket]

@@ -11,7 +11,9 @@ import { coalesceParts, lengthOf } from '#base/io/node/net/direct/pieces.ts'
 import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 
 const PIECE_BYTES = 32 * 1024
-const [CONTINUATION, TEXT, FINAL] = [0x00, 0x01, 0x80]
+const CONTINUATION = 0x00
+const TEXT = 0x01
+const FINAL = 0x80
 
 type Item =
   /** Whole frames, of which `left` remains, except for the first `sentBytes`. */

@@ -85,7 +85,8 @@ test('a WebSocket with a large backlog is not read until the backlog has shrunk'
 
 test('an oversized message closes only its own connection', async () => {
   const url = `ws://127.0.0.1:${listener.port}`
-  const [greedy, other] = [await client.connect(url, limits), await client.connect(url, limits)]
+  const greedy = await client.connect(url, limits)
+  const other = await client.connect(url, limits)
   const lost = Promise.withResolvers<unknown>()
   greedy.onLost(lost.resolve)
   greedy.onMessage(() => {})
@@ -103,10 +104,8 @@ test('the connection with the most incomplete message data is closed at the memo
   const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
-  const [greedy, other] = [
-    await openExchange(own.port, { headers: UPGRADE }),
-    await openExchange(own.port, { headers: UPGRADE }),
-  ]
+  const greedy = await openExchange(own.port, { headers: UPGRADE })
+  const other = await openExchange(own.port, { headers: UPGRADE })
   const begin = Uint8Array.of(0x82, 0xff, 0, 0, 0, 0, 0, 1, 0x86, 0xa0, 0, 0, 0, 0) // binary, 100,000 bytes
   const part = (bytes: number): Uint8Array => new Uint8Array(bytes)
   // Whole messages and pings do not count.

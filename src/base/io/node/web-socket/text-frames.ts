@@ -6,10 +6,14 @@
 import type { MessageSink } from '#base/io/net/http.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-const [FIN, MASKED] = [0x80, 0x80]
-const [CONTINUATION, TEXT, CLOSE] = [0, 1, 8]
+const FIN = 0x80
+const MASKED = 0x80
+const CONTINUATION = 0
+const TEXT = 1
+const CLOSE = 8
 /** The lengths which say that the real one follows in two or eight bytes. */
-const [LENGTH_16, LENGTH_64] = [126, 127]
+const LENGTH_16 = 126
+const LENGTH_64 = 127
 
 /** Returns a function that consumes the next bytes. It throws Fault net/protocol, and whatever `messages` throws. */
 export function splitTextFrames(
@@ -20,10 +24,12 @@ export function splitTextFrames(
   const header: number[] = []
   /** The rest of its payload, once the header is complete. */
   let left: number | undefined
-  let [isText, isFinal] = [false, true]
+  let isText = false
+  let isFinal = true
   const readHeader = (): number | undefined => {
     const [first = 0, second = 0] = header
-    const [opcode, length] = [first & ~FIN, second & ~MASKED]
+    const opcode = first & ~FIN
+    const length = second & ~MASKED
     if (header.length < (length === LENGTH_64 ? 10 : length === LENGTH_16 ? 4 : 2)) return undefined
     isText = opcode < CLOSE
     if (isText && (second & MASKED || opcode !== (isFinal ? TEXT : CONTINUATION)))

@@ -26,7 +26,8 @@ export function* encodeChunks(
   checksum: Checksum,
 ): Generator<Uint8Array> {
   let pendingRows: [number, Row][] = []
-  let [offset, bytes] = [0, 0]
+  let offset = 0
+  let bytes = 0
   const finish = (): Uint8Array => {
     const writer = new LinkWriter(CHUNK_HEAD_BYTES + bytes).u32(bytes).u32(0)
     for (const [table, row] of pendingRows)

@@ -13,7 +13,8 @@ const FIRST = initialManifest([{ id: 1, address: 'a:1' }])
 /** Creates a member's store and data directory, with a full snapshot of 20 keys. */
 async function memberIn(t: TestContext, value = 'ü') {
   const deps = createSimFixture(t, value.length).newDisk()
-  const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, deps)]
+  const store = new Store(FIRST)
+  const snapshots = new Snapshots(FIRST, 200, deps)
   const put = (key: number, value: string | null): void => {
     const order = { kind: 'run', commands: [{ kind: 'write', puts: [{ key: `k${key}`, value }] }] }
     store.apply(
@@ -71,7 +72,8 @@ test('restore rebuilds the state from at most 1.5 times the live data, and no un
 test('a snapshot captures the state, index and term at its start while writes continue', async (t) => {
   const member = await memberIn(t)
   member.put(1, 'before')
-  const [before, snapshotting] = [member.rows(), member.take()]
+  const before = member.rows()
+  const snapshotting = member.take()
   member.put(1, 'meanwhile')
   await snapshotting
   assert.deepEqual(await member.restored(), before)
@@ -107,7 +109,8 @@ test('a pinned snapshot is kept for a while after a newer one replaces it', asyn
 })
 
 test('fetch resumes after an interruption at any byte, and the old snapshot stays valid until it completes', async (t) => {
-  const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
+  const leader = await memberIn(t)
+  const follower = await memberIn(t, 'old')
   const manifest = leader.snapshots.pin()
   await follower.snapshots.fetch(manifest, leader.give)
   for (let cut = 0; cut < leader.full.bytes; cut++) {
@@ -124,7 +127,8 @@ test('fetch resumes after an interruption at any byte, and the old snapshot stay
 })
 
 test('a misplaced chunk, a corrupted byte and a truncated file are rejected', async (t) => {
-  const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
+  const leader = await memberIn(t)
+  const follower = await memberIn(t, 'old')
   await assert.rejects(
     follower.snapshots.fetch(leader.snapshots.pin(), (name) => leader.give(name, 0)),
     { code: 'handshake/protocol' },

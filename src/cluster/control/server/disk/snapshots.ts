@@ -194,7 +194,8 @@ export class Snapshots {
   ): Promise<number> {
     return this.#using(name, async (file) => {
       if ((await file.size()) > from) await file.truncate(from)
-      let [end, count] = [from, 0]
+      let end = from
+      let count = 0
       // The next run must not resume on pages that a failed sync has left in the cache.
       const sync = (): Promise<void> =>
         file.sync().catch((error: unknown) => file.truncate(from).then(() => Promise.reject(error)))

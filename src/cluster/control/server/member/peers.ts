@@ -58,7 +58,8 @@ export class Peers {
   }
 
   addressOf(id: number): string | undefined {
-    const [stored, advertised] = [this.#member.store.addresses.get(id), this.advertised.get(id)]
+    const stored = this.#member.store.addresses.get(id)
+    const advertised = this.advertised.get(id)
     // The leader may have moved in an entry that this member can only get by responding to it.
     return id === this.#member.raft.leader ? (advertised ?? stored) : (stored ?? advertised)
   }

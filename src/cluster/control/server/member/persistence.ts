@@ -109,7 +109,8 @@ export class Persistence {
     if (this.#job !== undefined || raft.isInstalling) return undefined
     const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
     // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
-    const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
+    const dropUpTo = raft.snapshot.index
+    const covered = this.#backlogBytes
     if (mark.index === dropUpTo && !forced) return Promise.resolve()
     this.#job = 'create'
     const snapshotting = dataDir.snapshots.create(store, mark, forced).then(async () => {
@@ -192,7 +193,8 @@ export class Persistence {
   }
 
   async #install(): Promise<void> {
-    const [member, manifest] = [this.#member, this.#fetched]
+    const member = this.#member
+    const manifest = this.#fetched
     assert(
       manifest?.mark === member.raft.snapshot,
       'the snapshot to install must be the one that was fetched',

@@ -56,7 +56,8 @@ export function lenientRequests(subjects: Subjects): LenientRequest[] {
 
 function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
   const { quantity = hex, blockNumber = hex, bytes = (text) => text, slot = hex, tag = 'latest' } = form
-  const [address, hash] = [bytes(subjects.address), bytes(subjects.hash)]
+  const address = bytes(subjects.address)
+  const hash = bytes(subjects.hash)
   const key = (text: string): string => (typeof bytes(text) === 'string' ? String(bytes(text)) : text)
   const number = blockNumber(subjects.number)
   const accessList = [{ address, storageKeys: [hash] }]

@@ -59,7 +59,8 @@ export function createLineage(blocksMax: number): Lineage {
     between(from, to) {
       const removed: BlockRef[] = []
       const added: BlockRef[] = []
-      let [old, young] = [from, to]
+      let old = from
+      let young = to
       while (!sameBlock(old, young)) {
         const isOld = old.number >= young.number
         const at = isOld ? old : young

@@ -94,7 +94,8 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
     replicas,
     clock,
     serve(position: number) {
-      const [from, to] = [chains[position - 1] ?? [], chains[position] as Chain]
+      const from = chains[position - 1] ?? []
+      const to = chains[position] as Chain
       if (position > 0) events.addMove({ position, change: changeOf(from, to) })
       const head = to.at(-1) as BlockRef
       events.served({ position, head, safe: head, finalized: head })
@@ -112,7 +113,8 @@ for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
     await fc.assert(
       fc.asyncProperty(histories, fc.nat(1_000), fc.nat(10), async (chains, stop, ahead) => {
         const scope = openScope('test')
-        const [first, second] = [gatewayOf(chains, scope), gatewayOf(chains, scope)]
+        const first = gatewayOf(chains, scope)
+        const second = gatewayOf(chains, scope)
         const all: { readonly text: string; readonly at: Cursor }[] = []
         const consumer = (to: { text: string; at: Cursor }[]) => ({
           notify: (result: Uint8Array, at: Cursor) => void to.push({ text: fromUtf8(result), at }),
@@ -437,7 +439,8 @@ test('resume stops reading blocks once the subscription is closed', async () => 
 test('resume reports every subscription of a batch as resumed, although their replays wait for its response', async () => {
   const scope = openScope('test')
   const { gateway, cursor } = afterHeads(3, scope)
-  const [owner, responded] = [{}, Promise.withResolvers<void>()]
+  const owner = {}
+  const responded = Promise.withResolvers<void>()
   const counts = Array.from({ length: 2 * subscriptionLimits.resumingMax.value }, () => 0)
   const resume = (i: number, of: object) => {
     const notify = () => ((counts[i] = (counts[i] ?? 0) + 1), responded.promise)

@@ -87,7 +87,8 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   let position = 1
   events.served({ position, head: block(1), safe: block(0), finalized: block(0) })
   const grow = async (): Promise<void> => {
-    const [join, head] = [block(position), block(position + 1)]
+    const join = block(position)
+    const head = block(position + 1)
     events.addMove({ position: ++position, change: { join, removed: [], added: [head] } })
     events.served({ position, head, safe: block(0), finalized: block(0) })
     await settle()
@@ -117,7 +118,8 @@ test('SocketSession responds to requests and batches, but not to notifications',
 
 test('SocketSession sends each new head until the caller unsubscribes', async () => {
   const { open, grow, scope } = rig()
-  const [socket, other] = [open(), open()]
+  const socket = open()
+  const other = open()
   socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
   const id = idIn(socket.received)
@@ -202,7 +204,8 @@ test("SocketSession starts and ends a batch's subscriptions only after the side 
 
 test('SocketSession sends cursors on request and resumes after one', async () => {
   const { open, grow, scope } = rig()
-  const [first, second] = [open(), open()]
+  const first = open()
+  const second = open()
   first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   await grow()
@@ -266,7 +269,8 @@ const LARGE = { extraData: '0'.repeat(HELD_BYTES_MAX / 2) }
 
 test("SocketSession sends events at the caller's pace, and closes one that is too far behind", async () => {
   const { open, grow, clock, scope, meter } = rig(LARGE)
-  const [slow, stuck] = [open(), open()]
+  const slow = open()
+  const stuck = open()
   for (const socket of [slow, stuck]) socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
   const [resume] = [slow.stall(), stuck.stall()]
@@ -283,7 +287,8 @@ test("SocketSession sends events at the caller's pace, and closes one that is to
 
 test("SocketSession answers a resume before a long replay ends, and sends the rest at the caller's pace", async () => {
   const { open, grow, scope } = rig(LARGE)
-  const [first, second] = [open(), open()]
+  const first = open()
+  const second = open()
   first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   for (let i = 0; i < 10; i++) await grow()
@@ -301,7 +306,8 @@ test("SocketSession answers a resume before a long replay ends, and sends the re
 
 test('SocketSession answers a batch with more long replays than may run at once', async () => {
   const { open, grow, clock, scope } = rig(LARGE)
-  const [first, second] = [open(), open()]
+  const first = open()
+  const second = open()
   first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   for (let i = 0; i < 2; i++) await grow()
@@ -372,7 +378,8 @@ async function concurrencyOf(
 ): Promise<number> {
   const text = resultText('1', `"${'x'.repeat(resultBytes)}"`)
   const started: unknown[] = []
-  let [running, most] = [0, 0]
+  let running = 0
+  let most = 0
   const { open, clock, scope } = rig({
     callerRequestsMax,
     async response(body) {
@@ -452,7 +459,8 @@ test("SocketSession counts long criteria towards the caller's quota until it uns
   const fitting = Math.floor(
     rpcLimits.callerSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
   )
-  const [first, second] = [open(), open()]
+  const first = open()
+  const second = open()
   for (let i = 0; i < fitting; i++) first.emitMessage(wide)
   await settle()
   second.emitMessage(wide)
@@ -486,7 +494,8 @@ test('SocketSession completes in-flight requests on drain and then closes', asyn
       return echo(body, caller)
     },
   })
-  const [busy, idle] = [open(), open()]
+  const busy = open()
+  const idle = open()
   busy.emitMessage(call(1, 'a'))
   for (const socket of [busy, idle]) socket.drain()
   busy.emitMessage(call(2, 'too late'))

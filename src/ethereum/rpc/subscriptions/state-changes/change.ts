@@ -79,7 +79,8 @@ export function narrow(change: StateChange, { plain, hashed }: StateMatcher): St
       for (const [slot, value] of select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
     for (const [account, slots] of select(change.hashedStorage, hashed.addresses))
       for (const [hash, value] of select(slots, hashed.slots)) {
-        const [address, slot] = [hashed.addresses?.get(account), hashed.slots?.get(hash)]
+        const address = hashed.addresses?.get(account)
+        const slot = hashed.slots?.get(hash)
         if (address !== undefined && slot !== undefined) (out.storage[address] ??= {})[slot] = value
         else (out.hashedStorage[account] ??= {})[hash] = value
       }

@@ -20,9 +20,11 @@ const slot = (n: number): StateFilter => ({ slots: [word(n)] })
 
 /** A stream over a chain of empty blocks. */
 function rig({ readMs = 0, deliveryMs = 0 } = {}) {
-  const [scope, clock] = [openScope('test'), createVirtualClock()]
+  const scope = openScope('test')
+  const clock = createVirtualClock()
   const pageLengths: number[] = []
-  let [head, ids] = [0, 0]
+  let head = 0
+  let ids = 0
   let errorOf = (_body: Uint8Array, _filter: StateFilter): RpcError | undefined => undefined
   const pageOf = (body: Uint8Array): string => {
     const [filter, text, limit = 10_000] = JSON.parse(fromUtf8(body)).params

@@ -41,7 +41,8 @@ const RETRY_MS = 200
 const SLICE_MS = 5
 /** Time after which a caller that has got a page goes on without those that have more filters. */
 const HOLD_MS = 100
-const [WAITING, CURRENT] = [utf8('{"waiting":true}'), utf8('{"waiting":false}')]
+const WAITING = utf8('{"waiting":true}')
+const CURRENT = utf8('{"waiting":false}')
 
 export interface StateConsumer {
   /** Receives one event as JSON. The bytes are shared among all consumers with the same filter. */
@@ -295,7 +296,8 @@ export class StateStream {
   ): AsyncGenerator<Subscriber[]> {
     const { clock, metrics } = this.#deps
     const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }))
-    let [sliceEndsMs, holdEndsMs] = [clock.nowMs() + SLICE_MS, clock.nowMs() + HOLD_MS]
+    let sliceEndsMs = clock.nowMs() + SLICE_MS
+    let holdEndsMs = clock.nowMs() + HOLD_MS
     const served: Subscriber[][] = []
     for (const tier of byFiltersOfCaller(groups)) {
       const inTier: Subscriber[][] = []

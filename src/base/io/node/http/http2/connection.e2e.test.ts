@@ -168,7 +168,8 @@ test('a reset stream or a lost connection aborts the signal of its HTTP/2 reques
 test('at a memory limit, only the HTTP/2 stream that holds the most is ended', async (t) => {
   const limits = { heldBytesMax: 600_000, unreadBytesMax: 3_000_000 }
   const { session } = await open(t, ({ target }) => plain(200, 'x'.repeat(Number(target.slice(1)))), limits)
-  const [small, large] = [begin(session, '/1'), begin(session, '/1')]
+  const small = begin(session, '/1')
+  const large = begin(session, '/1')
   small.stream.write('x')
   large.stream.write('x'.repeat(700_000))
   assert.equal(await large.status, 503)
