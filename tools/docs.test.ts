@@ -63,9 +63,9 @@ test('errorCodeDrift reports missing, unused and repeated codes', () => {
     { heading: 'B', codes: { 'a/twice': entry, 'b/fine': entry } },
   ]
   assert.deepEqual(errorCodeDrift(new Set(['a/twice', 'b/fine', 'b/missing']), sections), [
-    'tools/docs-error-codes.ts does not explain b/missing',
-    'tools/docs-error-codes.ts explains a/unused, which nothing throws',
-    'tools/docs-error-codes.ts explains a/twice twice',
+    'src/base/lib/fault-codes.ts does not explain b/missing',
+    'src/base/lib/fault-codes.ts explains a/unused, which nothing throws',
+    'src/base/lib/fault-codes.ts explains a/twice twice',
   ])
 })
 

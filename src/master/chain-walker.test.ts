@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, toFaultCode } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -229,7 +229,8 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
   /** The node lacks the state for the second block. */
   const outcomeWith = async (onFeed: BlockRef, failingMs?: number, code = 'master/client-error') => {
     const clock = createVirtualClock()
-    const lacking = () => (failingMs === undefined ? 'gap' : Promise.reject(new Fault(code, 'no node')))
+    const lacking = () =>
+      failingMs === undefined ? 'gap' : Promise.reject(new Fault(toFaultCode(code), 'no node'))
     const own = new Map([[first.number, first.hash]])
     const request = async (what: string, { number }: BlockRef) => {
       if (what === 'hashAt') return own.get(number)

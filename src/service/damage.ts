@@ -93,6 +93,6 @@ export class DamageMonitor {
   }
 }
 
-function isDamage(error: unknown): error is Fault {
+function isDamage(error: unknown): error is Fault & { readonly code: 'feed/damaged' | 'control/damaged' } {
   return faultCode(error) === 'feed/damaged' || faultCode(error) === 'control/damaged'
 }

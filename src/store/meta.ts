@@ -128,7 +128,7 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
   }
 }
 
-function unsupportedSchema(version: unknown): Fault<'store/schema'> {
+function unsupportedSchema(version: unknown): Fault {
   const remove = 'remove its directory and restart to resync from a snapshot or the feed'
   return new Fault(
     'store/schema',
@@ -212,7 +212,10 @@ function decodeStatus(row: Uint8Array): Status {
   const indexed = from.u32()
   const catchingUpTo = from.u8() === 0 ? undefined : from.u32()
   const widening = { moving: from.u8(), keyed: from.u32(), from: NOT_WIDENED.from.map(() => from.u32()) }
-  const [head, safe, finalized, verified] = [readRef(from), readRef(from), readRef(from), readRef(from)]
+  const head = readRef(from)
+  const safe = readRef(from)
+  const finalized = readRef(from)
+  const verified = readRef(from)
   return {
     sequence,
     position,

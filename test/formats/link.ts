@@ -7,7 +7,7 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { silent } from '#base/io/logger.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, toFaultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openExchange, serveExchange } from '#cluster/net/exchange.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
@@ -378,7 +378,9 @@ const exchanges: Sample = {
     const parts: Record<string, Uint8Array> = {}
     for (const code of ['', 'state-sync/no-source', 'net/request-rejected']) {
       const loop = openLoop()
-      serveExchange(loop.connection, async (bytes) => (code ? Promise.reject(new Fault(code, 'no')) : bytes))
+      serveExchange(loop.connection, async (bytes) =>
+        code ? Promise.reject(new Fault(toFaultCode(code), 'no')) : bytes,
+      )
       loop.deliver(bytesOf(1))
       await createVirtualClock().advance(0)
       parts[code || 'result'] = loop.sent[0] ?? assert.fail()

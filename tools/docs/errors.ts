@@ -1,12 +1,12 @@
 /** Renders docs/reference/errors.md from the table of error codes, and compares that table with the sources. */
 import { globSync, readFileSync } from 'node:fs'
-import { ERROR_SECTIONS } from '#tools/docs-error-codes.ts'
+import { ERROR_SECTIONS, type ErrorSection } from '#base/lib/fault-codes.ts'
 
-const TABLE = 'tools/docs-error-codes.ts'
-const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
+const TABLE = 'src/base/lib/fault-codes.ts'
+const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: |faultCode\(error\) \?\? )'([a-z-]+\/[a-z-]+)'/g
 
 export function renderErrors(): string {
-  const sections = ERROR_SECTIONS.map(({ heading, introduction, codes }) => {
+  const sections = ERROR_SECTIONS.map(({ heading, introduction, codes }: ErrorSection) => {
     const rows = Object.entries(codes).map(
       ([code, { cause, remedy }]) => `| \`${code}\` | ${cause} | ${remedy} |`,
     )
@@ -39,7 +39,10 @@ export function thrownCodes(): ReadonlySet<string> {
 }
 
 /** Reports the codes that are thrown but not in the table, in the table but never thrown, or in it twice. */
-export function errorCodeDrift(thrown: ReadonlySet<string>, sections = ERROR_SECTIONS): string[] {
+export function errorCodeDrift(
+  thrown: ReadonlySet<string>,
+  sections: readonly ErrorSection[] = ERROR_SECTIONS,
+): string[] {
   const listed = sections.flatMap(({ codes }) => Object.keys(codes))
   return [
     ...[...thrown].filter((code) => !listed.includes(code)).map((code) => `does not explain ${code}`),

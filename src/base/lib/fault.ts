@@ -3,19 +3,21 @@
  * peer, an option or a record. Bugs are assertions (`assert.ts`), and expected outcomes are returned as
  * unions.
  */
+import type { FaultCode } from './fault-codes.ts'
+
 /** An operational failure with a stable `code`, a message for the operator and structured `detail`. */
-export class Fault<Code extends string = string> extends Error {
+export class Fault extends Error {
   override name = 'Fault'
-  readonly code: Code
+  readonly code: FaultCode
   readonly detail: Readonly<Record<string, unknown>>
 
   /**
-   * @param code `area/what`, documented in docs/reference/errors.md
+   * @param code `area/what`, from the table in fault-codes.ts
    * @param message what is wrong and what to do about it
    * @param detail structured fields for logs
    */
   constructor(
-    code: Code,
+    code: FaultCode,
     message: string,
     detail: Readonly<Record<string, unknown>> = {},
     options?: { cause?: unknown },
@@ -27,8 +29,16 @@ export class Fault<Code extends string = string> extends Error {
 }
 
 /** Returns the code of a Fault, or undefined for any other thrown value. */
-export function faultCode(error: unknown): string | undefined {
+export function faultCode(error: unknown): FaultCode | undefined {
   return error instanceof Fault ? error.code : undefined
+}
+
+/**
+ * Converts a code that another process has sent. A code that is not in the table passes through unchanged, because the
+ * sender may run a newer release.
+ */
+export function toFaultCode(received: string): FaultCode {
+  return received as FaultCode
 }
 
 /** Returns the message of a thrown value of any type. */

@@ -7,6 +7,7 @@
 import { releaseIfLong, utf8 } from '#base/lib/bytes.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { STATE_VERSIONS } from './versions.ts'
 import { dial, type DialDeps, type Target } from './dial.ts'
@@ -40,7 +41,7 @@ export async function openExchange(
   const { address } = target
   let pending: PromiseWithResolvers<Uint8Array> | undefined
   let ended: Fault | undefined
-  const end = (code: string, reason: string): void => {
+  const end = (code: FaultCode, reason: string): void => {
     ended ??= new Fault(code, `${address} ${reason}`, { address })
     pending?.reject(ended)
   }

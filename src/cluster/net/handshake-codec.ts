@@ -160,7 +160,7 @@ function u16(value: number): Uint8Array {
   return Uint8Array.of(value >>> 8, value & 0xff)
 }
 
-export function malformed(): Fault<'handshake/protocol'> {
+export function malformed(): Fault {
   return new Fault(
     'handshake/protocol',
     'invalid handshake: the peer is not a Drover process of a compatible release. Check the address and both releases',
@@ -193,7 +193,8 @@ class Fields {
     this.#bytes = bytes
   }
   next(): Uint8Array {
-    const [high, low] = [this.#bytes[this.#at], this.#bytes[this.#at + 1]]
+    const high = this.#bytes[this.#at]
+    const low = this.#bytes[this.#at + 1]
     if (high === undefined || low === undefined) throw malformed()
     const from = this.#at + 2
     this.#at = from + ((high << 8) | low)

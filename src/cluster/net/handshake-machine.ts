@@ -6,7 +6,7 @@
  * The caller proves the secret first, so that an attacker who connects obtains no proof for an offline
  * dictionary attack.
  */
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import {
   decodeHandshake,
   encodeHandshake,
@@ -257,5 +257,5 @@ const CODE = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 
 function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
   const known = CODE.test(code) ? code : 'handshake/protocol'
-  return new Fault(known, `rejected by peer: ${message}`, { stage: 'handshake' })
+  return new Fault(toFaultCode(known), `rejected by peer: ${message}`, { stage: 'handshake' })
 }

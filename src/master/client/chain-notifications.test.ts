@@ -53,7 +53,7 @@ function open() {
       },
       onMessage: (handler: typeof receive) => void (receive = handler),
       onLost: (handler: (cause: unknown) => void) =>
-        void (node.lose = () => handler(new Fault('net/closed', 'closed'))),
+        void (node.lose = () => handler(new Fault('net/lost', 'closed'))),
       close: () => void (node.isOpen = false),
     }
   }

@@ -1,7 +1,7 @@
 /** Plays every sequence of outcomes against `decide`, in every situation, and checks its invariants at each step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import type { BlockRejection } from '#master/execute/messages.ts'
 import { type Failure, mismatch, PRUNED, type Prover, unavailable } from './prover.ts'
 import {
@@ -15,7 +15,7 @@ import {
   type Step,
 } from './decide.ts'
 
-const failed = (code: string): Failure => unavailable(new Fault(`master/${code}`, code))
+const failed = (code: string): Failure => unavailable(new Fault(toFaultCode(`master/${code}`), code))
 const WRONG_ROOT = mismatch({ field: 'stateRoot' } as BlockRejection)
 const INCOMPLETE = mismatch({ field: 'witness', isInconclusive: true } as BlockRejection)
 const NOT_OFFERED = unavailable('not offered')

@@ -63,6 +63,6 @@ export function hasMismatch(storeView: StoreView): boolean {
 }
 
 /** Creates the Fault state-sync/not-ready, which rejects a request that may succeed later. */
-export function notReady(reason: string): Fault<'state-sync/not-ready'> {
+export function notReady(reason: string): Fault {
   return new Fault('state-sync/not-ready', reason)
 }

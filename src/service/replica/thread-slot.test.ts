@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -28,7 +28,7 @@ function thread() {
   return {
     one,
     fail(reason: string, code = 'thread/failed') {
-      ended.reject(new Fault(code, reason))
+      ended.reject(new Fault(toFaultCode(code), reason))
       exited.resolve()
     },
     end() {

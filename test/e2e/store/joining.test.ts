@@ -9,7 +9,7 @@ import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { readBody } from '#ethereum/rpc/server/envelope.ts'
 import { toHex, utf8 } from '#base/lib/bytes.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
@@ -320,7 +320,7 @@ test('a replica that cannot read snapshots starts without them, or names them wh
     await world.grow(2)
     if (help !== 'the whole feed') await world.trim()
     for (const { code, kv } of cases) {
-      const restore = () => Promise.reject(new Fault(code, 'unreadable'))
+      const restore = () => Promise.reject(new Fault(toFaultCode(code), 'unreadable'))
       const { store, sharedStatus, kill } = await world.replica({}, { restore, fetchJoinPoint }, kv)
       const waitsFor = sharedStatus.conditions().filter((one) => /unreachable|unreadable|join/.test(one))
       const canStart = help === 'the whole feed' || help === 'a join point'

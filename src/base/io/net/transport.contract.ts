@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, toFaultCode } from '#base/lib/fault.ts'
 import type { Connection, Transport } from './transport.ts'
 
 const SIZES = [0, 1, 3, 4, 5, 300, 0, 0, 65_535, 65_536, 70, 300_000, 2, 1_000_000, 9]
@@ -45,7 +45,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
       near.onMessage(() => {})
       far.onMessage((message) => {
         got.push(fromUtf8(message))
-        if (got.length === 2) throw new Fault('test/nonsense', 'the second message is invalid')
+        if (got.length === 2) throw new Fault(toFaultCode('test/nonsense'), 'the second message is invalid')
       })
       for (const text of ['a', 'b', 'c', 'd']) near.send(utf8(text))
       assert.equal(faultCode(await farLoss), 'test/nonsense')

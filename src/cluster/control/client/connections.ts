@@ -6,7 +6,7 @@ import { dial, type DialDeps } from '#cluster/net/dial.ts'
 import type { PeerConnection } from '#cluster/net/heartbeat.ts'
 import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { ServiceRequest, ServerInfo } from '#cluster/net/handshake-machine.ts'
-import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Fault, messageOf, toFaultCode } from '#base/lib/fault.ts'
 import {
   type ControlFrame,
   decodeControlFrame,
@@ -183,7 +183,7 @@ class MemberConnection {
   #onMessage(bytes: Uint8Array): void {
     const { id, content } = decodeControlFrame(bytes)
     const error = (content as Partial<ErrorReply> | null)?.error
-    const fault = error && new Fault(error.code, error.message, { leader: error.leader })
+    const fault = error && new Fault(toFaultCode(error.code), error.message, { leader: error.leader })
     if (id === ONE_WAY_ID && fault !== undefined) this.end(fault)
     else this.#pending.get(id)?.(fault ?? content)
   }

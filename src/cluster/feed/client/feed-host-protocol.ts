@@ -117,7 +117,8 @@ export function encodeFromHost(message: FromHost): Uint8Array {
       return w.done()
     }
     case 'failed': {
-      const [code, text] = [utf8(message.code), utf8(message.message)]
+      const code = utf8(message.code)
+      const text = utf8(message.message)
       return begin(8 + code.length + text.length)
         .sized(code)
         .sized(text)
@@ -156,11 +157,14 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
 }
 
 function segmentFrom(r: MessageReader): LogSegment {
-  const [first, next, bytes, startedMs] = [r.u64(), r.u64(), r.u64(), r.u64()]
+  const first = r.u64()
+  const next = r.u64()
+  const bytes = r.u64()
+  const startedMs = r.u64()
   return { first, next, bytes, startedMs: startedMs === 0 ? undefined : startedMs }
 }
 
-function malformed(): Fault<'feed/protocol'> {
+function malformed(): Fault {
   return new Fault(
     'feed/protocol',
     'malformed feed host message: is another program listening at that address?',

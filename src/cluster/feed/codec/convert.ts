@@ -8,7 +8,7 @@ import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { BlockRef as BlockRefMessage } from './gen/drover/feed/v1/feed_pb.js'
 
-export function malformed(what: string): Fault<'codec/malformed'> {
+export function malformed(what: string): Fault {
   return new Fault('codec/malformed', `malformed feed record: ${what}`, { what })
 }
 

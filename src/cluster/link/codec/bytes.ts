@@ -284,6 +284,6 @@ export class LinkReader {
   }
 }
 
-export function malformed(what: string, cause?: unknown): Fault<'link/malformed'> {
+export function malformed(what: string, cause?: unknown): Fault {
   return new Fault('link/malformed', `malformed link message, closing connection: ${what}`, {}, { cause })
 }

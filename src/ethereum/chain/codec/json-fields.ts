@@ -110,7 +110,7 @@ export function jsonHash(value: unknown, what: string): Hex {
   return (value as string).toLowerCase() as Hex
 }
 
-function malformed(what: string, value: unknown, want: string): Fault<'chain/malformed'> {
+function malformed(what: string, value: unknown, want: string): Fault {
   const withDigits = (_: string, part: unknown): unknown => (typeof part === 'bigint' ? `${part}` : part)
   const shown = typeof value === 'bigint' ? `${value}` : (JSON.stringify(value, withDigits) ?? 'missing')
   return new Fault('chain/malformed', `${what} must be ${want}, but it is ${shown.slice(0, 80)}`, {

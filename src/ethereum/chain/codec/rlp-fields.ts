@@ -127,6 +127,6 @@ export function toBlockHash(bytes: Uint8Array): BlockHash {
   return toHex(bytes) as BlockHash
 }
 
-function malformed(what: string, reason: string): Fault<'chain/malformed'> {
+function malformed(what: string, reason: string): Fault {
   return new Fault('chain/malformed', `${what} ${reason}`, { field: what })
 }

@@ -166,6 +166,6 @@ function readLength(bytes: Uint8Array, at: number, limit: number, code: number):
   return length
 }
 
-function malformed(what: string, at: number): Fault<'chain/rlp'> {
+function malformed(what: string, at: number): Fault {
   return new Fault('chain/rlp', `invalid RLP: ${what} (at byte ${at})`, { at })
 }

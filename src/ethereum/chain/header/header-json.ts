@@ -97,7 +97,7 @@ function laterFields(json: JsonObject): Partial<HeaderFields> {
   ])
 }
 
-function mismatch(json: JsonObject, header: Header, claimed: string): Fault<'chain/header-mismatch'> {
+function mismatch(json: JsonObject, header: Header, claimed: string): Fault {
   const strange = Object.keys(json).filter((name) => !KNOWN.has(name))
   const hint =
     strange.length === 0

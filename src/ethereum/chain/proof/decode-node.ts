@@ -55,6 +55,6 @@ function keyOf(key: Uint8Array, depth: number, path: Uint8Array): Uint8Array {
 }
 
 /** The node's hash is committed to by a state root, so if it is malformed, the chain itself is broken. */
-function malformed(reason: string): Fault<'chain/malformed'> {
+function malformed(reason: string): Fault {
   return new Fault('chain/malformed', `trie node ${reason}`)
 }

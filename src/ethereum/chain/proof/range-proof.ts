@@ -56,7 +56,8 @@ export function proveRange(
       : [...siblingsAlong(key, root, nodes)]
           .filter(({ path }) => side * compareBytes(path, key) > 0)
           .sort((a, b) => compareBytes(a.path, b.path))
-  const [before, behind] = [outside(origin, -1), outside(leaves.at(-1)?.key, 1)]
+  const before = outside(origin, -1)
+  const behind = outside(leaves.at(-1)?.key, 1)
   for (const item of before) item.add(builder)
   for (const { key, value } of leaves) builder.leaf(key, value)
   for (const item of behind) item.add(builder)
@@ -126,6 +127,6 @@ function subtree(path: Uint8Array, nibbles: number, child: RlpItem): Outside {
   return { path, add: (builder) => builder.subtree(path, nibbles, reference) }
 }
 
-function unproven(reason: string): Fault<'chain/range-proof'> {
+function unproven(reason: string): Fault {
   return new Fault('chain/range-proof', `invalid range proof: ${reason}`)
 }

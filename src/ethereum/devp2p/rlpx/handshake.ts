@@ -35,7 +35,9 @@ const VERSION = 4
 /** EIP-8 requires at least this much padding, to distinguish the message from the older format. */
 const PADDING_BYTES = 100
 /** An ECIES message is: public key ‖ initialisation vector ‖ ciphertext ‖ tag. */
-const [KEY_BYTES, IV_BYTES, TAG_BYTES] = [65, 16, 32]
+const KEY_BYTES = 65
+const IV_BYTES = 16
+const TAG_BYTES = 32
 
 /** Creates a secp256k1 key pair from `secret`, or a random one. */
 export function keyPair(secret: Uint8Array = randomBytes(32)): ECDH {
@@ -53,7 +55,8 @@ export async function initiateHandshake(
   wire: Wire,
   keccak: () => IncrementalHash,
 ): Promise<Secrets> {
-  const [ephemeral, nonce] = [randomBytes(32), randomBytes(32)]
+  const ephemeral = randomBytes(32)
+  const nonce = randomBytes(32)
   const signed = await signAsync(xor(sharedSecret(own, remoteId), nonce), ephemeral, {
     prehash: false,
     format: 'recovered',
@@ -147,6 +150,6 @@ export function xor(a: Uint8Array, b: Uint8Array): Uint8Array {
   return a.map((byte, i) => byte ^ (b[i] as number))
 }
 
-export function protocolFault(what: string, cause?: unknown): Fault<'peer/protocol'> {
+export function protocolFault(what: string, cause?: unknown): Fault {
   return new Fault('peer/protocol', `RLPx protocol violation: ${what}`, {}, { cause })
 }

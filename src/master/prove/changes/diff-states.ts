@@ -214,7 +214,8 @@ class StateDiff {
         break
       }
       if (slices.isOver()) await slices.pause()
-      const [hasBefore, hasAfter] = [resolve(task, 'before'), resolve(task, 'after')]
+      const hasBefore = resolve(task, 'before')
+      const hasAfter = resolve(task, 'after')
       if (!hasBefore || !hasAfter) blocked.push(task)
       else
         for (const found of descend(task.pair, task.before, task.after).reverse())
@@ -238,7 +239,8 @@ class StateDiff {
       owner.slots.push({ hash, before: slotOf(ours), after: slotOf(theirs) })
       return []
     }
-    const [before, after] = [ours && accountOf(ours), theirs && accountOf(theirs)]
+    const before = ours && accountOf(ours)
+    const after = theirs && accountOf(theirs)
     const account = { hash, before, after, slots: [] }
     this.#accounts.push(account)
     const storage = after && rootPair(before?.storageRoot ?? EMPTY_ROOT, after.storageRoot)
@@ -292,11 +294,11 @@ export function describeNode(node: MissingNode): string {
   return `the ${node.depth === 0 ? 'root' : `trie node at ${pathOf(node)}`} of the ${trie} ${node.side} the block`
 }
 
-export function incomplete(message: string): Fault<'master/changes-incomplete'> {
+export function incomplete(message: string): Fault {
   return new Fault('master/changes-incomplete', message)
 }
 
-function tooLarge(limit: string): Fault<'master/changes-too-large'> {
+function tooLarge(limit: string): Fault {
   return new Fault(
     'master/changes-too-large',
     `comparing the tries of the block and its parent takes more than ${limit}`,

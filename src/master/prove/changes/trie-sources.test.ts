@@ -12,7 +12,7 @@ import { slotLeaf } from '#ethereum/chain/trie/state-trie.ts'
 import { ENODE, type SnapNode, snapDialer } from '#ethereum/devp2p/testing/snap-node.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -479,7 +479,7 @@ test('hints notice each key that the tracer hides, and the peer supplies what is
 test('hints go on after a call that is too heavy, but not without the node', async () => {
   const world = new World(...TRANSFER)
   const failWith = (code: string) => () => {
-    throw new Fault(code, code)
+    throw new Fault(toFaultCode(code), code)
   }
   Object.assign(world.methods, HINTS['a witness'], {
     debug_traceBlockByHash: failWith('master/client-timeout'),

@@ -22,7 +22,8 @@ export const PAGE_BYTES: Uint8Array = rlpOf(RESPONSE_BYTES)
 /** About a hundred slots, enough to estimate a size within 10 %. */
 const SAMPLE_BYTES = rlpOf(4_096)
 const LAST_HASH = new Uint8Array(32).fill(0xff)
-const [NO_STORAGE, NO_CODE] = [fromHex(EMPTY_TRIE_ROOT), fromHex(EMPTY_CODE_HASH)]
+const NO_STORAGE = fromHex(EMPTY_TRIE_ROOT)
+const NO_CODE = fromHex(EMPTY_CODE_HASH)
 
 export interface Account extends AccountLeaf {
   readonly hash: Uint8Array
@@ -133,7 +134,7 @@ export async function estimateSlotCount(
   return share > 0 ? (leaves.length - 1) / share : 0
 }
 
-function stateUnavailable({ number }: Header): Fault<'state-sync/state-unavailable'> {
+function stateUnavailable({ number }: Header): Fault {
   return new Fault(
     'state-sync/state-unavailable',
     `peer does not serve the state of block ${number}: it is still syncing, too far from this replica's head, or on another chain`,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { type Logger, silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -37,7 +37,7 @@ class FlakyConnection {
   }
   cut(code = 'feed/lost'): void {
     this.isDown = true
-    this.#lost.reject(new Fault(code, 'cut'))
+    this.#lost.reject(new Fault(toFaultCode(code), 'cut'))
   }
   repair(): void {
     this.isDown = false

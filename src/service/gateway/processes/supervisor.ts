@@ -6,7 +6,7 @@ import { type ChildProcess, fork } from 'node:child_process'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import type { WorkerSummary } from '#gateway/status/status.ts'
 import { compileCacheDir } from '#base/io/node/disk/private-temp-dir.ts'
-import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Fault, messageOf, toFaultCode } from '#base/lib/fault.ts'
 import { Channel } from '#base/io/channel.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
@@ -130,7 +130,7 @@ export class Supervisor {
           this.#beat(worker)
           onStarted()
         },
-        failed: ({ code, message }) => void (worker.fault = new Fault(code, message)),
+        failed: ({ code, message }) => void (worker.fault = new Fault(toFaultCode(code), message)),
       })
       this.#events.spawned(worker)
       const reason = await worker.exited

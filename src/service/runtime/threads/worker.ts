@@ -3,7 +3,7 @@
  * data, receives commands, and can be stopped gracefully or killed.
  */
 import { type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { ownRelease } from '#service/runtime/release.ts'
 import { YOUNG_GENERATION_MB } from './young-generation.ts'
@@ -66,7 +66,12 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   }
   worker.on('message', (msg: ThreadMessage) => {
     if (msg.kind === 'started') started.resolve()
-    else fail(new Fault(msg.code ?? 'thread/failed', msg.message, { thread: name }))
+    else
+      fail(
+        new Fault(msg.code === undefined ? 'thread/failed' : toFaultCode(msg.code), msg.message, {
+          thread: name,
+        }),
+      )
   })
   worker.on('error', (error) =>
     fail(

@@ -1,15 +1,20 @@
 /**
  * The code of every Fault that the product can throw, with its cause and remedy. `node tools/docs.ts` generates
  * docs/reference/errors.md from this table, so the texts are Markdown, with links relative to that page.
+ * The product imports only the type `FaultCode`, so the texts are not loaded at run time.
  */
 
-interface ErrorSection {
+export interface ErrorSection {
   readonly heading: string
   readonly introduction?: string
   readonly codes: Readonly<Record<string, { readonly cause: string; readonly remedy: string }>>
 }
 
-export const ERROR_SECTIONS: readonly ErrorSection[] = [
+/** Every code in the table. */
+export type FaultCode = CodesOf<(typeof ERROR_SECTIONS)[number]>
+type CodesOf<Section> = Section extends ErrorSection ? keyof Section['codes'] : never
+
+export const ERROR_SECTIONS = [
   {
     heading: 'Startup and commands',
     codes: {
@@ -213,6 +218,10 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
         remedy: 'use the release that wrote it',
       },
       'feed/protocol': { cause: 'the peer does not use the feed host protocol', remedy: 'check the address' },
+      'feed/failed': {
+        cause: 'a request failed at the feed host with an error that has no code of its own',
+        remedy: 'see the message, and report a bug',
+      },
       'feed/lost': {
         cause: 'the connection to the feed host or the Kafka brokers was lost',
         remedy: 'none: the process reconnects',
@@ -991,4 +1000,4 @@ export const ERROR_SECTIONS: readonly ErrorSection[] = [
       'scope/closed': { cause: 'a component was called during its shutdown', remedy: 'none' },
     },
   },
-]
+] as const satisfies readonly ErrorSection[]
