@@ -25,6 +25,7 @@ import { callFailure, evmPace, stateForCall } from './call-context.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)
 
+/** Creates the handler of eth_createAccessList. */
 export function createAccessList(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
   return function* (params, context) {
     const [call, where, state] = readParams(
@@ -34,25 +35,30 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
       optional<StateOverrides>(stateOverrides, new Map()),
     )
     checkBlobFeeCap(call)
+
     const { view: own, header, rules } = stateForCall(context, stateAt(context, where), params)
     // geth rejects moving precompiles here, and runs them regardless of overrides.
     const overridden = overrideState(own, state, undefined)
     if ('kind' in overridden) throw callFailure(overridden, context)
     const { view } = overridden
-    // If no fee is set, the sender needs no funds for gas.
+
+    // Fill in the missing fees only if the call sets one, so that a call without fees needs no funds for gas.
     const priced = hasFeeField(call)
       ? fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
       : call
     if ('kind' in priced) throw failed('server', priced.reason)
+
     const nonce = call.nonce ?? nonceOf(call.from ?? ZERO_ADDRESS, view)
     if (typeof nonce !== 'bigint') throw missingState(context)
     const input = { ...priced, nonce }
     const { gasMax, isSliceOver } = context
     const at = { view, header, rules, gasMax, pace: evmPace(context), isSliceOver }
     const { accessList, outcome } = yield* findAccessList(runner, input, at)
+
     if (outcome.kind === 'missing') throw missingState(context)
     if (outcome.kind === 'rejected')
       throw failed('server', rejectionMessage(outcome, { ...input, accessList }, at))
+
     return {
       accessList: accessListJson(accessList),
       ...(outcome.kind === 'reverted' && { error: 'execution reverted' }),

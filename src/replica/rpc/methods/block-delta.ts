@@ -23,7 +23,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { notSynced, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 
 const KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
-/** The heap that a key takes until the result is encoded. */
+/** The heap memory that one key takes until the result is encoded. */
 const KEY_BYTES = 1_000
 const ADDRESS_BYTES = 20
 const ZERO = toHex(new Uint8Array(32))
@@ -40,14 +40,17 @@ export interface ChangedKey extends ChangedAccount {
   readonly slot?: Hex
 }
 
+/** The changes of a block, or of a reorg, without their values. */
 export interface Changed {
-  /** They include no slot of a cleared account. */
+  /** The changed accounts and slots, except for the slots of accounts in `cleared`. */
   readonly keys: readonly ChangedKey[]
+  /** The accounts whose whole storage was cleared. */
   readonly cleared: readonly ChangedAccount[]
 }
 
 /**
- * Lists the changes of a block above `historyFrom`. If its frame had only hashed keys, the fields have other names.
+ * Lists the changes of a block above `historyFrom`. If its frame had only hashed keys, the result has
+ * `hashedAccounts` and `hashedStorage` in place of `accounts` and `storage`.
  *
  * @throws RpcFailure, ForwardRequired
  */
@@ -57,10 +60,14 @@ export function* blockDelta(number: number, context: RpcContext): Steps<Record<s
   if (count > KEYS_MAX) context.offloadNow?.()
   if (count > KEYS_MAX && !context.hasRoom?.(KEY_BYTES * count))
     throw failed('server', `block ${number} changed ${count} keys, more than fit in this replica's memory`)
+
   const delta = yield* valuesAt(number, yield* selectKeys(stored, undefined, context), context)
   const { accounts, storage, hashedAccounts, hashedStorage, hashedClearedStorage } = delta
   if (stored.preimages === undefined)
     return { hashedAccounts, hashedStorage, ...(hashedClearedStorage.length > 0 && { hashedClearedStorage }) }
+
+  // Expand each cleared storage into the slots that became zero. If the slots cannot be listed, report the
+  // account in `clearedStorage` instead.
   const clearedStorage: string[] = []
   let keysMax = KEYS_MAX - stored.preimages.slotKeys.length / 32
   for (const address of delta.clearedStorage.sort()) {
@@ -69,45 +76,57 @@ export function* blockDelta(number: number, context: RpcContext): Steps<Record<s
     for (const slot of deleted ?? []) (storage[address] ??= {})[slot] = ZERO
     keysMax -= deleted?.length ?? 0
   }
+
   return { accounts, storage, ...(clearedStorage.length > 0 && { clearedStorage }) }
 }
 
-/** Pairs a block's keys with their preimages, which are in the same order, and keeps those that are wanted. */
+/**
+ * Pairs a block's keys with their preimages, which are stored in the same order, and keeps the keys that
+ * match `wanted`. If `wanted` is undefined, it keeps all.
+ */
 export function* selectKeys(
   { keys, cleared, preimages }: ChangedKeys,
   wanted: StateMatcher['hashed'] | undefined,
   { pace, isSliceOver }: RpcContext,
 ): Steps<Changed> {
-  const plain = (column: keyof NonNullable<typeof preimages>, i: number): Hex | undefined =>
+  const preimageAt = (column: keyof NonNullable<typeof preimages>, i: number): Hex | undefined =>
     preimages && toHex(row(preimages[column], i, column === 'slotKeys' ? 32 : ADDRESS_BYTES))
-  const clearedAccounts = cleared.map((hash, i) => ({ account: toHex(hash), address: plain('cleared', i) }))
+  const clearedAccounts = cleared.map((hash, i) => ({
+    account: toHex(hash),
+    address: preimageAt('cleared', i),
+  }))
   const wiped = new Set(clearedAccounts.map(({ account }) => account))
+
   const selected: ChangedKey[] = []
   let accounts = 0
   let slots = 0
   for (const tagged of keys) {
     if (isSliceOver?.()) yield
     pace()
+
     const account = toHex(tagged, 1, ACCOUNT_KEY_BYTES)
     const isSlot = tagged[0] === Tag.slot
     if (isSlot && wiped.has(account)) continue
     const i = isSlot ? slots++ : accounts++
+
     if (wanted?.addresses?.has(account) === false) continue
     const hash = toHex(tagged, ACCOUNT_KEY_BYTES)
-    if (!isSlot) selected.push({ tagged, account, address: plain('addresses', i) })
+    if (!isSlot) selected.push({ tagged, account, address: preimageAt('addresses', i) })
     else if (wanted?.slots?.has(hash) !== false)
       selected.push({
         tagged,
         account,
-        address: plain('slotAddresses', i),
-        slot: plain('slotKeys', i) ?? hash,
+        address: preimageAt('slotAddresses', i),
+        slot: preimageAt('slotKeys', i) ?? hash,
       })
   }
+
   if (preimages !== undefined)
     assertStored(
       preimages.addresses.length === ADDRESS_BYTES * accounts && preimages.slotKeys.length === 32 * slots,
       'each key of a block must have one preimage',
     )
+
   const isWanted = ({ account }: ChangedAccount): boolean => wanted?.addresses?.has(account) !== false
   return { keys: selected, cleared: clearedAccounts.filter(isWanted) }
 }
@@ -125,27 +144,35 @@ export function* valuesAt(
   const delta = emptyDelta()
   const record = new Uint8Array(ACCOUNT_BYTES)
   const word = new Uint8Array(32)
+
   for (const { tagged, account, address, slot } of keys) {
     if (isSliceOver?.()) yield
     pace()
+
     const value = storeView.valueAt(number, tagged)
     if (value === undefined) throw notSynced()
     if (slot !== undefined) {
       decodeSlot(value, word)
-      const slots = (delta[address ? 'storage' : 'hashedStorage'][address ?? account] ??= {})
+      const storage = address ? delta.storage : delta.hashedStorage
+      const slots = (storage[address ?? account] ??= {})
       slots[slot] = toHex(word)
       continue
     }
+
     if (value.length > 0) decodeAccount(value, record)
-    delta[address ? 'accounts' : 'hashedAccounts'][address ?? account] =
-      value.length > 0 ? accountJson(record) : null
+    const accounts = address ? delta.accounts : delta.hashedAccounts
+    accounts[address ?? account] = value.length > 0 ? accountJson(record) : null
   }
+
   for (const { account, address } of cleared)
     delta[address ? 'clearedStorage' : 'hashedClearedStorage'].push(address ?? account)
   return delta
 }
 
-/** Lists an account's non-zero slots after a block, or returns undefined if it cannot. */
+/**
+ * Lists an account's non-zero slots after a block. Returns undefined if some slots are known only by their
+ * hashes, or if there are more than `keysMax` candidates.
+ */
 function* slotsAt(
   number: number,
   { address, keysMax }: { readonly address: Address; readonly keysMax: number },
@@ -154,8 +181,10 @@ function* slotsAt(
   const { storeView, pace, isSliceOver } = context
   const hash = keccak256(address)
   if (storeView.hasHashOnlySlots(hash, number)) return undefined
+
   const candidates = storeView.plainSlots(slotsOf(hash, keysMax + 1))
   if (candidates.length > keysMax) return undefined
+
   const view = viewAt(context, { kind: 'number', number })
   const value = new Uint8Array(32)
   const slots: Hex[] = []

@@ -20,19 +20,24 @@ export interface BlockTips {
   readonly heldBytes: number
 }
 
-/** geth's defaults. Tips under 2 wei, and tips paid by the block's own beneficiary, are ignored. */
+/** geth's oracle samples this many tips of each block. */
 const SAMPLES = 3
+/** geth's oracle ignores tips below this many wei. */
 const SAMPLED_FROM = 2
+/** The cache memory that the tip and the cumulative gas of one transaction take. */
 const BYTES_PER_TRANSACTION = 16
 
+/** Returns the tips of a block, from the cache if possible. */
 export function tipsAt(context: RpcContext, number: number): BlockTips {
   const { cache, storeView } = context
   return cache.get(`tips ${storeView.hashAt(number)}`, () => readTips(context, number)) as BlockTips
 }
 
+/** The tip of one transaction, and the gas that it used. */
 interface Paid {
   readonly tip: Tip
   readonly gas: number
+  /** True if the sender is the block's beneficiary. */
   readonly isOwn: boolean
 }
 
@@ -40,6 +45,7 @@ function readTips(context: RpcContext, number: number): BlockTips {
   requireRules(context, number)
   if (context.storeView.annex(number)?.hasUnknownParts)
     throw needsExecutionClient('the fees of new transaction types')
+
   const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
   const gasUsed = context.storeView.gasUsed(number)
   const paid: Paid[] = []
@@ -47,7 +53,8 @@ function readTips(context: RpcContext, number: number): BlockTips {
     const isOwn = beneficiary.every((byte, i) => byte === bytes[senderAt + i])
     paid.push({ tip: tipOf(bytes, transactionAt, baseFeePerGas), gas: gasUsed?.[paid.length] ?? 0, isOwn })
   })
-  paid.sort((a, b) => (a.tip < b.tip ? -1 : a.tip > b.tip ? 1 : 0))
+  paid.sort((a, b) => compareTips(a.tip, b.tip))
+
   let sum = 0
   return {
     tips: paid.map(({ tip }) => tip),
@@ -57,6 +64,13 @@ function readTips(context: RpcContext, number: number): BlockTips {
   }
 }
 
+/** Orders tips from low to high. Subtraction would not do, because numbers and bigints are mixed. */
+export function compareTips(a: Tip, b: Tip): number {
+  if (a < b) return -1
+  return a > b ? 1 : 0
+}
+
+/** Returns the lowest of the sorted tips, ignoring tiny ones and those paid by the block's own beneficiary. */
 function samplesOf(paid: readonly Paid[]): Tip[] {
   const samples: Tip[] = []
   for (const { tip, isOwn } of paid) {

@@ -46,6 +46,7 @@ import {
   writeOpaqueReceipt,
 } from './opaque-block.ts'
 
+/** The parameters that select a block by its number or tag, and by its hash. */
 export const NUMBER = required<BlockSelector>(numberSelector)
 export const HASH = required<BlockSelector>((value, index) => ({
   kind: 'hash',
@@ -53,7 +54,10 @@ export const HASH = required<BlockSelector>((value, index) => ({
   requireCanonical: false,
 }))
 const FULL = required(boolean)
-/** The largest blocks that an RPC thread encodes itself. Each takes it a few milliseconds. */
+/**
+ * The limits above which a block is offloaded to a compute thread. At these limits, encoding takes an RPC
+ * thread a few milliseconds.
+ */
 const INLINE_GAS_MAX = 64_000_000n
 const INLINE_RECEIPTS_AND_LOGS_MAX = 1_500
 
@@ -75,13 +79,16 @@ export const blockMethods = {
     ommerAt(context, ...readParams(params, HASH, required(hexUint))),
   eth_getBlockReceipts: (params, context) => {
     const number = findNumber(context, ...readParams(params, required(blockSelector)))
-    // Subscriptions cannot forward a read, so they ask for the proven receipts (subscriptions/read-block.ts).
+
+    // `committedOnly` selects only the receipts that the block's roots commit to. Subscriptions set it,
+    // because they cannot forward a read to a node (subscriptions/read-block.ts).
     const [{ committedOnly }] = params as [{ readonly committedOnly?: unknown }]
     const which = committedOnly === true ? 'committed' : 'all'
     return (number === undefined ? undefined : receiptsOf(context, number, which)) ?? null
   },
 } satisfies Handlers
 
+/** Handles eth_getBlockByNumber and eth_getBlockByHash. On some chains, a call with further parameters is forwarded. */
 function requestedBlock(context: RpcContext, params: unknown, selector: typeof NUMBER) {
   if (Array.isArray(params) && params.length > 2) forwardByRules(context, 'block options')
   return blockResult(context, ...readParams(params, selector, FULL))
@@ -103,7 +110,10 @@ export interface LoadedTransaction {
   readonly block: BlockEncoding
 }
 
-/** What a block's transactions and receipts are encoded with: its annex if it has one, and otherwise its rules. */
+/**
+ * The data needed to encode a block's transactions and receipts. It comes from the block's annex
+ * (store/codec/annex.ts) if there is one, and otherwise from the block's rules.
+ */
 interface BlockEncoding {
   readonly header: Header
   readonly annex: BlockAnnex | undefined
@@ -115,11 +125,12 @@ interface BlockEncoding {
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.storeView.annex(header.number)
   if (annex !== undefined) {
-    // The annex has the node's own fields, as differences from geth's.
+    // Use neither rules nor a dialect, because the annex records how the node's fields differ from geth's.
     const transactionContext = createTransactionContext(header)
     const receiptContext = createReceiptContext(header, undefined, annex.changes)
     return { header, annex, transactionContext, receiptContext, blobGasPrice: undefined }
   }
+
   const { config } = context
   const rules =
     config.executedRulesAt?.(header.number, header.timestamp) ??
@@ -161,6 +172,7 @@ export function transactionAt(
   const cached = cache.get(`group ${group} ${blockKey(context, number)}`, () => {
     const { senders, transactions, annexes } = storeView.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
+
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
     const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + views
     return {
@@ -171,10 +183,12 @@ export function transactionAt(
       heldBytes,
     }
   })
+
   const raw = cached?.transactions[index % GROUP_TRANSACTIONS]
   const sender = cached?.senders[index % GROUP_TRANSACTIONS]
   const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
   if (cached && raw && sender) return { raw, sender, index, annex, block: cached.block }
+
   requireCommitted(storeView.annex(number))
   return undefined
 }
@@ -206,11 +220,13 @@ function receiptsOf(
   return cache.encoded(`${which} receipts ${blockKey(context, number)}`, () => {
     if (which === 'all') requireCommitted(storeView.annex(number))
     offloadManyReceipts(context, number)
+
     const block = storeView.rawBlock(number)
     if (block === undefined) return undefined
     const receipts = storeView.receipts(number, pace)
     if (receipts === undefined) throw missingReceipts(number)
     const encoding = encodingOf(context, block.header)
+
     return encodedJson((out) => {
       out.text('[')
       receipts.forEach((receipt, index) => {
@@ -230,11 +246,14 @@ function receiptsOf(
  */
 export function offloadManyReceipts(context: RpcContext, number: number): void {
   const { storeView, offloadNow } = context
-  offloadLargeBlock(context, number) // a few logs may have much data
+  // Check the gas as well as the count, because even a few logs may hold much data.
+  offloadLargeBlock(context, number)
+
   const list = offloadNow && storeView.receiptList(number)
   if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
+/** Builds the fields that a block's receipts share. Some chains derive extra fields from the block's first transaction. */
 function receiptContextOf({ storeView, settings }: RpcContext, header: Header, rules: Rules): ReceiptContext {
   const { receiptFields } = rules.set
   const first = receiptFields && storeView.transactionGroup(header.number, 0)?.transactions[0]
@@ -253,11 +272,13 @@ function blobPriceOf(header: Header, { blob }: Rules): bigint | undefined {
 function blockResult(context: RpcContext, selector: BlockSelector, full: boolean): Json | EncodedResult {
   const number = findNumber(context, selector)
   if (number === undefined) return null
+
   const transactions = full ? 'full' : 'hashes'
   const encoded = context.cache.encoded(`${transactions} ${blockKey(context, number)}`, () => {
     if (full) offloadLargeBlock(context, number)
     const block = full ? context.storeView.rawBlock(number) : blockWithHashes(context, number)
     if (block === undefined) return undefined
+
     const annex = context.storeView.annex(number)
     const extraOf = extraReader(context, number)
     return annex === undefined
@@ -316,6 +337,7 @@ function transactionCount(block: NumberedSummary, { storeView }: RpcContext): nu
   return block.transactionCount
 }
 
+/** Creates a handler that returns `count` of the selected block, or null if the block is unknown. */
 function counting(
   selectorParam: typeof NUMBER,
   count: (block: NumberedSummary, context: RpcContext) => number,

@@ -32,8 +32,8 @@ export interface CallOverrides {
 }
 
 /**
- * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait
- * for missing state, the view requests it as that of a trace does.
+ * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait for
+ * missing state, the returned view requests missing keys in the same way as a trace (traced-state.ts).
  */
 export function stateForCall<State extends Omit<BlockState, 'rules'>>(
   context: RpcContext,
@@ -41,6 +41,7 @@ export function stateForCall<State extends Omit<BlockState, 'rules'>>(
   params: unknown,
 ): State {
   if (context.supplied === undefined) return state
+
   const [call, , stateOverrides, blockOverrides] = params as readonly unknown[]
   const view = stateOfCalls(context, state.header.number, [{ call, stateOverrides, blockOverrides }])
   return view === undefined ? state : { ...state, view }
@@ -60,26 +61,38 @@ export function callContext(
   const { gasMax, isSliceOver } = context
   const at = { view, header, rules: ownRules, gasMax, pace: evmPace(context), isSliceOver }
   if (state.size === 0 && Object.keys(block).length === 0) return at
+
   for (const name of ['beaconRoot', 'withdrawals'] as const)
     if (block[name] !== undefined)
       throw failed('invalidParams', `block override "${name}" is not supported for this RPC method`)
+
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
   if (timestamp < (reportedSince(context.config) ?? 0))
     throw needsExecutionClient('the rules of earlier forks')
-  // No config says when a fork activated that only a failed block has shown.
+  // Require trusted rules at the head for a call that moves to a later block or time. A fork that is known
+  // only from a failed block has no activation time in the config, so the call might cross it.
   if (number > header.number || timestamp > header.timestamp) requireRules(context, context.head.head.number)
+
   const merged = isMerged(header)
   const rules = context.config.simulatedRules({ number, timestamp, merged })
-  // geth decides this by block number and timestamp alone.
+  // geth decides whether the transaction gas cap applies by block number and timestamp alone.
   const isTransactionCapped = hasTransactionGasCap(
     context.config.simulatedRules({ number, timestamp, merged: true }),
   )
+
   const environment = overrideEnvironment(environmentOf(header, rules, 'call'), block)
   const overridden = overrideState(view, state, environment)
   if ('kind' in overridden) throw callFailure(overridden, context)
-  const { view: over, precompiles } = overridden
-  return { ...at, rules, environment: { ...environment, precompiles }, view: over, isTransactionCapped }
+
+  const { view: overriddenView, precompiles } = overridden
+  return {
+    ...at,
+    rules,
+    environment: { ...environment, precompiles },
+    view: overriddenView,
+    isTransactionCapped,
+  }
 }
 
 /** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */

@@ -36,8 +36,10 @@ export const ethCallMany: Handler = (params, context) => {
 }
 
 /**
- * Returns the state after the transactions that precede the index, or undefined if the index is their number. As in
- * reth, a higher index gives the state after all transactions, but before withdrawals and rewards.
+ * Returns the state after the transactions that precede `transactionIndex`. Returns undefined if the calls
+ * run after the whole block, because the index is absent or equals the transaction count, or if the block is
+ * unknown. As in reth, a higher index gives the state after all transactions, but before withdrawals and
+ * rewards.
  */
 function stateInsideBlock(
   { where, transactionIndex }: CallManyRequest,
@@ -46,21 +48,25 @@ function stateInsideBlock(
   if (transactionIndex === undefined) return undefined
   const number = findNumber(context, where)
   if (number === undefined) return undefined
+
   requireRules(context, number)
   const count = context.storeView.blockSummary(number)?.transactionCount
   if (count === undefined) throw prunedHistory(context)
   if (transactionIndex === count) return undefined
+
   const replay = replayOf(context, number, { index: transactionIndex, pace: evmPace(context) })
   const before = stateBeforeTransaction(replay, Math.min(transactionIndex, count))
   if ('reason' in before) throw missingState(context)
   return { view: before.view, header: replay.block.header, rules: replay.rules }
 }
 
+/** Runs the bundles on the state after a whole block. */
 function callAfterBlock(request: CallManyRequest, context: RpcContext): Json {
   const { bundles, where, rawOverrides: stateOverrides } = request
   const calls = bundles.flatMap(({ raw }) =>
     raw.calls.map((call) => ({ call, stateOverrides, blockOverrides: raw.block })),
   )
+
   return withSourceAt(context, where, (source) => {
     let results: Json = null
     source.withState(requireBlock(source, where), calls, (state) => {
@@ -70,6 +76,7 @@ function callAfterBlock(request: CallManyRequest, context: RpcContext): Json {
   })
 }
 
+/** Runs the bundles on a state, and returns the result of each call. */
 function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, context: RpcContext): Json {
   const outputBytesMax = rpcLimits.simulatedBytesMax.value
   const outcome = callMany(bundles, overrides, {
@@ -78,6 +85,7 @@ function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, c
     pace: evmPace(context),
     outputBytesMax,
   })
+
   switch (outcome.kind) {
     case 'executed':
       return outcome.results.map((results) => results.map(resultJson))
@@ -102,10 +110,14 @@ function resultJson(result: BundleCallResult): Json {
     : { error: rethRevertMessage(result.output) }
 }
 
-/** Replaces the error that a caller gets if no node has the method. */
+/**
+ * Replaces the fallback error of a forward for unavailable state with one that names the blocks which this
+ * replica has. The caller gets that error if no node has eth_callMany.
+ */
 function withOwnFallback(forward: ForwardRequired, { storeView, head }: RpcContext): ForwardRequired {
   const { reason } = forward.fallback
   if (reason !== 'pending' && reason !== 'old_block' && reason !== 'old_state') return forward
+
   const range = `${storeView.historyFrom} to ${head.head.number}`
   const message = `state is not available: this replica has that of blocks ${range}, and no node serves eth_callMany at the requested one`
   return new ForwardRequired({ reason, error: { code: CODE.server, message } }, forward.need)

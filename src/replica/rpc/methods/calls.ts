@@ -31,7 +31,7 @@ const CALL = [
   optional<BlockOverrides>(blockOverrides, {}),
 ] as const
 
-/** Without a gas cap, geth gives `eth_call` twice as much gas as other calls. */
+/** The gas of an `eth_call` if there is no gas cap. geth gives it twice as much as other calls. */
 export const UNCAPPED_GAS = 2n ** 64n - 1n
 
 export function callMethods(runner: CallRunner) {
@@ -39,6 +39,7 @@ export function callMethods(runner: CallRunner) {
     *eth_call(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
+
       const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
       const rules = rulesIfTrusted(context, header)
       if (rules === undefined)
@@ -63,6 +64,7 @@ export function callMethods(runner: CallRunner) {
     *eth_estimateGas(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
+
       const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
       const rules = rulesIfTrusted(context, header)
       if (rules === undefined) {
@@ -101,9 +103,11 @@ export function* estimatedGas(
 ): Steps<bigint> {
   function* callInSteps(input: CallInput, where: CallContext) {
     const outcome = yield* runner.callInSteps(input, where)
-    context.storeView.pageCache.endIfMissed() // further runs would only miss the same pages
+    // Stop if this run has missed a page of the store, because further runs would only miss the same pages.
+    context.storeView.pageCache.endIfMissed()
     return outcome
   }
+
   const estimate = yield* estimateGas({ ...runner, callInSteps }, call, at)
   switch (estimate.kind) {
     case 'estimated':

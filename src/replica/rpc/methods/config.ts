@@ -19,17 +19,21 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
-    // A node without this method must be able to say so.
+
+    // Forward the call unless this replica knows the rules of every fork. The caller then gets the node's own
+    // response, even if that is an error because the node lacks the method.
     if (context.storeView.isWithoutRules(context.head.head.number))
       throw needsExecutionClient('the current rules')
     forwardByRules(context, 'eth_config')
     if (context.config.unknownForks.length + trustedForksOf(context.config).length > 0)
       throw needsExecutionClient('the rules of all forks')
     if (reportedSince(context.config) !== undefined) throw needsExecutionClient('the history of forks')
+
     const { times } = context.config.schedule
     const { timestamp } = headerAt(context, context.head.head.number)
     const genesis = context.storeView.header(0)
     if (genesis === undefined) throw prunedHistory(context)
+
     const passed = times.findLastIndex(({ at }) => at <= timestamp)
     const describe = (fork: TimeFork | undefined): Json =>
       fork === undefined ? null : describeFork(context, genesis, fork)
@@ -47,6 +51,7 @@ function describeFork({ config }: RpcContext, genesis: Header, { at }: TimeFork)
   const rules = config.simulatedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })
   // geth uses the last fork up to this time that sets blob parameters, including the last named fork.
   const blob = schedule.times.findLast((each) => each.at <= at && each.blob !== undefined)?.blob
+
   return {
     activationTime: genesis.timestamp >= at ? 0 : at,
     blobSchedule:

@@ -1,7 +1,7 @@
 /**
- * The chain that ends in a block of a log cursor, which a reorg may have removed. Its side blocks are read one at a
- * time, so the depth of the reorg does not matter. Those that the store lacks come from a node: a block that was served
- * while the head followed the node may never reach the feed.
+ * Reads the chain that ends in a block of a log cursor, which a reorg may have removed. Its side blocks are
+ * read one at a time, so the depth of the reorg does not matter. Side blocks that the store lacks are fetched
+ * from a node, because a block that was served while the head followed the node may never reach the feed.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -13,11 +13,15 @@ import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import { unknownCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import type { StoreView } from '#store/store-view.ts'
 
-/** Each block takes two calls, and a cursor may name two branches. */
+/**
+ * The most blocks of one branch that are fetched from a node. Each block takes two calls, and a cursor may
+ * name two branches, so a branch gets a quarter of the request's budget.
+ */
 const NODE_BLOCKS_MAX = replicaRpcLimits.stateFetchesMax.value / 4
 
 type NodeLogs = readonly { readonly logIndex: string }[]
 
+/** The blocks of one branch, which may be canonical or removed. */
 export interface Chain {
   readonly hashAt: (number: number) => BlockHash | undefined
   /** Yields a range's blocks in order, each with a view that has them or with the node's matching logs. */
@@ -39,33 +43,43 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
   const fromNode = new Map<number, NodeLogs>()
   const unknown = () =>
     new ForwardRequired({ reason: 'unknown_block', error: unknownCursor(head.finalized).error })
+
+  // Fetches a side block's logs from a node into `fromNode`, and returns the block's parent hash.
   const parentAtNode = ({ number, hash }: BlockRef): BlockHash => {
     context.offloadNow?.()
     if (context.supplied === undefined || fromNode.size === NODE_BLOCKS_MAX) throw unknown()
+
     const client = new ClientCalls(context, 'branch')
     const { address, topics } = rawFilter(filter)
-    // The logs come first, because only their error for an unknown block leads on to the next node.
+    // Request the logs before the header, because only the error of eth_getLogs for an unknown block causes
+    // the next node to be tried.
     const [logs] = client.results(['eth_getLogs', [{ blockHash: hash, address, topics }]])
     const [header] = Array.isArray(logs) ? client.results(['eth_getBlockByHash', [hash, false]]) : []
     const found = header as { readonly number: string; readonly parentHash: BlockHash } | undefined
     if (!found || Number(found.number) !== number) throw unknown()
+
     fromNode.set(number, logs as NodeLogs)
     return found.parentHash
   }
+
   const storedHashAt = (number: number) =>
     number === head.head.number
       ? head.head.hash
       : (storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash)
+
+  // Walk back from the tip to `join`, the newest block that is also on the served chain.
   let { number: join, hash } = tip
   for (; join > head.head.number || storedHashAt(join) !== hash; join--) {
     if (join < storeView.chainFrom) throw unknown()
     if (hashes.size === INLINE_BLOCKS_MAX) context.offloadNow?.()
+
     const block = { number: join, hash }
     const side = sideBlock(block, head.head, context)
     if (side === undefined && join > head.head.number) throw retryFailure('cursor_ahead')
     hashes.set(join, hash)
     hash = side ? headerAt({ storeView: side }, join).parentHash : parentAtNode(block)
   }
+
   return {
     hashAt: (number) => (number > join ? hashes.get(number) : storedHashAt(number)),
     *parts(from, to) {
@@ -73,12 +87,15 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
       for (let number = Math.max(from, join + 1); number <= to; number++) {
         const range = { from: number, to: number }
         const logs = fromNode.get(number)
-        const side = logs
-          ? undefined
-          : sideBlock({ number, hash: hashes.get(number) as BlockHash }, head.head, context)
-        if (logs) yield { ...range, logs }
-        else if (side) yield { ...range, storeView: side }
-        else throw unknown() // it has expired since the walk
+        if (logs) {
+          yield { ...range, logs }
+          continue
+        }
+
+        // The side block may have expired from the store since the walk above.
+        const side = sideBlock({ number, hash: hashes.get(number) as BlockHash }, head.head, context)
+        if (!side) throw unknown()
+        yield { ...range, storeView: side }
       }
     },
   }

@@ -21,11 +21,13 @@ import { MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
 export const droverMethods = {
   drover_status(params, { head, storeView, config }) {
     readParams(params)
+
     const { cluster, generation } = storeView.identity()
     const forks = forksAfter(config.json, headerAt({ storeView }, head.head.number)).filter(
       ({ key }) => key !== MISMATCH_KEY,
     )
     const verified = storeView.heads.verified.number < head.head.number ? storeView.heads.verified : head.head
+
     return {
       cluster,
       generation,
@@ -42,6 +44,7 @@ export const droverMethods = {
     const [selector] = readParams(params, required<BlockSelector>(blockSelector))
     const number = findNumber(context, selector)
     if (number === undefined) return null
+
     const { storeView, head } = context
     if (number <= storeView.historyFrom) {
       const range = `${storeView.historyFrom + 1} to ${head.head.number}`
@@ -51,6 +54,7 @@ export const droverMethods = {
     if (storeView.isInGap(number) || storeView.isInGap(number - 1))
       throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
     requireTrustedState(storeView)
+
     if (storeView.seeksAt(number) > SEEKS_MAX) context.offloadNow?.()
     offloadLargeBlock(context, number)
     return {

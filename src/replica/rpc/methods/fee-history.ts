@@ -27,6 +27,7 @@ export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handle
 function* feeHistory(params: unknown, context: RpcContext): Steps<Json | EncodedResult> {
   const [requestedCount, selector, percentiles] = feeHistoryParams(params)
   if (requestedCount < 1) return EMPTY_FEE_HISTORY
+
   const last = findNumber(context, selector)
   if (last === undefined) {
     const requested = selector.kind === 'number' ? (selector.exact ?? selector.number) : 0
@@ -35,6 +36,7 @@ function* feeHistory(params: unknown, context: RpcContext): Steps<Json | Encoded
       `request beyond head block: requested ${requested}, head ${context.head.head.number}`,
     )
   }
+
   const count = Math.min(
     requestedCount,
     context.settings.feeHistoryBlocksMax,
@@ -42,13 +44,16 @@ function* feeHistory(params: unknown, context: RpcContext): Steps<Json | Encoded
   )
   if (last - count + 1 < context.storeView.chainFrom) throw prunedHistory(context)
   if (count < 1) return EMPTY_FEE_HISTORY
+
   const first = last - count + 1
   const segments: Segment[] = []
-  for (let from = first, to; from <= last; from = to + 1) {
+  for (let from = first; from <= last; ) {
     context.pace()
-    to = Math.min(last, from - (from % SEGMENT_BLOCKS) + SEGMENT_BLOCKS - 1)
+    const to = Math.min(last, from - (from % SEGMENT_BLOCKS) + SEGMENT_BLOCKS - 1)
     segments.push(yield* segmentAt(context, { from, to }, percentiles))
+    from = to + 1
   }
+
   const newest = headerAt(context, last)
   const list = (name: keyof Segment['lists'], next?: string): string =>
     `"${name}":[${segments.map(({ lists }) => lists[name]).join()}${next === undefined ? '' : `,"${next}"`}]`
@@ -70,6 +75,7 @@ interface Segment {
   >
   readonly heldBytes: number
 }
+
 /** Segments are aligned to multiples of this, so that later queries can reuse them. */
 const SEGMENT_BLOCKS = 32
 
@@ -82,10 +88,12 @@ function* segmentAt(
   const key = `fee history ${from} ${context.storeView.hashAt(to)} ${percentiles.join()}`
   const cached = context.cache.get<Segment>(key, () => undefined)
   if (cached !== undefined) return cached
+
   const { storeView } = context
   const numbers = Array.from({ length: to - from + 1 }, (_, i) => from + i)
   if (storeView.pageCache.isWorthSampling(numbers.length))
     storeView.pageCache.prefetch(numbers, (number) => feesAt(context, number))
+
   const reward: string[][] = []
   const blocks: BlockFees[] = []
   for (const number of numbers) {
@@ -95,6 +103,7 @@ function* segmentAt(
     blocks.push(fees)
     reward.push(rewards(context, { number, ...fees }, percentiles))
   }
+
   const lists = {
     reward: itemsText(reward),
     baseFeePerGas: itemsText(blocks.map(({ baseFee }) => baseFee)),
@@ -102,6 +111,7 @@ function* segmentAt(
     baseFeePerBlobGas: itemsText(blocks.map(({ blobFee }) => blobFee)),
     blobGasUsedRatio: itemsText(blocks.map(({ blobGasUsedRatio }) => blobGasUsedRatio)),
   }
+
   const segment = { lists, heldBytes: Object.values(lists).reduce((sum, { length }) => sum + length, 0) }
   context.cache.set(key, segment)
   return segment
@@ -120,6 +130,7 @@ interface BlockFees {
   readonly blobGasUsedRatio: number
   readonly heldBytes: number
 }
+/** The cache memory that one `BlockFees` takes. */
 const FEES_BYTES = 150
 
 function feesAt(context: RpcContext, number: number): BlockFees {
@@ -153,6 +164,7 @@ function rewards(
 ): string[] {
   if (percentiles.length === 0) return []
   const { tips, cumulativeGas } = tipsAt(context, number)
+
   let at = 0
   return percentiles.map((percentile) => {
     const threshold = Math.floor((gasUsed * percentile) / 100)

@@ -16,7 +16,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
-import { type Tip, tipsAt } from './block-tips.ts'
+import { compareTips, type Tip, tipsAt } from './block-tips.ts'
 
 /** geth's defaults: the 60th percentile of the lowest tips of each of the last 20 blocks. */
 const ORACLE = {
@@ -29,6 +29,7 @@ const ORACLE = {
 /** Suggests a priority fee in wei per gas. */
 export type TipOracle = (context: RpcContext) => bigint
 
+/** Creates an oracle that prefers the tip announced by a master, and otherwise computes one from recent blocks. */
 export function createTipOracle(): TipOracle {
   let memo: { readonly hash: BlockHash; readonly tip: bigint } | undefined
   const fromBlocks: TipOracle = (context) => {
@@ -36,9 +37,10 @@ export function createTipOracle(): TipOracle {
     if (memo?.hash !== hash) memo = { hash, tip: suggestTip(context) }
     return memo.tip
   }
+
   return (context) => {
     const { number, timestamp } = headerAt(context, context.head.head.number)
-    rulesOfBlock(context, number, timestamp) // throws if there are none
+    rulesOfBlock(context, number, timestamp) // forwards the call if the head has no trusted rules
     return announcedTip(context) ?? atLeastMinimum(fromBlocks(context), context)
   }
 }
@@ -78,26 +80,32 @@ export function feeMethods(suggestedTip: TipOracle) {
   } satisfies Handlers
 }
 
+/** Computes a tip with the oracle of the chain's rule set, and clamps it to the oracle's range. */
 function suggestTip(context: RpcContext): bigint {
   const header = headerAt(context, context.head.head.number)
   const { by, min } = rulesOfBlock(context, header.number, header.timestamp).set.tips
   const tip = by === 'capacity' ? tipByCapacity(context, header) : tipByPercentile(context)
-  return tip > ORACLE.max ? ORACLE.max : tip < min ? min : tip
+
+  if (tip > ORACLE.max) return ORACLE.max
+  return tip < min ? min : tip
 }
 
 /**
- * op-geth's oracle: any tip suffices, unless the block lacked the capacity for another copy of its largest
- * transaction.
+ * Implements op-geth's oracle. It returns zero if the block had the capacity for another copy of its largest
+ * transaction, and otherwise the block's median tip plus 10 %.
  */
 function tipByCapacity(context: RpcContext, { number, gasUsed, gasLimit }: Header): bigint {
   if (number < context.storeView.chainFrom) throw prunedHistory(context)
+
   const largest = (context.storeView.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
   if (gasUsed + BigInt(largest) <= gasLimit) return 0n
+
   const { tips } = tipsAt(context, number)
   const median = BigInt(tips[tips.length >> 1] ?? 0)
   return median + median / 10n
 }
 
+/** Implements geth's oracle: returns a percentile of the lowest tips of recent blocks. */
 function tipByPercentile(context: RpcContext): bigint {
   const results: Tip[] = []
   let number = context.head.head.number
@@ -105,6 +113,7 @@ function tipByPercentile(context: RpcContext): bigint {
   let limit: number = ORACLE.blocks
   if (context.storeView.hasPartialState && Math.max(0, number - limit) < context.storeView.chainFrom)
     throw prunedHistory(context)
+
   for (; sampled < limit && number > context.storeView.chainFrom; sampled++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
@@ -113,8 +122,9 @@ function tipByPercentile(context: RpcContext): bigint {
       limit = Math.min(limit + 1, 2 * ORACLE.blocks)
     results.push(...(samples.length === 0 ? [ORACLE.start] : samples))
   }
+
   if (results.length === 0) return ORACLE.start
-  results.sort((a, b) => (a < b ? -1 : a > b ? 1 : 0))
+  results.sort(compareTips)
   return BigInt(results[Math.floor(((results.length - 1) * ORACLE.percentile) / 100)] as Tip)
 }
 

@@ -50,17 +50,22 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
     if ('kind' in priced) throw failed('server', priced.reason)
     const message = validationError(call)
     if (message !== undefined) throw failed('server', message)
+
     const { nonce: _, chainId = rules.chainId, gas: wanted, ...estimated } = priced
     const { gasMax, isSliceOver } = context
     const at = { view, header, rules, gasMax, pace: evmPace(context), isSliceOver }
     const gas = wanted ?? (yield* estimatedGas(runner, { call: estimated, at }, context))
+
     if (chainId !== rules.chainId)
       throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
     return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }), dialect)
   }
 }
 
-/** Fills a transaction with the node's suggested tip and a portable estimate. The node words every error but a revert. */
+/**
+ * Fills a transaction at a block without trusted rules, using the node's suggested tip and a portable
+ * estimate. On any error but a revert, it forwards the call, so that the caller gets the node's own message.
+ */
 function* fillWithoutRules(
   { json, call, nonce }: { readonly json: object; readonly call: CallObject; readonly nonce: bigint },
   at: PortableBlock,
@@ -83,11 +88,14 @@ function* fillWithoutRules(
   const priced = fillFees(call, { header, rules: undefined, suggestedTip, hasNoHeadroom })
   if ('kind' in priced || validationError(call) !== undefined) throw forwarded()
 
-  // Name the fees in the JSON too, because the guard takes the list of fields from there.
+  // Add the filled fees to the call's JSON too, because the guard for portable calls reads the list of fields
+  // from the JSON.
   const names = ['gasPrice', 'maxFeePerGas', 'maxPriorityFeePerGas'] as const
-  const fees = names.flatMap((name) =>
-    priced[name] === undefined ? [] : [[name, quantityText(priced[name])]],
-  )
+  const fees: [name: string, quantity: string][] = []
+  for (const name of names) {
+    const fee = priced[name]
+    if (fee !== undefined) fees.push([name, quantityText(fee)])
+  }
   const request = { json: { ...json, ...Object.fromEntries(fees) }, call: priced, state: new Map() }
 
   const { chainId, gas } = yield* portableFill(request, at, context)
@@ -105,10 +113,12 @@ function validationError(call: CallObject): string | undefined {
   if (blobs?.length === 0) return 'need at least 1 blob for a blob transaction'
   if (blobs && blobs.length > BLOBS_MAX)
     return `too many blobs in transaction (have=${blobs.length}, max=${BLOBS_MAX})`
+
   if (to !== undefined) {
     const invalid = authorizationList?.findIndex(({ yParity }) => yParity > 1) ?? -1
     return invalid < 0 ? undefined : `authorization ${invalid}: 'yParity' field must be 0 or 1`
   }
+
   if (blobs) return 'missing "to" in blob transaction'
   if (input === undefined || input.length === 0) return 'contract creation without any data provided'
   return authorizationList && 'authorizationList provided for contract creation, but "to" field is missing'

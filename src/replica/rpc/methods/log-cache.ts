@@ -8,10 +8,11 @@ import { toHex } from '#base/lib/bytes.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
 
-/** A range that starts further below the head is a backfill, and a filter with more terms belongs to one caller. */
+/** A range that starts more blocks than this below the head is a backfill, and is not cached. */
 const DEPTH_MAX = 32
+/** A filter with more addresses and topics than this is not cached, because other callers are unlikely to repeat it. */
 const TERMS_MAX = 8
-/** Fewer matches are not worth an entry. */
+/** A block is cached only if it has at least this many matching logs. */
 export const CACHED_LOGS_MIN = 4
 
 export interface BlockLogs {
@@ -22,11 +23,14 @@ export interface BlockLogs {
 
 export interface LogCache {
   get(number: number): BlockLogs | undefined
-  /** Copies the bytes. */
+  /** Caches a copy of a block's matches, unless they are fewer than `CACHED_LOGS_MIN`. */
   set(number: number, logs: BlockLogs): void
 }
 
-/** Returns the cache of a query that starts at block `from`, or undefined if others are unlikely to repeat its work. */
+/**
+ * Returns the cache for a query that starts at block `from`, or undefined if other callers are unlikely to
+ * repeat the query.
+ */
 export function logCacheFor(
   { addresses, topics }: LogFilter,
   from: number,
@@ -34,6 +38,7 @@ export function logCacheFor(
 ): LogCache | undefined {
   const positions = [addresses, ...topics]
   if (head.head.number - from > DEPTH_MAX || positions.flat().length > TERMS_MAX) return undefined
+
   const terms = positions.map((position) => position.map((term) => toHex(term)).join()).join(';')
   const keyOf = (number: number): string => `logs ${storeView.hashAt(number)} ${terms}`
   return {

@@ -1,8 +1,10 @@
 /**
  * eth_getLogs. The log index supplies the candidate logs of indexed blocks, and header blooms supply the
  * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
- * little more than it returns. A long search takes turns with other calls, until the request's deadline. Its first
- * turn is on the RPC thread, and a compute thread continues from there.
+ * little more than it returns.
+ *
+ * A long search runs in time slices (`turn`) between other calls, until the request's deadline. Its first
+ * slice runs on the RPC thread, and a compute thread continues from there.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -53,12 +55,15 @@ import { type BlockLogs, type LogCache, logCacheFor } from './log-cache.ts'
 const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 1024 * 1024
 /** Size of one piece of a streamed result, plus at most one log. */
 export const PAGE_BYTES_MAX = 256 * 1024
-/** An epoch's index is searched in one step, with a seek for each address and topic in each of a few runs. */
+/**
+ * The most index seeks in one epoch that count as cheap. An epoch's index is searched without a pause, with
+ * one seek for each address and topic in each of the epoch's posting runs.
+ */
 const CHEAP_SEEKS_MAX = 512
 const RUNS_PER_EPOCH = 8
-/** Within a block, a turn can end after every so many logs. */
+/** Within a block, the scan checks after this many logs whether its time slice is over. */
 const LOGS_PER_CHECK = 64
-/** The epochs whose index is loaded from disk side by side. */
+/** The number of epochs whose index is loaded from disk concurrently. */
 const PREFETCHED_EPOCHS = 64
 
 export const logMethods = {
@@ -66,9 +71,11 @@ export const logMethods = {
     const [filter] = readParams(params, required(logFilter))
     const range = rangeOf(filter, context)
     if (hasCostlySearch(filter, range)) context.offloadNow?.()
+
     const { paging } = context
     if (paging === undefined)
       return encodedJson((out) => writeMatching(out, filter, range, { context, written: undefined }))
+
     let next: LogCursor | undefined
     const bytes = ownJsonBytes((out) => {
       next = writeMatching(out, filter, range, { context, written: (paging.from as LogCursor) ?? FIRST_PAGE })
@@ -77,7 +84,10 @@ export const logMethods = {
   },
 } satisfies Handlers
 
-/** Returns true if searching one epoch's index takes too long for an RPC thread, and too long to do it twice. */
+/**
+ * Returns true if searching one epoch's index takes too long for an RPC thread, and too long to repeat after
+ * a pause.
+ */
 export function hasCostlySearch({ addresses, topics }: LogFilter, { from, to }: BlockRange): boolean {
   const terms = topics.reduce((sum, { length }) => sum + length, addresses.length)
   return terms * Math.min(to - from + 1, RUNS_PER_EPOCH) > CHEAP_SEEKS_MAX
@@ -123,29 +133,37 @@ function writeMatching(
   const { storeView, pace, turn } = options.context
   const resumed = turn?.resumed as ScanProgress | undefined
   const writer = createLogWriter(out, filter, { ...options, range: { from, to }, resumed })
+
   if (resumed !== undefined) out.raw(resumed.bytes)
   else if (!writer.isLaterPage) out.text('[')
+
   const begin = resumed?.number ?? Math.max(from, options.written?.number ?? 0)
   const isCostly = hasCostlySearch(filter, { from, to })
   const pauseIfOver = (number: number, logIndex: number): void => {
-    // The next turn would search the rest of this epoch again.
+    // Do not pause a costly search inside an indexed epoch, because the next slice would search that epoch
+    // again.
     if (isCostly && number <= storeView.indexed && (number % EPOCH_BLOCKS > 0 || logIndex > 0)) return
     if (out.length > PAUSED_BYTES_MAX || turn?.isOver() !== true) return
+
     const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
     throw new ScanPaused(progress satisfies ScanProgress, out.length)
   }
-  // A page or a later turn may have only a part of a block.
+
+  // Use the cache only for an unpaged scan that has not paused, because a page or a later slice may cover
+  // only a part of a block.
   const cache = options.written || resumed ? undefined : logCacheFor(filter, from, options.context)
   const onBlock = (number: number): void => {
     writer.endBlock(cache)
     if (number > begin) pauseIfOver(number, 0)
   }
+
   let visited = 0
   const visit = (number: number, log: StoredLog): boolean => {
     if (number === resumed?.number && log.logIndex < resumed.logIndex) return true
     if (++visited % LOGS_PER_CHECK === 0) pauseIfOver(number, log.logIndex)
     return writer.take(number, log)
   }
+
   let unread = begin
   const scanTo = (last: number): void => {
     const range = { from: unread, to: last, firstIndex: resumed?.logIndex ?? 0 }
@@ -153,6 +171,8 @@ function writeMatching(
     writer.endBlock(cache)
     unread = last + 1
   }
+
+  // Take each cached block from the cache, and scan the blocks in between.
   for (let number = begin; cache !== undefined && number <= to; number++) {
     const cached = cache.get(number)
     if (cached === undefined) continue
@@ -160,6 +180,7 @@ function writeMatching(
     if (writer.takeAll(cached)) unread++
   }
   scanTo(to)
+
   if (writer.next() === undefined) out.text(']')
   return writer.next()
 }
@@ -168,7 +189,8 @@ function writeMatching(
  * Visits the logs that may match, in order, until `visit` returns false.
  *
  * @param range.firstIndex logs of the first block before this one may be skipped
- * @param context.onBlock called now and then with a block below which all candidates have been visited, and no others
+ * @param context.onBlock called periodically with a block number, when exactly the candidates below that
+ * block have been visited
  * @returns true if all candidates were visited
  */
 export function visitCandidates(
@@ -183,23 +205,37 @@ export function visitCandidates(
 ): boolean {
   const search = new LogSearch(filter, pace)
   const indexedTo = search.isUnfiltered() ? from - 1 : Math.min(to, storeView.indexed)
+
   let shouldContinue = true
   let reached = from
   const take = (number: number, log: StoredLog): boolean => {
-    if (number > reached) onBlock?.((reached = number))
-    return (shouldContinue = visit(number, log))
+    if (number > reached) {
+      reached = number
+      onBlock?.(number)
+    }
+    shouldContinue = visit(number, log)
+    return shouldContinue
   }
+
   let searched = 0
   for (const [first, last] of epochsOf(from, indexedTo)) {
-    onBlock?.((reached = first))
-    if (searched++ % PREFETCHED_EPOCHS === 1 && !hasCostlySearch(filter, { from, to }))
+    reached = first
+    onBlock?.(first)
+
+    // Prefetch in batches from the second epoch on, so that a search which ends in the first loads no others.
+    const startsBatch = searched++ % PREFETCHED_EPOCHS === 1
+    if (startsBatch && !hasCostlySearch(filter, { from, to }))
       prefetchEpochs(search, { from: first, to: indexedTo }, storeView)
+
     storeView.indexedLogs(search, { from: first, to: last }, take)
     if (!shouldContinue) return false
     pace()
   }
+
+  // Scan the blocks that the index does not cover, using their blooms.
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
-    onBlock?.((reached = number))
+    reached = number
+    onBlock?.(number)
     if (search.isUnfiltered() || mayHaveMatch(filter, storeView, number))
       storeView.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
     if (!shouldContinue) return false
@@ -208,11 +244,15 @@ export function visitCandidates(
   return true
 }
 
-/** Loads the index and the first candidate of each of a range's first epochs. */
+/**
+ * Loads into the page cache the index and the first candidate log of each of a range's first
+ * `PREFETCHED_EPOCHS` epochs.
+ */
 function prefetchEpochs(search: LogSearch, range: BlockRange, storeView: RpcContext['storeView']): void {
   const epochs = [
     ...epochsOf(range.from, Math.min(range.to, range.from + PREFETCHED_EPOCHS * EPOCH_BLOCKS - 1)),
   ]
+
   if (!storeView.pageCache.isWorthSampling(epochs.length)) return
   storeView.pageCache.prefetch(epochs, ([from, to]) =>
     storeView.indexedLogs(search, { from, to }, (number, log) => {
@@ -222,12 +262,20 @@ function prefetchEpochs(search: LogSearch, range: BlockRange, storeView: RpcCont
   )
 }
 
-/** Consults a block's bloom, unless the block is opaque: that the bloom covers every log is a rule (EIP-7668). */
+/**
+ * Returns false if a block's bloom rules out a match. The bloom of a block with unknown fields or without
+ * trusted rules is ignored, because a fork may stop filling it (EIP-7668).
+ */
 function mayHaveMatch(filter: LogFilter, storeView: RpcContext['storeView'], number: number): boolean {
   const { logsBloom, hasUnknownFields } = headerAt({ storeView }, number)
   return mayMatch(filter, logsBloom) || hasUnknownFields === true || storeView.isWithoutRules(number)
 }
 
+/**
+ * Resolves a filter's block range, and checks it against the limits.
+ *
+ * @throws RpcFailure with geth's error; ForwardRequired
+ */
 function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   checkAlternatives(filter, context.settings.logQueryLimit)
   const { where } = filter
@@ -236,35 +284,42 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
     if (number === undefined) throw failed('server', 'unknown block')
     return { from: number, to: number }
   }
+
   const { from: begin = LATEST, to: end = LATEST } = where
   // As in geth, a reversed range of numbers is invalid at any head.
   if (begin.kind === 'number' && end.kind === 'number' && begin.number > end.number) throw invalidRange()
   if ([begin, end].some((selector) => selector.kind === 'tag' && selector.tag === 'pending'))
     forwardPending(begin, context)
-  // `latest` counts as higher than any number, even the head's.
+  // Compare the resolved ends, where `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
+
   // Check the length first, because a range that starts before the store is forwarded.
-  const [lowest, highest] = [begin, end].map((one) =>
-    isLatest(one) ? context.head.head.number : height(one, context),
-  )
-  checkLength({ from: lowest as number, to: highest as number }, context)
-  // A later turn or page does not need the blocks that it has passed, which may have been pruned since.
+  const numberOf = (selector: NumberSelector): number =>
+    isLatest(selector) ? context.head.head.number : height(selector, context)
+  const lowest = numberOf(begin)
+  checkLength({ from: lowest, to: numberOf(end) }, context)
+
+  // Do not look up the first block again when resuming a scan or reading a later page, because the blocks
+  // already scanned may have been pruned since.
   const reached = (context.turn?.resumed ?? context.paging?.from) as LogCursor | undefined
-  const from =
-    reached !== undefined && reached.number >= context.storeView.chainFrom
-      ? lowest
-      : findNumber(context, begin)
+  const isResumingInStore = reached !== undefined && reached.number >= context.storeView.chainFrom
+  const from = isResumingInStore ? lowest : findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
+
   const to = findNumber(context, end)
   if (from === undefined || to === undefined)
     throw failed('invalidParams', 'block range extends beyond current head block')
   return { from, to }
 }
 
-/** Leaves a range with `pending` to the node, which may have flashblocks. geth rejects it with this error. */
+/**
+ * Forwards a range that includes `pending` to the node, which may have flashblocks. The fallback is geth's
+ * error for such a range.
+ */
 function forwardPending(begin: NumberSelector, context: RpcContext): never {
   const refusal = failed('invalidParams', 'pending logs are not supported')
   if (isUnsetFinalityTag(context, begin)) throw refusal
+
   const to = context.head.head.number
   checkLength({ from: Math.min(height(begin, context), to), to }, context)
   throw new ForwardRequired({ reason: 'pending', error: refusal.error })
@@ -324,11 +379,12 @@ function createLogWriter(
   const isLaterPage = written !== undefined && written.count > 0
   const logsMax = range.from === range.to || isLaterPage ? 0 : settings.logsMax
   const bytesMax = written === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
+
   let count = resumed?.count ?? written?.count ?? 0
   let next = resumed?.next
   let block: LogContext | undefined
   let shared = createLogContext(PLACEHOLDER_BLOCK)
-  /** The offset of the block's first log in the output, and the logs before it. */
+  /** The output offset of the current block's first log, and the number of logs written before it. */
   let start = { at: 0, count: 0 }
 
   const write = (number: number, log: StoredLog): void => {
@@ -338,42 +394,54 @@ function createLogWriter(
       shared = createLogContext(block)
       start = { at: out.length + (count > 0 ? JSON_TEXT.comma.length : 0), count }
     }
+
     const { transactionIndex, logIndex } = log
     const transactionHash = block.transactionHash(transactionIndex)
     assertStored(transactionHash !== undefined, 'the transaction of a log is stored')
     if (count > 0) out.put(JSON_TEXT.comma)
     writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex })
   }
+
   return {
     isLaterPage,
     next: () => next,
+
     count: () => count,
-    /** Call it once all logs of the last block have been taken. */
+    /** Caches the current block's matches. Call it once all logs of that block have been passed to `take`. */
     endBlock(cache: LogCache | undefined): void {
       if (block)
         cache?.set(block.number, { count: count - start.count, bytes: out.view().subarray(start.at) })
       block = undefined
     },
-    /** Writes a block's matches to an unpaged result. Returns false instead at a limit, which `take` enforces. */
+
+    /**
+     * Writes a block's cached matches to an unpaged result. If they would exceed a limit, it writes nothing
+     * and returns false, so that the block is scanned and `take` enforces the limit.
+     */
     takeAll(logs: BlockLogs): boolean {
       if (exceeds(count + logs.count, logsMax) || out.length + logs.bytes.length > PAUSED_BYTES_MAX)
         return false
+
       if (count > 0) out.put(JSON_TEXT.comma)
       out.raw(logs.bytes)
       count += logs.count
       return true
     },
+
+    /** Writes a candidate log if it matches, or only counts it once the page is full. Returns false to end the scan. */
     take(number: number, log: StoredLog): boolean {
       pace()
       if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true
       if (!matches(filter, log)) return true
+
       if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
-      // The scan can no longer pause, and only a compute thread can split its result into pages.
+      // Offload a result that is too large to pause, because only a compute thread can split it into pages.
       if (out.length > PAUSED_BYTES_MAX) context.offloadNow?.()
       if (next === undefined && out.length > bytesMax) {
         if (written === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
         next = { number, logIndex: log.logIndex, count }
       }
+
       if (next === undefined) write(number, log)
       else if (logsMax === 0) return false
       count++
@@ -381,4 +449,6 @@ function createLogWriter(
     },
   }
 }
+
+/** Initializes a writer's shared fields until it reads its first block. */
 const PLACEHOLDER_BLOCK = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }

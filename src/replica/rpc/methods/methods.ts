@@ -37,6 +37,7 @@ import { traceMethods } from './trace.ts'
 import { transactionMethods } from './transaction.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
+/** The methods that the shared method table assigns to replicas. */
 type LocalMethod = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
 }[keyof typeof METHODS]
@@ -76,16 +77,17 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
       )
     }),
     eth_accounts: withoutParams(() => []),
-    // In geth, this lists the pending transactions of the node's own accounts.
+    // geth lists the pending transactions of the node's own accounts here, and reth lists its whole pool.
     eth_pendingTransactions: withoutParams(() => {
-      throw new ForwardRequired({ reason: 'client_only', result: [] }) // reth lists its whole pool
+      throw new ForwardRequired({ reason: 'client_only', result: [] })
     }),
     eth_capabilities: withoutParams(capabilities),
     rpc_modules: withoutParams(() => {
-      throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the node's
+      throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the node's modules
     }),
     'rpc.discover': withoutParams(() => document),
   } satisfies Handlers
+
   const suggestedTip = createTipOracle()
   return {
     ...meta,
@@ -125,6 +127,7 @@ function capabilities({ head, storeView }: RpcContext): never {
   const proofsFrom = storeView.proofsFrom()
   const hasAllState =
     !storeView.hasPartialState || storeView.baseMarker() !== undefined || isSynced(storeView)
+
   throw new ForwardRequired({
     reason: 'client_only',
     result: {
@@ -140,6 +143,7 @@ function capabilities({ head, storeView }: RpcContext): never {
   })
 }
 
+/** Returns true if the state sync has reached the last key. */
 function isSynced(storeView: StoreView): boolean {
   const marker = storeView.stateSyncMarker()
   return marker !== undefined && equalBytes(marker.next, END_KEY)

@@ -10,11 +10,14 @@ import { nearestRulesParams, type NearestRulesMethod } from '#ethereum/rpc/decod
 import type { Handler, Result } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, withNearestRules } from '#replica/rpc/view/rpc-context.ts'
 
+/** Creates the handler, which runs one of `handlers` with a config that has the nearest rules. */
 export function createNearestRulesCall(
   handlers: Record<NearestRulesMethod, (params: unknown, context: RpcContext) => Steps<Result>>,
 ): Handler {
   let last: { readonly json: unknown; readonly config: ChainConfig } | undefined
-  // Not resumable, so that it runs on a compute thread, where it can wait for missing state.
+
+  // The handler is deliberately not a generator, so that it runs on a compute thread, where it can wait for
+  // missing state.
   return (params, context) => {
     const [method, inner] = nearestRulesParams(params)
     const { json } = context.config

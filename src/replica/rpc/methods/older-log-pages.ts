@@ -15,7 +15,10 @@ import {
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { ForwardRequired, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
-/** The blocks that one page covers. A narrower range is tried if the node rejects one, or its response is too large. */
+/**
+ * The numbers of blocks that one page covers, in the order tried. The next is tried if the node rejects a
+ * range, or its response is too large.
+ */
 const PAGE_BLOCKS = [1_024, 32, 1]
 
 export interface OlderPage {
@@ -34,7 +37,7 @@ export interface OlderPage {
 type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', string>>
 
 /**
- * Returns `{ logs, cursor, more }`.
+ * Fetches one page of logs from the node, and returns `{ logs, cursor, more }`.
  *
  * @throws OffloadRequired and ForwardRequired, to call the node, or to try another replica if no node has the blocks
  */
@@ -46,42 +49,49 @@ export function olderLogPage(
   const message = `this replica has logs only from block ${storeView.chainFrom}, and no node has served older ones: use eth_getLogs`
   const unavailable = () =>
     new ForwardRequired({ reason: 'old_block', error: { code: CODE.pruned, message } })
+
   context.offloadNow?.()
   if (context.supplied === undefined) throw unavailable()
+
   const client = new ClientCalls(context, 'request')
   const blockAt = (number: number): BlockRef => {
     const [json] = client.results(['eth_getBlockByNumber', [quantityText(number), false]])
     if (json == null) throw unavailable()
     return { number, hash: (json as { readonly hash: BlockHash }).hash }
   }
+
   if (after !== undefined && blockAt(after.block.number).hash !== after.block.hash)
     throw unknownCursor(head.finalized)
+
   const cursorAfter = (block: BlockRef): Cursor => cursorAt({ position: head.position, head: block })
   if (from > end)
     return { logs: [], cursor: cursorText(after ?? cursorAfter(blockAt(from - 1))), more: false }
+
   const { address, topics } = rawFilter(filter)
-  // Without an address, a filter may match hundreds of logs in each block.
-  for (const blocks of PAGE_BLOCKS.slice([address ?? []].flat().length > 0 ? 0 : 1)) {
+  // Skip the widest range if the filter has no address, because it may match hundreds of logs in each block.
+  const hasAddress = [address ?? []].flat().length > 0
+  for (const blocks of PAGE_BLOCKS.slice(hasAddress ? 0 : 1)) {
     const to = Math.min(end, storeView.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
     const last = blockAt(to)
     const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }
     const [found] = client.results(['eth_getLogs', [{ address, topics, ...range }]])
     if (!Array.isArray(found)) continue
+
+    // Drop the logs that the caller already has, and find the log at which the page is full, if any.
     const rest = (found as ClientLog[]).filter(
       (log) => Number(log.blockNumber) !== after?.block.number || Number(log.logIndex) > after.logIndex,
     )
     let bytes = 0
-    const full = rest.findIndex(
-      (log, i) => (bytes += JSON.stringify(log).length) >= bytesMax || i + 1 === limit,
-    )
-    const log = rest[full]
-    const block = log ? { number: Number(log.blockNumber), hash: log.blockHash as BlockHash } : last
-    const cursor = { ...cursorAfter(block), ...(log && { logIndex: Number(log.logIndex) }) }
-    return {
-      logs: log ? rest.slice(0, full + 1) : rest,
-      cursor: cursorText(cursor),
-      more: log !== undefined || to < end,
-    }
+    const fullAt = rest.findIndex((log, i) => {
+      bytes += JSON.stringify(log).length
+      return bytes >= bytesMax || i + 1 === limit
+    })
+    const log = rest[fullAt]
+    if (!log) return { logs: rest, cursor: cursorText(cursorAfter(last)), more: to < end }
+
+    const block = { number: Number(log.blockNumber), hash: log.blockHash as BlockHash }
+    const cursor = { ...cursorAfter(block), logIndex: Number(log.logIndex) }
+    return { logs: rest.slice(0, fullAt + 1), cursor: cursorText(cursor), more: true }
   }
   throw unavailable()
 }

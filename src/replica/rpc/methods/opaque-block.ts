@@ -1,6 +1,7 @@
 /**
- * Encodes the headers, blocks, transactions and receipts of a block that has an annex (store/codec/annex.ts). No rule
- * is consulted: what does not follow from the block's bytes comes from the node's JSON in its frame.
+ * Encodes the headers, blocks, transactions and receipts of a block that has an annex (store/codec/annex.ts).
+ * No fork rules are used: any field that cannot be derived from the block's bytes comes from the node's JSON
+ * in the block's frame.
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -66,7 +67,8 @@ export function opaqueHeaderJson({ header, annex }: AnnexedHeader): Json {
 }
 
 /**
- * Forwards a call whose response lists a block's transactions, if the node has more than the block's roots commit to.
+ * Forwards a call whose response lists a block's transactions, if the node lists more transactions than the
+ * block's roots commit to.
  *
  * @throws ForwardRequired
  */
@@ -83,6 +85,7 @@ export function requireWithdrawals(annex: BlockAnnex | undefined): void {
   if (annex?.changes?.lacksWithdrawals) throw needsExecutionClient('the withdrawals of blocks')
 }
 
+/** Encodes a block with its full transactions if `block` has them, and otherwise with their hashes. */
 export function encodedOpaqueBlock(
   block: (RawBlock | (BlockSummary & BlockWithHashes)) & AnnexedHeader,
   { extraOf, pace }: { readonly extraOf: ExtraOf; readonly pace: Pace },
@@ -91,11 +94,13 @@ export function encodedOpaqueBlock(
   requireClientJson(annex, header.hasUnknownFields === true || block.extraElements !== undefined)
   requireCommitted(annex)
   requireWithdrawals(annex)
+
   const fields = JSON.stringify({
     ...withChanges(ownBlock(block), annex.changes?.block),
     transactions: undefined,
   })
   const write = opaqueTransactionWriter(createTransactionContext(header, extraOf), annex)
+
   return encodedJson((out) => {
     out.text(`${fields.slice(0, -1)},"transactions":[`)
     if (!('transactions' in block)) writeHashes(out, hashes)
@@ -117,7 +122,10 @@ export function transactionOf(block: RawBlock, index: number): AnnexedTransactio
   return { raw, hash, sender, index, annex: block.annexes?.[index] }
 }
 
-/** Creates a writer for a block's transactions. A signed one to which the node only adds fields takes the fast path. */
+/**
+ * Creates a writer for a block's transactions. A signed transaction to which the node only adds fields takes
+ * the fast path, which does not decode it.
+ */
 export function opaqueTransactionWriter(
   context: TransactionContext,
   annex: BlockAnnex,
@@ -126,14 +134,18 @@ export function opaqueTransactionWriter(
   return (out, { raw, hash, sender, index, annex: bytes }) => {
     requireClientJson(annex, annex.hasUnknownParts)
     assert(bytes !== undefined, 'each transaction of an opaque block has an annex')
+
+    // Reuse the decoded annex of the previous transaction if this one's is identical.
     const line = firstAnnexLine(bytes)
     if (last === undefined || !equalBytes(last.line, line)) {
       const decoded = decodeTransactionAnnex(line)
       last = { line, decoded, added: addedMembers(decoded.transaction) }
     }
+
     const { decoded, added } = last
     if (added !== undefined && isSigned(raw, decoded))
       return writeTransaction(out, context, { raw, hash, sender, index, added })
+
     const transaction = decodeAnyTransaction(raw, hash)
     const json = ownTransaction(
       { header: context.header, transaction, sender, index },
@@ -143,7 +155,10 @@ export function opaqueTransactionWriter(
   }
 }
 
-/** Writes a receipt. One of Ethereum's layout to which the node only adds fields takes the fast path. */
+/**
+ * Writes a receipt. If it has Ethereum's layout and the node only adds fields, it takes the fast path, which
+ * does not decode the transaction.
+ */
 export function writeOpaqueReceipt(
   out: JsonBytes,
   { receiptContext, annex }: { readonly receiptContext: ReceiptContext; readonly annex: BlockAnnex },
@@ -151,12 +166,14 @@ export function writeOpaqueReceipt(
 ): void {
   requireClientJson(annex, annex.hasUnknownParts)
   const decoded = decodeTransactionAnnex(bytes)
+
   const isPlain = decoded.rawReceipt === undefined && stored.gasUsed >= 0n && !systemTypeOf(stored.type)
   const added = isPlain && isSigned(raw, decoded) ? addedMembers(decoded.receipt) : undefined
   if (added !== undefined) {
     const source = { raw, hash, sender, index, receipt: stored, blobGasPrice: undefined, added }
     return writeReceipt(out, receiptContext, source)
   }
+
   const transaction = decodeAnyTransaction(raw, hash)
   const receipt = withRawReceipt(stored, decoded)
   const own = ownReceipt({ header: receiptContext.header, transaction, sender, index, receipt })
@@ -167,6 +184,7 @@ export function writeOpaqueReceipt(
   out.text(JSON.stringify({ ...json, logs }))
 }
 
+/** Returns true for an ordinary transaction: one of a known layout that is not a system transaction. */
 function isSigned(raw: Uint8Array, { isOpaque }: TransactionAnnex): boolean {
   return isOpaque === undefined && systemTypeOf(raw[0] as number) === undefined
 }

@@ -44,7 +44,10 @@ import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 /** The most logs or state changes in one page, and the most blocks. */
 export const PAGE_LENGTH_MAX = 10_000
-/** A page cannot be suspended, so an RPC thread serves only those of a caller that follows the head. */
+/**
+ * The most blocks of a page that an RPC thread serves itself, which suffices for a caller that follows the
+ * head. Longer pages are offloaded, because a page cannot be suspended.
+ */
 export const INLINE_BLOCKS_MAX = 4
 const SHAPE = [
   required(logFilter),
@@ -75,17 +78,26 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   checkAlternatives(filter, context.settings.logQueryLimit)
   if (filter.where.kind === 'block')
     throw invalidArgument(0, 'paging requires a block range, not a blockHash')
+
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { storeView, head } = context
   const [given] = params as [object]
-  // A tag as the start of the range applies only to the first page.
+
+  // Resolve the range. A tag as its start applies only to the first page.
   const lowest = after === undefined || first.kind === 'number' ? numberAt(context, first) : 0
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
+
   const blocksMax = pageBlocksMax(context)
-  // A store has the hash of its first block, but not its logs.
-  const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
+
+  // Find the first block with unread logs, and get the page from a node if that block is older than the store. A
+  // finished block is skipped, because the store may have its hash without its logs.
+  let unread = lowest
+  if (after) {
+    const isBlockFinished = after.logIndex === AFTER_ALL_LOGS
+    unread = Math.max(lowest, isBlockFinished ? after.block.number + 1 : after.block.number)
+  }
   if (unread < storeView.chainFrom && after?.isRemoved !== true) {
     const page = olderLogPage(context, {
       filter: given,
@@ -96,14 +108,20 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       bytesMax: PAGE_BYTES_MAX,
       blocksMax,
     })
-    return encodedJson((out) => void out.raw(utf8(JSON.stringify(page))))
+    return encodedJson((out) => {
+      out.raw(utf8(JSON.stringify(page)))
+    })
   }
+
   if (end - unread >= INLINE_BLOCKS_MAX || hasCostlySearch(filter, { from: unread, to: end }))
     context.offloadNow?.()
+
+  // Bring the caller back to the canonical chain, and continue there with blocks `from` to `to`.
   const { segments, reached } = after ? pathToCanonical(context, after, given) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   if (Math.min(from, unread) < storeView.chainFrom) throw unknownCursor(head.finalized)
   const to = Math.min(Math.max(from - 1, Math.min(end, from + blocksMax - 1)), head.head.number)
+
   return encodedJson((out) => {
     out.text('{"logs":[')
     const full = writeSegments(out, [...segments, { chain: chainOf(head.head, given, context), from, to }], {
@@ -113,6 +131,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       highest,
       context,
     })
+
     const hash = storeView.hashAt(to) ?? headerAt(context, to).hash
     const next = full ?? cursorAt({ position: head.position, head: { number: to, hash } })
     out.text(`],"cursor":"${cursorText(next)}","more":${full !== undefined || to < end}}`)
@@ -144,9 +163,11 @@ function pathToCanonical(
   const { from, to, block, isRemoved, logIndex } = after
   if (to.position > context.head.position && !isFinalizedPast(after, context.head.finalized))
     throw retryFailure('cursor_ahead')
+
   const left = isRemoved ? from.head : block
   const chain = chainOf(left, filter, context)
   if (chain.hashAt(block.number) !== block.hash) throw unknownCursor(context.head.finalized)
+
   const ancestor = (other: BlockRef, from: number): BlockRef => {
     const { hashAt } = chainOf(other, filter, context)
     for (let number = Math.min(from, other.number); ; number--) {
@@ -155,8 +176,12 @@ function pathToCanonical(
       if (hash === hashAt(number)) return { number, hash }
     }
   }
+
+  // `tip` is the caller's last block once the unfinished block or removal is complete, and `join` is its
+  // newest canonical ancestor.
   const tip = isRemoved ? ancestor(to.head, left.number) : block
   const join = ancestor(context.head.head, tip.number)
+
   const begun = { chain, from: block.number, to: left.number, afterIndex: logIndex }
   return {
     segments: [
@@ -192,8 +217,9 @@ function writeSegments(
   for (const segment of segments) {
     const { chain, afterIndex = -1, removal } = segment
     const isRemoved = removal !== undefined
+
     let last: { readonly number: number; readonly logIndex: number } | undefined
-    /** Writes a log unless the caller has it, and returns whether the page has room for more. */
+    /** Writes a log unless the caller already has it. Returns false once the page is full. */
     const add = (number: number, logIndex: number, write: () => void): boolean => {
       if (number === segment.from && logIndex <= afterIndex) return true
       if (count++ > 0) out.text(',')
@@ -201,17 +227,17 @@ function writeSegments(
       if (count >= limit || out.length >= PAGE_BYTES_MAX) last = { number, logIndex }
       return last === undefined
     }
+
     for (const part of chain.parts(
       Math.max(segment.from, lowest, chainFrom),
       Math.min(segment.to, highest),
     )) {
-      if ('logs' in part)
-        part.logs.every((log) =>
-          add(part.from, Number(log.logIndex), () =>
-            out.raw(utf8(JSON.stringify({ ...log, removed: isRemoved }))),
-          ),
-        )
-      else {
+      if ('logs' in part) {
+        for (const log of part.logs) {
+          const write = () => out.raw(utf8(JSON.stringify({ ...log, removed: isRemoved })))
+          if (!add(part.from, Number(log.logIndex), write)) break
+        }
+      } else {
         const { storeView } = part
         let block: LogContext | undefined
         let shared: ReturnType<typeof createLogContext> | undefined
@@ -220,7 +246,11 @@ function writeSegments(
           const { transactionIndex, logIndex } = log
           if (!matches(filter, log)) return true
           return add(number, logIndex, () => {
-            if (block?.number !== number) [block, shared] = [storeView.logContext(number), undefined]
+            if (block?.number !== number) {
+              block = storeView.logContext(number)
+              shared = undefined
+            }
+
             const transactionHash = block?.transactionHash(transactionIndex)
             assertStored(
               block !== undefined && transactionHash !== undefined,
@@ -231,21 +261,21 @@ function writeSegments(
           })
         })
       }
+
       if (last !== undefined) return cursorOfLog(segment, last, head.position)
     }
   }
   return undefined
 }
 
+/** Returns the cursor that points just after a log of a segment. */
 function cursorOfLog(
   { chain, removal }: Segment,
   { number, logIndex }: { readonly number: number; readonly logIndex: number },
   position: number,
 ): Cursor {
-  const [block, parent] = [number, number - 1].map((at) => ({
-    number: at,
-    hash: chain.hashAt(at) as BlockHash,
-  })) as [BlockRef, BlockRef]
+  const block = { number, hash: chain.hashAt(number) as BlockHash }
+  const parent = { number: number - 1, hash: chain.hashAt(number - 1) as BlockHash }
   return {
     from: { position, head: removal?.left ?? parent },
     to: { position, head: removal?.join ?? block },

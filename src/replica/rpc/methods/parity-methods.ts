@@ -58,7 +58,10 @@ import { UNCAPPED_GAS } from './calls.ts'
 import { runGethCall, withGethOverrideErrors } from '#replica/rpc/tracers/parity-geth.ts'
 import type { SpillBuffer } from '#ethereum/rpc/server/spill-buffer.ts'
 
-/** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
+/**
+ * Once trace_filter has had to fetch state, it also pauses at every multiple of this many blocks, because the
+ * time limit for fetching state applies to each time slice (`turn`).
+ */
 const BLOCKS_PER_TURN = 16
 const GETH_TRACES_MAX = rpcLimits.gethTraceFilterTracesMax.value
 
@@ -98,13 +101,16 @@ export function parityMethods() {
       const format = context.settings.traceFormat
       // geth takes a trace address, and reth a position in the list of traces.
       if (format === 'reth' && path.length !== 1) return null
+
       return withSource(context, 'request', (source) => {
         const found = source.findTransaction(hash)
-        let [position, wanted]: [number, Json] = [0, null]
+        let position = 0
+        let wanted: Json = null
         const take = (trace: FlatTrace): void => {
           const key = format === 'geth' ? (trace['traceAddress'] as number[]) : [position++]
           if (key.join() === path.join()) wanted = trace
         }
+
         if (found) writeTrace(context, (output) => emitTraces(source, found, { format, take, output }))
         return wanted
       })
@@ -117,6 +123,7 @@ export function parityMethods() {
         const found = source.findTransaction(hash)
         if (found === undefined && format === 'geth') return null
         if (found === undefined) throw failed('server', 'transaction not found')
+
         const replay = source.replay(found.number, found.index)
         return writeTrace(context, (output) =>
           replay.trace(
@@ -136,6 +143,7 @@ export function parityMethods() {
         const number = source.findBlock(where)
         if (number === undefined) return null
         if (number === 0) return []
+
         const replay = source.replay(number)
         const of = context.fill?.of ?? 'block'
         return writeTrace(context, (output) => {
@@ -155,6 +163,7 @@ export function parityMethods() {
       const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
       const traced = { calls: [{ call, types, raw }], where, state, block }
       forwardIfPortable({ method: 'trace_call', params }, traced, context)
+
       return withSourceAt(context, where, (source) =>
         writeTrace(context, (output) => traceCalls(context, source, traced, output), { of: 'calls' }),
       )
@@ -164,6 +173,7 @@ export function parityMethods() {
       const [, , stateOverrides, blockOverrides] = params as readonly unknown[]
       const calls = pairs.map((pair) => ({ ...pair, raw: { ...pair.raw, stateOverrides, blockOverrides } }))
       forwardIfPortable({ method: 'trace_callMany', params }, { calls, state, block }, context)
+
       return withSourceAt(context, where, (source) =>
         writeTrace(
           context,
@@ -188,16 +198,20 @@ export function parityMethods() {
     const format = context.settings.traceFormat
     const isGeth = format === 'geth'
     const rawCalls = calls.map(({ raw }) => raw)
+
     source.withState(requireBlock(source, where), rawCalls, (blockState) => {
       const override = () =>
         callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
       const base = isGeth ? withGethOverrideErrors(override) : override()
+
       const view = new StagedState(base.view)
       const environment = base.environment ?? environmentOf(base.header, base.rules, 'call')
       const { spec, chain, precompiles: moved } = environment
+
       const { pace, start } = createDeadline(context)
       const gasMax = isGeth && context.settings.callGasMax === 0 ? UNCAPPED_GAS : base.gasMax
       const at: CallContext = { ...base, view, pace, gasMax }
+
       for (const [i, { call, types }] of calls.entries()) {
         if (i > 0) output.out.text(',')
         const gas = isGeth ? (call.gas ?? gasMax) : gasOf(call, at)
@@ -206,11 +220,15 @@ export function parityMethods() {
           { format, moved, types, touched },
           { traced: { gas, spec, chain }, ...output },
         )
-        // In reth's format, a call pays no fees. The fees of other chains cannot be turned off.
+
+        // In reth's format, a call pays no fees, except on a chain with its own fee rules, which cannot be
+        // turned off.
         const watcher = { ...tracer.watcher, isFree: !isGeth && chain === undefined }
+
         start()
         const run = () => runner.call({ ...call, gas }, { ...at, watcher })
         const outcome = isGeth ? runGethCall({ call, index: isList && i }, environment, run) : run()
+
         tracer.write(executionResultOf(outcome, context))
         output.budget.endTransaction()
         if (i < calls.length - 1) view.apply(changesOfTouched(touched))
@@ -223,11 +241,15 @@ function decoders({ settings }: RpcContext) {
   return TRACE_PARAMS[settings.traceFormat]
 }
 
-/** As in reth, a call with a gas price but no gas limit gets the gas that its sender could pay for. */
+/**
+ * Returns a call's gas limit in reth's format, where a call with a gas price but no gas limit gets the gas
+ * that its sender could pay for.
+ */
 function gasOf(call: CallObject, { view, header, environment, gasMax }: CallContext): bigint {
   const least = (a: bigint, b: bigint): bigint => (a < b ? a : b)
   const price = call.maxFeePerGas ?? call.gasPrice ?? 0n
   if (call.gas !== undefined || price === 0n) return least(call.gas ?? gasMax, gasMax)
+
   const balance = balanceOf(call.from ?? new Uint8Array(20), view)
   const spare = typeof balance === 'bigint' ? balance - (call.value ?? 0n) : 0n
   return least(spare > 0n ? spare / price : 0n, least(environment?.gasLimit ?? header.gasLimit, gasMax))
@@ -239,17 +261,20 @@ interface Traced {
   readonly index?: number
 }
 
+/** Returns the flat traces of a block or transaction as a JSON array. */
 function listTraces(context: RpcContext, source: TraceSource, traced: Traced): TraceResult {
   return writeTrace(context, (output) => {
     const out = output.out.text('[')
     let count = 0
-    const take = (trace: FlatTrace): void =>
-      void out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
+    const take = (trace: FlatTrace): void => {
+      out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
+    }
     emitTraces(source, traced, { format: context.settings.traceFormat, take, output })
     out.text(']')
   })
 }
 
+/** Passes each flat trace of a block or transaction to the sink, and replays it unless the source has its traces. */
 function emitTraces(
   source: TraceSource,
   { number, index }: Traced,
@@ -258,15 +283,18 @@ function emitTraces(
   // The genesis block has no transactions, and pays no reward.
   const ready = number === 0 ? [] : source.readyTraces(number, index)
   if (ready !== undefined) return ready.forEach(sink.take)
+
   const replay = source.replay(number, index)
   replay.trace({ tracer: (deps) => createLocatedTracer(deps, sink), around: unwrapped }, sink.output)
   if (index === undefined) rewardTraces(replay, sink.format).forEach(sink.take)
 }
 
+/** An `around` function that writes nothing around a trace. */
 function unwrapped(_index: number, trace: () => void): void {
   trace()
 }
 
+/** Returns the traces of the block and uncle rewards, which exist only before the merge. */
 function rewardTraces({ header, rules, ommers }: Replayable, format: TraceFormat): FlatTrace[] {
   if (isActive(rules, 'merge')) return []
   return rewardsOf({ header, ommers: ommers() }, rules).map(({ address, wei }, i) => ({
@@ -291,12 +319,15 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const progress = resumed ?? startFilter(context, filter)
   const { last } = progress
   let { next, matched } = progress
+
   const format = context.settings.traceFormat
   const matches = matcher(filter)
   const wants = involves(filter)
+
   const write = (output: TraceOutput, buffer: SpillBuffer): void => {
     const { out } = output
     if (resumed === undefined) out.text('[')
+
     const take = (trace: FlatTrace): void => {
       const position = matches(trace) ? matched++ - filter.after : -1
       if (position < 0 || position >= filter.count) return
@@ -304,18 +335,23 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
         throw failed('server', 'trace_filter result limit exceeded; use count and after')
       out.text(position === 0 ? '' : ',').text(JSON.stringify(trace))
     }
+
     const suspend = (): FilterProgress => ({ next, last, matched, found: buffer.finish() })
+
     for (; next <= last && Math.max(0, matched - filter.after) < filter.count; next++) {
+      // Pause only after at least one block, and only while the partial result is small enough to queue.
       const mayPause = turn !== undefined && next > progress.next && buffer.length <= PAUSED_BYTES_MAX
-      if (mayPause && (turn.isOver() || (supplied?.progress !== undefined && next % BLOCKS_PER_TURN === 0)))
-        throw new ScanPaused(suspend())
+      const isFetchLimitDue = supplied?.progress !== undefined && next % BLOCKS_PER_TURN === 0
+      if (mayPause && (turn.isOver() || isFetchLimitDue)) throw new ScanPaused(suspend())
+
       const before = { matched, length: buffer.length }
-      // A source may give up in the middle of a block.
+      // Discards the partial output of this block, because a source may fail in the middle of it.
       const rewind = (): void => {
         matched = before.matched
         buffer.truncate(before.length)
         output.budget.endTransaction()
       }
+
       try {
         withSourceOf(context, next, (source) => {
           rewind()
@@ -333,6 +369,7 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
     }
     out.text(']')
   }
+
   return writeTrace(context, write, { resumed: progress.found })
 }
 
@@ -344,16 +381,19 @@ function withSourceOf(context: RpcContext, number: number, trace: (source: Trace
     const need = context.guesses?.take(number)
     if (need !== undefined) throw notSynced(need)
   }
+
   try {
     withSourceAt(context, where, trace, number)
   } finally {
-    requireUnguessed() // so that the filter resumes at this block, whatever the guesses have led to
+    // If the trace used guessed keys, discard its result or error, so that the filter resumes at this block.
+    requireUnguessed()
   }
 }
 
 /** Resolves the range of a filter. */
 export function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
-  const { from, to } = (context.settings.traceFormat === 'geth' ? gethRange : rethRange)(context, filter)
+  const isGeth = context.settings.traceFormat === 'geth'
+  const { from, to } = isGeth ? gethRange(context, filter) : rethRange(context, filter)
   return { next: from, last: to, matched: 0 }
 }
 
@@ -364,8 +404,9 @@ function gethRange(context: RpcContext, filter: TraceFilter): BlockRange {
     withSource(context, 'request', (source) =>
       source.findBlock({ kind: 'hash', hash, requireCanonical: true }),
     )
+
   if (only === undefined) return checkGethRange(context, filter) as BlockRange
-  gethFilterRange(filter, context.head, 0) // checks the count
+  gethFilterRange(filter, context.head, 0) // called only to validate the filter's count
   return { from: only, to: only }
 }
 
@@ -375,18 +416,22 @@ function rethRange(context: RpcContext, filter: TraceFilter): BlockRange {
       end.kind === 'tag' && end.tag === 'pending' ? context.head.head.number + 1 : requireBlock(source, end),
     ),
   ) as [number, number]
+
   if (next > last) throw failed('invalidParams', 'invalid block range params')
   const { traceFilterBlocksMax } = context.settings
   if (exceeds(last - next, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
   return { from: next, to: last }
 }
 
-/** Returns a test that holds for every frame whose trace may match. */
+/**
+ * Returns a cheap pre-filter for call frames, which is true for every frame whose trace may match the filter.
+ */
 function involves({ fromAddresses, toAddresses }: TraceFilter): NonNullable<TraceSink['wants']> {
   const addresses = new Set([...fromAddresses, ...toAddresses].map((one) => toHex(one)))
   return ({ from, to }) => addresses.size === 0 || addresses.has(toHex(from)) || addresses.has(toHex(to))
 }
 
+/** Returns a predicate that tests a trace against the filter's addresses. */
 function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: FlatTrace) => boolean {
   const senders = new Set<unknown>(fromAddresses.map((one) => toHex(one)))
   const receivers = new Set<unknown>(toAddresses.map((one) => toHex(one)))
@@ -395,6 +440,7 @@ function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: Fla
     const isFrom = senders.has(from ?? address)
     const created = (result as Readonly<Record<string, Json>> | null | undefined)?.['address']
     const isTo = receivers.has(to ?? refundAddress ?? author ?? created)
+
     if (senders.size === 0) return receivers.size === 0 || isTo
     if (receivers.size === 0) return isFrom
     return mode === 'union' ? isFrom || isTo : isFrom && isTo

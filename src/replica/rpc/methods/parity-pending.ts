@@ -1,6 +1,6 @@
 /**
- * The source of trace_* at `pending`, beside a node that lacks reth's trace_*. It fetches the
- * node's pending block once, and replays it on the served head, so all reads see one version of that block.
+ * Serves trace_* at `pending` if the node lacks reth's trace_*. It fetches the node's pending block once, and
+ * replays it on the served head, so all reads see one version of that block.
  */
 import { blockFromJson } from '#ethereum/chain/block/block-json.ts'
 import { jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -28,7 +28,7 @@ import { type TraceSource, withSource } from '#replica/rpc/tracers/parity-source
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
-/** A node that has trace_* returns null. */
+/** A call that detects whether the node has trace_*: such a node returns null, and any other fails. */
 const PROBE: ClientCall = ['trace_transaction', [zeros(32)]]
 
 /**
@@ -43,9 +43,11 @@ export function withSourceAt<T>(
   of: Subject = 'request',
 ): T {
   if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, of, trace)
+
   const client = new ClientCalls(context, of)
   if (context.supplied === undefined) throw forwarded()
   if (context.settings.traceFormat === 'reth' && client.results(PROBE)[0] !== undefined) throw forwarded()
+
   try {
     return client.speculate(() => trace(pendingSource(context, client)))
   } catch (error) {
@@ -93,28 +95,35 @@ function pendingSource(context: RpcContext, client: ClientCalls): TraceSource {
 function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): ReplayedBlock {
   const [found] = client.results(['eth_getBlockByNumber', ['pending', true]])
   const given = jsonObject(found, 'the pending block')
-  // geth leaves out what it does not know until the block is proposed.
+
+  // Fill in the fields that geth leaves out until the block is proposed.
   const json = {
     ...given,
     miner: given['miner'] ?? zeros(20),
     nonce: given['nonce'] ?? zeros(8),
     parentBeaconBlockRoot: given['parentBeaconBlockRoot'] ?? (given['excessBlobGas'] && zeros(32)),
   }
+
   const { number, parentHash, hash } = unverifiedHeaderFromJson(json)
   if (number - 1 > head.number) throw new BlockNotYetServed(number - 1)
   if (parentHash !== head.hash) throw notSynced()
   const block = blockFromJson({ ...json, hash }, hash)
-  // Only the transactions show the hash that geth itself has for the block.
+
+  // Take the block's hash from its first transaction, because only transactions show the hash that geth has
+  // for a pending block.
   const [first = {}] = jsonList(given['transactions'], 'transactions')
   const own = jsonHash(jsonObject(first, 'a transaction')['blockHash'] ?? hash, 'blockHash') as BlockHash
-  // Without a beacon root, the block makes no system call for it.
+
+  // Remove the placeholder beacon root again, so that the replay makes no system call for a root that the
+  // block lacks.
   const { parentBeaconBlockRoot: _, ...withoutRoot } = block.header
   return { ...block, header: { ...(given['parentBeaconBlockRoot'] ? block.header : withoutRoot), hash: own } }
 }
 
 /**
- * Returns the state of the served head. If the store is incomplete and has no peer, the node's prestates stand in for it: the
- * first transaction of any pending block that reads a key sees the value that it has in the parent.
+ * Returns the state of the served head. If the store is incomplete and no complete replica supplies its keys,
+ * the state is built from the node's prestates. That is correct for any pending block, because the first
+ * transaction that reads a key sees its value in the parent.
  */
 function parentState(
   { storeView, settings, guesses, head: { head } }: RpcContext,
@@ -124,6 +133,7 @@ function parentState(
 ): StateView {
   requireTrustedState(storeView)
   if (!storeView.hasPartialState || guesses !== undefined) return storeView.stateAt(head.number)
+
   const withCode: unknown[] = []
   const withoutCode = client
     .results(...prestateCalls(calls, head.hash, settings))
@@ -134,12 +144,13 @@ function parentState(
     if (jsonObject(latest, 'a block')['hash'] !== head.hash) throw notSynced() // the traces may be of a later block
     withCode.push(...jsonList(traces, 'prestates').map((trace) => jsonObject(trace, 'a trace')['result']))
   }
+
   const hashAt = (number: number) => {
     const stored = storeView.hashAt(number)
-    const older = stored
-      ? undefined
-      : client.peek(['eth_getBlockByNumber', [`0x${number.toString(16)}`, false]])
-    return stored ?? (older && unverifiedHeaderFromJson(older.result).hash)
+    if (stored) return stored
+
+    const older = client.peek(['eth_getBlockByNumber', [`0x${number.toString(16)}`, false]])
+    return older && unverifiedHeaderFromJson(older.result).hash
   }
   return new PrestateView({ withCode, withoutCode }, { blockHash: head.hash, hashAt }, client)
 }

@@ -1,6 +1,8 @@
 /**
- * Serves calls and estimates at a block without trusted rules (docs/internals/portable-calls.md), and bounds the traces
- * of calls there. Each runs under the guard, and counts only if the node has confirmed all that the run depended on.
+ * Serves calls and estimates at a block without trusted rules (docs/internals/portable-calls.md), and bounds
+ * the traces of calls there. Each call runs under the guard (ethereum/evm/portable/guard.ts), which records
+ * the facts about the EVM that the run depended on. The result is served only if the node has confirmed all
+ * of these facts.
  */
 import type { BlockOverrides } from '#ethereum/chain/call-input.ts'
 import type { Confirmation } from '#ethereum/chain/call-profile.ts'
@@ -40,11 +42,17 @@ import { noRulesMessage } from '#replica/rpc/view/block-rules.ts'
 import { ForwardRequired, missingState, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace, revertError } from './call-context.ts'
 
-/** Full nodes keep the state of at least so many blocks. */
+/** The number of recent blocks whose state every full node keeps. */
 const RECENT_BLOCKS = 64
-/** A `muxTracer` may run several tracers that each copy the same data. */
+/**
+ * The largest trace that is let through. It is a quarter of the node's limit, because a `muxTracer` may run
+ * several tracers that each copy the same data.
+ */
 const TRACE_BYTES_MAX = nodeLimits.nodeTraceBytesMax.value / 4
-/** The conditions that a call may meet with the block's own profile, although it fails them with a borrowed one. */
+/**
+ * The forward reasons that may be due to a profile borrowed from an ancestor, and may not apply with the
+ * block's own profile.
+ */
 const NEEDS_OWN_PROFILE: ReadonlySet<ForwardReason> = new Set(['call_opcode', 'call_gas', 'call_halt'])
 
 /** The block of a call, with its state and the caller's overrides of its header. */
@@ -54,7 +62,7 @@ export interface PortableBlock {
   readonly overrides?: BlockOverrides | undefined
 }
 
-/** What the steps of one request share. */
+/** The block, limits and evidence that all steps of one request share. */
 export interface Setting {
   readonly block: GuardedBlock
   readonly limits: GuardContext
@@ -84,7 +92,8 @@ export function* portableCall(
 export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<PortableResult> {
   const run = accept(outcome, setting)
 
-  // Most calls need no fact and are no sample, and then skip both generators.
+  // Test the conditions first, so that most calls, which need no fact and are not sampled, create neither
+  // generator.
   if (factsOf(run).length > 0 || setting.evidence.refuted.size > 0)
     yield* requireFacts([run], setting, { needsResultOnly: true })
   if (wantsSample(setting)) yield* takeSample(run, setting)
@@ -115,7 +124,8 @@ export function* portableEstimate(
 }
 
 /**
- * Returns the chain id and the gas limit for an `eth_fillTransaction`, or in place of that the error of a call that reverts.
+ * Returns the chain id and the gas limit for an `eth_fillTransaction`. If the call reverts, `gas` is its
+ * error.
  *
  * @throws ForwardRequired with the condition that has failed
  */
@@ -129,7 +139,9 @@ export function* portableFill(
   const { chainId } = block.environment
   if (request.call.gas === undefined) return { chainId, gas: yield* estimate(request, setting) }
 
-  // Nothing runs, but a node that estimates otherwise, or a field that only it knows, may make another transaction.
+  // The caller has set the gas, so nothing runs. Still check the request, because the node may build a
+  // different transaction if it estimates differently, or if the request has a field that only the node
+  // knows.
   accept(
     block.profile.hasEstimates ? (prepareCall(request, block, at.view) ?? REFUSALS.request) : REFUSALS.gas,
     setting,
@@ -138,8 +150,8 @@ export function* portableFill(
 }
 
 /**
- * Forwards the trace of some calls. If they are portable and their trace is small, the reason is `call_trace`, with which
- * a master lets it through to the node.
+ * Forwards the trace of some calls. If they are portable and their trace is small, the forward reason is
+ * `call_trace`, which permits a master to send the trace to its node.
  *
  * @throws ForwardRequired always
  */
@@ -190,12 +202,14 @@ export function settingFor({ view, header, overrides = {} }: PortableBlock, cont
   return { block, limits: { view, gasMax, pace: evmPace(context), isSliceOver }, evidence, context }
 }
 
-/** Returns what the guard has let through, and forwards anything else. */
+/** Returns the outcome if the guard has accepted the run, and otherwise forwards the call. */
 function accept<Accepted extends object>(
   outcome: Accepted | Refusal | MissingOutcome,
   { block, evidence, context }: Setting,
 ): Accepted {
-  context.storeView.pageCache.endIfMissed() // a run on guessed values proves nothing
+  // Discard a run that has missed a page of the store, because it has used guessed values.
+  context.storeView.pageCache.endIfMissed()
+
   if ('kind' in outcome && outcome.kind === 'missing') throw missingState(context)
   if (!('reason' in outcome)) return outcome as Accepted
 
@@ -203,7 +217,10 @@ function accept<Accepted extends object>(
   throw withReason(outcome.reason, block.header)
 }
 
-/** Forwards the runs unless all their facts are confirmed. Requests those that are unknown, or are about to expire. */
+/**
+ * Forwards the call unless all facts of its runs are confirmed. Requests confirmation of facts that are
+ * unknown or about to expire.
+ */
 function* requireFacts(
   runs: readonly GuardedRun[],
   setting: Setting,
@@ -221,25 +238,29 @@ function* requireFacts(
   const states = wanted.map((key) => evidence.stateOf(profile, key))
   if (states.includes('failed')) throw withReason('call_unconfirmable', header)
 
-  // The node may have given this very call the same result, which then needs no second check.
+  // Accept the runs if the node has already returned the same result for exactly this call.
   const hasSameResult = (run: GuardedRun) => evidence.stateOf(profile, sameResultFact(run)) === 'confirmed'
   if (options.needsResultOnly && runs.every(hasSameResult)) return
 
-  // Keep the backoff and any unclear failure by caller, so that one whose checks confirm nothing does not affect others.
+  // Track the backoff and inconclusive checks per caller, so that a caller whose checks confirm nothing does
+  // not affect other callers.
   const subject = `${context.callerKey} ${profile.fingerprint} ${wanted.length} ${wanted[0]} ${wanted.at(-1)}`
   const hasFailed = evidence.stateOf(profile, subject) === 'failed'
   if (hasFailed && states.includes('unknown')) throw withReason('call_unconfirmable', header)
 
-  const isDue = !hasFailed && evidence.isDue(subject)
-  const lacksSite =
-    isDue && !(yield* requestFacts(runs, { subject, wanted: new Set(wanted), ...options }, setting))
+  let lacksSite = false
+  if (!hasFailed && evidence.isDue(subject))
+    lacksSite = !(yield* requestFacts(runs, { subject, wanted: new Set(wanted), ...options }, setting))
+
+  // Facts that are only expiring still hold, so the call can be served.
   if (!states.includes('unknown')) return
   if (lacksSite) throw awaitProfile(header, evidence)
 
   const progress = evidence.progressOf(subject)
   if (progress === 'hopeless') throw withReason('call_unconfirmable', header)
 
-  // The error is for a node that cannot serve the call either, as when it has pruned the block.
+  // The caller gets this error only if the node cannot serve the call either, as when it has pruned the
+  // block.
   const error = retryError('call_unconfirmed')
   throw new ForwardRequired({ reason: 'call_unconfirmed', error, awaitsEvidence: progress === 'pending' })
 }
@@ -260,6 +281,7 @@ function* requestFacts(
   // No check can be made until a recent block has its own profile.
   if (site === undefined) return false
 
+  // If the facts of any run cannot be checked, `checks` becomes undefined.
   const options = { site, needsResultOnly, failureKey: subject }
   let checks: Confirmation[] | undefined = []
   for (const run of runs) {
@@ -283,7 +305,7 @@ function checkSiteOf({ block, limits, evidence, context }: Setting): CheckSite |
 
   const newest = evidence.newestProbed(head, (number) => storeView.header(number))
   if (newest?.profile.fingerprint !== block.profile.fingerprint) {
-    // Nothing has asked for the head's profile if all calls are at older blocks.
+    // Request the head's profile, which nothing else does if all calls are at older blocks.
     const header = storeView.header(head)
     if (header !== undefined) evidence.blockAt(header, () => undefined)
     return block.isBorrowed ? undefined : { block, context: limits }
@@ -297,6 +319,7 @@ function wantsSample(setting: Setting): boolean {
   return setting.evidence.wantsSample(isRecent(setting))
 }
 
+/** Has the node repeat a served call, so that its result is compared with the replica's. */
 function* takeSample(run: GuardedRun, setting: Setting): Steps<void> {
   const { block, limits, evidence, context } = setting
   const sample = yield* sampleOf(run, limits)
@@ -308,6 +331,7 @@ function isRecent({ block, context }: Setting): boolean {
   return block.header.number > context.head.head.number - RECENT_BLOCKS
 }
 
+/** Returns the forward for a block that lacks its own profile. The call waits first if the profile is being requested. */
 function awaitProfile(header: Header, evidence: Evidence): ForwardRequired {
   const reason = 'call_no_profile'
   if (!evidence.mayBeProbed(header.hash)) return withReason(reason, header)

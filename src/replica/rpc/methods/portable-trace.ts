@@ -1,6 +1,7 @@
 /**
- * Traces of a caller's calls at a block without trusted rules. Only the node can write those, but it cannot limit the
- * output of most tracers. So a replica runs the calls first, and the node gets them if their trace is small (P11).
+ * Handles traces of a caller's calls at a block without trusted rules. Only the node can produce such a
+ * trace, but it cannot limit the output of most tracers. A replica therefore runs the calls first, and
+ * forwards them to the node only if their trace is small (P11 in docs/internals/promises.md).
  */
 import type { BlockOverrides, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
@@ -20,8 +21,8 @@ interface TracedCalls {
 }
 
 /**
- * Forwards a trace if its block has no trusted rules, and the node would refuse it without a replica's run. Returns in
- * any other case.
+ * Forwards a trace if its block has no trusted rules, and it may go to the node only after a replica has
+ * bounded its size. In any other case, it returns without effect.
  *
  * @throws ForwardRequired with the reason `call_trace`, or with the condition that a call fails
  */
@@ -38,18 +39,15 @@ export function forwardIfPortable(
   const header = number !== undefined && number <= head.head.number ? storeView.header(number) : undefined
   if (header === undefined || rulesIfTrusted(context, header) !== undefined) return
 
-  // Assume a node without a gas cap, because only the master knows its node's.
+  // Assume a node without a gas cap, because only the master knows its node's cap.
   const bound = boundOf(sent, 0)
   if (bound.kind !== 'unbounded' || !bound.needsRun) return
 
   const { calls, state = new Map(), block: overrides } = traced
   const stored = viewAt(context, { kind: 'number', number: header.number })
-  const view =
-    stateOfCalls(
-      context,
-      header.number,
-      calls.map(({ raw }) => raw),
-    ) ?? stored
+  const rawCalls = calls.map(({ raw }) => raw)
+  const view = stateOfCalls(context, header.number, rawCalls) ?? stored
+
   const requests = calls.map(({ call, raw }) => ({
     json: raw.call as object,
     call,

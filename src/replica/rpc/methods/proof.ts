@@ -22,7 +22,7 @@ import { missingState, noTrie, viewAndHeaderAt } from '#replica/rpc/view/rpc-con
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const ZERO_HASH = toHex(new Uint8Array(32))
-/** The text of one slot's proof in a large contract. */
+/** The approximate JSON size of one slot's proof in a large contract. */
 const PROOF_BYTES = 8_192
 
 export const proofMethods = {
@@ -34,19 +34,24 @@ export const proofMethods = {
       optional<BlockSelector>(blockSelector, LATEST),
     )
     const keys = proofKeys(texts)
+
     const { view, header } = viewAndHeaderAt(context, where)
     const proofs = context.storeView.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
+
     const record = new Uint8Array(ACCOUNT_BYTES)
-    // An imported trie may be complete before the snapshot's chunks have arrived.
+    // Forward the call if a key is missing, because an imported trie may be complete before the snapshot's
+    // chunks have arrived.
     const isFound = (lookup: Lookup): boolean => {
       if (lookup === Lookup.missing) throw missingState(context)
       return lookup === Lookup.found
     }
     const exists = isFound(view.account(who, record))
     const storageHash = exists ? toHex(proofs.storageRoot(who)) : ZERO_HASH
+
     const value = new Uint8Array(32)
     const storageProof: Json[] = []
+    const hasNoStorage = storageHash === ZERO_HASH || storageHash === EMPTY_TRIE_ROOT
     for (const { key, text } of keys) {
       if (context.isSliceOver?.()) yield storageProof.length * PROOF_BYTES
       context.pace()
@@ -54,10 +59,10 @@ export const proofMethods = {
       storageProof.push({
         key: text,
         value: quantityOfBytes(value, 0, 32),
-        proof:
-          storageHash === ZERO_HASH || storageHash === EMPTY_TRIE_ROOT ? [] : nodes(proofs.slot(who, key)),
+        proof: hasNoStorage ? [] : nodes(proofs.slot(who, key)),
       })
     }
+
     return {
       address: toHex(who),
       accountProof: nodesOrNull(proofs, who),

@@ -28,6 +28,7 @@ export const rawMethods = {
   debug_getRawBlock: (params, context) => {
     const number = numberOf('block', context, ...readParams(params, SELECTOR))
     if (number === undefined) return '0x'
+
     requireWithdrawals(context.storeView.annex(number))
     offloadLargeBlock(context, number)
     const block = context.storeView.block(number)
@@ -38,6 +39,7 @@ export const rawMethods = {
     const number = findLocal(context, selector)
     if (number !== undefined) offloadManyReceipts(context, number)
     const receipts = number === undefined ? undefined : receiptsOf(context, number)
+
     // As in geth: an unknown number gives null, and an unknown hash gives an empty list.
     if (receipts === undefined) return selector.kind === 'hash' ? [] : null
     return receipts.map((receipt) => {
@@ -49,7 +51,10 @@ export const rawMethods = {
     rawTransaction(context, ...readParams(params, required(hash32))),
 } satisfies Handlers
 
-/** Reads a block's receipts. Those of an unknown layout are stored with the body. */
+/**
+ * Reads a block's receipts. The raw bytes of a receipt with an unknown layout come from its transaction's
+ * annex.
+ */
 function receiptsOf({ storeView, pace }: RpcContext, number: number): readonly Receipt[] | undefined {
   const receipts = storeView.receipts(number, pace)
   const annexes = storeView.annex(number)?.hasUnknownParts ? storeView.rawBlock(number)?.annexes : undefined
@@ -66,7 +71,7 @@ function numberOf(what: string, context: RpcContext, selector: BlockSelector): n
   return number
 }
 
-/** As in geth, `requireCanonical` is ignored for a hash. */
+/** Resolves a block, ignoring `requireCanonical` for a hash as geth does. */
 function findLocal(context: RpcContext, selector: BlockSelector): number | undefined {
   return findNumber(context, selector.kind === 'hash' ? { ...selector, requireCanonical: false } : selector)
 }

@@ -31,6 +31,7 @@ import { evmPace } from './call-context.ts'
 import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 
+/** The JSON-RPC error code for each cause of a failed simulation. */
 const CODE_OF = {
   nonceTooLow: 'nonceTooLow',
   nonceTooHigh: 'nonceTooHigh',
@@ -51,9 +52,12 @@ const CODE_OF = {
   other: 'internal',
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
-/** The node has its own errors for a block in which one of these system contracts fails, or has no code. */
-const REQUEST_QUEUES = SYSTEM_CONTRACTS.flatMap(([, name, address]) =>
-  /REQUEST|BUILDER/.test(name) ? (address as Hex) : [],
+/**
+ * The system contracts that queue requests. A simulation that overrides their code is left to the node, which has
+ * its own errors for a block in which one of them fails or has no code.
+ */
+const REQUEST_QUEUES = SYSTEM_CONTRACTS.filter(([, name]) => /REQUEST|BUILDER/.test(name)).map(
+  ([, , address]) => address as Hex,
 )
 
 export function createSimulate(): Handler {
@@ -69,17 +73,18 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   )
   checkSimulationSize(request)
   forwardByRules(context, 'eth_simulateV1')
+
   const { view, header } = stateAt(context, where)
-  if (
-    request.blocks.some(({ state }) =>
-      REQUEST_QUEUES.some((address) => state.get(address)?.code !== undefined),
-    )
+  const overridesRequestQueue = request.blocks.some(({ state }) =>
+    REQUEST_QUEUES.some((address) => state.get(address)?.code !== undefined),
   )
-    throw new UnsupportedInput(NO_CLIENT)
+  if (overridesRequestQueue) throw new UnsupportedInput(NO_CLIENT)
+
   const pace = evmPace(context)
   const trie = context.storeView.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
   context.offloadNow?.() // a block session cannot be suspended
+
   const { config, gasMax } = context
   const simulated = simulate(request, {
     base: { header, view, trie, endIfGuessed: () => context.storeView.pageCache.endIfMissed() },
@@ -90,9 +95,12 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     pace,
     emptyBlockCache: blockCache,
   })
+
   if ('kind' in simulated) {
     if (simulated.kind === 'missing') throw missingState(context)
-    // geth lets a sender who cannot afford its blobs go into debt.
+
+    // Leave the call to the node if a sender may be unable to afford its blobs, because geth lets that sender
+    // go into debt.
     const hasBlobs = request.blocks.some(({ calls }) =>
       calls.some((call) => call.blobVersionedHashes?.length),
     )
@@ -100,6 +108,7 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
       throw new UnsupportedInput(NO_CLIENT)
     throw failed(CODE_OF[simulated.cause], simulated.reason)
   }
+
   return simulated.map((block, i): Json => {
     if (i > 0) pace()
     return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes', context.settings.dialect)

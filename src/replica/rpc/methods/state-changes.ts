@@ -53,7 +53,7 @@ import { INLINE_BLOCKS_MAX, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.
 
 const EVENT_KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 const PAGE_KEYS_MAX = replicaRpcLimits.statePageKeysMax.value
-/** Keys that one page compares with its filter. At this limit it ends early. */
+/** The most keys that one page compares with its filter. At this limit the page ends early. */
 const SCANNED_KEYS_MAX = 500_000
 const SHAPE = [
   required(stateQuery),
@@ -71,41 +71,53 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   if (limit < 1 || limit > PAGE_LENGTH_MAX)
     throw invalidArgument(2, `limit must be between 1 and ${PAGE_LENGTH_MAX} events`)
   checkStateFilter(filter, context.settings.logQueryLimit)
+
   const { storeView, head } = context
   const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
   const end = Math.min(numberAt(context, to), head.head.number)
-  // The page's cursor names the block before `first` if it has no event, and a tag must include that block.
+  // Allow the range to start just after its end only if that end is a tag or the head. A page without events
+  // has a cursor that names the block before `first`, so that block must not be beyond the end.
   const firstMax = Math.min(end + 1, to.kind === 'number' ? to.number : Infinity)
   if (cursor === undefined && first > firstMax)
     throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
+
   requireTrustedState(storeView)
   if (first < oldestStored(context)) throw unavailable(first, context)
   if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
 
-  // A page that timed out would do so again, and its caller could never get past it.
+  // End the page well before the timeout, because a page that timed out would do so again on every retry.
   const endsMs = context.nowMs() + context.options.callTimeMaxMs / 4
+
   const matcher = matcherOf(filter)
   const changes: StateChange[] = []
   const isReorged = cursor !== undefined && hashAt(context, first - 1) !== cursor.block.hash
   if (isReorged) changes.push(yield* reorgEvent(cursor, matcher, context))
+
+  // Add one event for each block until the page reaches a limit. The first event is always added, so that the
+  // caller makes progress.
   let at = Number(changes[0]?.number ?? first - 1)
   const last = Math.min(end, at + Math.min(limit - changes.length, pageBlocksMax(context)))
-  for (let [listed, scanned] = [0, 0]; at < last && scanned < SCANNED_KEYS_MAX; at++) {
+  let listed = 0
+  let scanned = 0
+  for (; at < last && scanned < SCANNED_KEYS_MAX; at++) {
     const number = at + 1
     if (changes.length > 0 && context.nowMs() >= endsMs) break
     if (!isExact(storeView, number)) {
       if (changes.length > 0) break
       throw unavailable(number, context)
     }
+
     offloadLargeBlock(context, number)
     const stored = storeView.changedBy(number)
     const changed = yield* selectKeys(stored, matcher.hashed, context)
     scanned += stored.keys.length
     listed += changed.keys.length
+
     if (listed > PAGE_KEYS_MAX && changes.length > 0) break
     checkSize(changed.keys.length, `block ${number}`)
     changes.push(narrow(eventAt(number, yield* valuesAt(number, changed, context), context), matcher))
   }
+
   const reached = { number: at, hash: hashAt(context, at) as BlockHash }
   return { changes, cursor: cursorText(cursorAt({ position: head.position, head: reached })), more: at < end }
 }
@@ -116,7 +128,10 @@ function pageCursor(value: unknown, index: number): Cursor {
   return stateCursorParam(value, index)
 }
 
-/** The block need not be stored: a store that starts at a snapshot or after a gap has only its head's state. */
+/**
+ * Resolves an end of the range without requiring its block to be stored, because a store that starts at a
+ * snapshot or after a gap has only its head's state.
+ */
 function numberAt(context: RpcContext, selector: NumberSelector): number {
   if (selector.kind === 'number') return selector.number
   return selector.tag === 'earliest' ? 0 : tagNumber(context, selector.tag)
@@ -128,20 +143,28 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
   const { block, to } = cursor
   if (to.position > head.position && !isFinalizedPast(cursor, head.finalized))
     throw retryFailure('cursor_ahead')
+
   const keys = new Map<string, ChangedKey>()
   const invalidated = new Map<string, ChangedAccount>()
-  /** What each key was before the oldest removed block that changed it, for a store that lacks the key. */
+  /**
+   * The value of each key before the oldest removed block that changed it. It is used if the store lacks the
+   * key.
+   */
   const before = new Map<string, Uint8Array | undefined>()
+
+  // Walk back over the removed blocks, and collect the keys that they changed.
   let { number, hash } = block
   for (; hash !== hashAt(context, number); number--) {
     if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
-    // The cursor's block has been served, even if the head is now below it.
+    // Look for a side block relative to the cursor's block, because that has been served even if the head is
+    // now below it.
     const storeView =
       number < block.number && context.storeView.hashAt(number) === hash
         ? context.storeView
         : sideBlock({ number, hash }, block, context)
     if (storeView === undefined) throw unknownBlock(block, context)
     if (number < oldestStored(context) || !isExact(storeView, number)) throw unavailable(number, context)
+
     const changed = yield* selectKeys(storeView.changedBy(number), matcher.hashed, context)
     for (const key of changed.keys) {
       if (context.isSliceOver?.()) yield
@@ -150,10 +173,14 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
       before.set(toHex(key.tagged), storeView.valueAt(number - 1, key.tagged))
     }
     for (const account of changed.cleared) addKey(invalidated, account.account, account)
+
     checkSize(keys.size, `the reorg of block ${block.number}`)
     hash = headerAt({ storeView }, number).parentHash
   }
+
   if (context.storeView.header(number) === undefined) throw unavailable(number, context)
+
+  // Read the values of those keys at the common ancestor.
   const valueAt: StoreView['valueAt'] = (at, key) =>
     context.storeView.valueAt(at, key) ?? before.get(toHex(key))
   const restored = [...keys.values()].filter(
@@ -164,15 +191,20 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
     ...context,
     storeView: { ...context.storeView, valueAt },
   })
+
   const delta = {
     ...values,
     invalidatedStorage: clearedStorage,
     hashedInvalidatedStorage: hashedClearedStorage,
   }
+
   return narrow({ ...eventAt(number, delta, context), reorg: true }, matcher)
 }
 
-/** A key is plain if any of the removed blocks had its preimage. */
+/**
+ * Adds a key, but keeps an entry that already has an address, so that a key is unhashed if any removed block
+ * had its preimage.
+ */
 function addKey<Key extends ChangedAccount>(keys: Map<string, Key>, name: string, key: Key): void {
   if (keys.get(name)?.address === undefined) keys.set(name, key)
 }
@@ -188,7 +220,10 @@ function hashAt({ storeView, head }: RpcContext, number: number): BlockHash | un
   return storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash
 }
 
-/** The frames that heal a gap carry the changes of other blocks. */
+/**
+ * Returns true if a block's stored changes are exactly its own. That is not so in or just after a gap,
+ * because the frames that heal a gap carry the changes of other blocks.
+ */
 function isExact(storeView: StoreView, number: number): boolean {
   return !storeView.isInGap(number) && !storeView.isInGap(number - 1)
 }
@@ -217,13 +252,17 @@ function unavailable(number: number, context: RpcContext): Error {
   return restart('old_state', problem, nextExact(number, context))
 }
 
+/** Returns the first block at or after `from` whose changes can be served. */
 function nextExact(from: number, context: RpcContext): number {
   let number = Math.max(from, oldestStored(context))
   for (; number <= context.head.head.number && !isExact(context.storeView, number); number++) context.pace()
   return number
 }
 
-/** The gateway first tries the other replicas. */
+/**
+ * Returns a forward whose fallback error asks the caller to start again. The gateway first tries the other
+ * replicas.
+ */
 function restart(reason: 'old_state' | 'unknown_block', problem: string, oldest: number): Error {
   const message = `${problem}, and the oldest available block is ${oldest}: start again without a cursor, and read the current values`
   const error = { code: CODE.server, message, data: { oldestBlock: quantityText(oldest) } }

@@ -45,7 +45,11 @@ export function stateMethods() {
       const { record, view } = accountOf(readParams(params, ADDRESS, AT), context)
       const fields = `{"balance":"${quantityOfBytes(record, 8, 40)}","nonce":"${quantityOfBytes(record, 0, 8)}","code":`
       const code = codeOf(view, record, context)
-      return new EncodedResult(jsonBytes((out) => void out.text(fields).hex(code).text('}')))
+      return new EncodedResult(
+        jsonBytes((out) => {
+          out.text(fields).hex(code).text('}')
+        }),
+      )
     },
     eth_getStorageAt: (params, context) => {
       const [who, text, where] = readParams(params, ADDRESS, required(string), AT)
@@ -56,6 +60,7 @@ export function stateMethods() {
       const [wanted, where] = readParams(params, required(slotsByAddress), AT)
       checkSlotCount(wanted)
       const view = viewAt(context, where)
+
       const out: Record<string, Json> = {}
       const value = new Uint8Array(32)
       let isMissing = false
@@ -63,12 +68,14 @@ export function stateMethods() {
         const values: Hex[] = []
         for (const key of keys) {
           context.pace()
-          isMissing = view.slot(who, key, value) === Lookup.missing || isMissing // read every key, so that all missing ones are fetched
+          // Keep reading after a missing key, so that all missing keys are fetched together.
+          if (view.slot(who, key, value) === Lookup.missing) isMissing = true
           values.push(toHex(value))
           if (context.isSliceOver?.()) yield
         }
         out[toHex(who)] = values
       }
+
       if (isMissing) throw notSynced()
       return out
     },
@@ -104,14 +111,22 @@ function requireLocal(lookup: Lookup): Lookup {
   return lookup
 }
 
-/** Writes bytes directly. As a string, large code would be copied and garbage-collected several times. */
+/**
+ * Encodes code directly as bytes, because as a string, large code would be copied and garbage-collected
+ * several times.
+ */
 function codeText(code: Uint8Array): EncodedResult {
-  return new EncodedResult(jsonBytes((out) => void out.hex(code)))
+  return new EncodedResult(
+    jsonBytes((out) => {
+      out.hex(code)
+    }),
+  )
 }
 
 function codeOf(view: StateView, record: Uint8Array, { storeView }: RpcContext): Uint8Array {
   const hash = record.subarray(40, 72)
   if (hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH) return NO_CODE
+
   const code = view.code(hash)
   if (code === undefined && storeView.hasPartialState) throw notSynced()
   if (code === undefined) throw new Fault('store/damaged', `the code ${toHex(hash)} is not in the store`)

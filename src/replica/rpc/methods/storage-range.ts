@@ -22,7 +22,10 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type RpcContext, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 
 const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
-/** Keys scanned per page, including those of other blocks; at this limit the page ends early. */
+/**
+ * The most keys that one page scans, including slots that are set only at other blocks. At this limit the
+ * page ends early.
+ */
 const KEYS_MAX = 16_384
 const BATCH_KEYS_MIN = 256
 const SHAPE = [
@@ -41,12 +44,14 @@ export function storageRange(params: unknown, context: RpcContext): Json {
   const [account, start, limit, selector] = readParams(params, ...SHAPE)
   if (limit < 1 || limit > SLOTS_MAX)
     throw invalidArgument(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
+
   const { storeView, pace } = context
   if (storeView.hasPartialState)
     throw failed(
       'server',
       'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
+
   const { view, header } = viewAndHeaderAt(context, selector)
   const hash = keccak256(account)
   if (storeView.hasHashOnlySlots(hash, header.number))
@@ -54,6 +59,7 @@ export function storageRange(params: unknown, context: RpcContext): Json {
       'server',
       'some storage keys of this account are known only by their hashes: read known slots with eth_getStorageValues',
     )
+
   const storage: [Hex, Hex][] = []
   const value = new Uint8Array(32)
   const keys = keysFrom(concatBytes(hash, storageKey(start)), limit + 1, context)
@@ -66,6 +72,7 @@ export function storageRange(params: unknown, context: RpcContext): Json {
     }
     key = keys.next().value
   }
+
   return {
     number: quantityText(header.number),
     hash: header.hash,
@@ -74,7 +81,10 @@ export function storageRange(params: unknown, context: RpcContext): Json {
   }
 }
 
-/** Yields the slots that an account may have, from `account hash ‖ slot` on. It reads at least `count` at a time. */
+/**
+ * Yields the slots that an account may have, starting at `first`, which is `account hash ‖ slot`. It reads at
+ * least `count` keys at a time.
+ */
 function* keysFrom(
   first: Uint8Array,
   count: number,
@@ -83,6 +93,7 @@ function* keysFrom(
   const range = slotsOf(first, Math.max(count, BATCH_KEYS_MIN) + 1)
   for (let from: Uint8Array | undefined = first; from !== undefined; ) {
     const keys = storeView.plainSlots({ ...range, from })
+    // The last key of a full batch starts the next batch.
     from = keys.length === range.count ? keys.pop() : undefined
     for (const key of keys) yield key.subarray(32)
   }

@@ -58,11 +58,12 @@ export function traceMethods() {
     debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
     debug_traceBlock: (params, context) => {
       const [rlp, config] = readParams(params, RLP, CONFIG)
-      return traceBlock(context, replayOfRlp(context, rlp), { config, of: 'calls' }) // nobody has paid for its gas
+      // Limit the trace like that of calls, because nobody has paid for the gas of a block from the caller.
+      return traceBlock(context, replayOfRlp(context, rlp), { config, of: 'calls' })
     },
     debug_traceBadBlock: (params) => {
       const [hash] = readParams(params, required(hash32), CONFIG)
-      // No invalid block reaches a replica.
+      // Always forward the call, because no invalid block reaches a replica.
       throw new ForwardRequired({
         reason: 'client_only',
         error: { code: CODE.server, message: `bad block ${toHex(hash)} not found` },
@@ -70,7 +71,7 @@ export function traceMethods() {
     },
     debug_intermediateRoots: (params, context) => {
       const [where] = readParams(params, HASH, CONFIG)
-      numberOf(context, where)
+      numberOf(context, where) // throws geth's error if the block is unknown
       throw new ForwardRequired({ reason: 'client_only', error: NO_CLIENT })
     },
     debug_traceTransaction: (params, context) => {
@@ -81,6 +82,7 @@ export function traceMethods() {
         if (storeView.chainFrom > 0) throw prunedHistory(context)
         throw failed('server', 'transaction not found')
       }
+
       const range = { ...tracing(config), first: found.index, last: found.index, around: unwrapped }
       return writeTrace(context, (output) =>
         traceTransactions(context, replayOf(context, found.number, { index: found.index }), range, output),
@@ -93,6 +95,7 @@ export function traceMethods() {
           reason: 'pending',
           error: { code: CODE.server, message: 'tracing on top of pending is not supported' },
         })
+
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]
@@ -111,9 +114,11 @@ export function traceMethods() {
       const at = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
       const { spec, chain } = environment
-      // geth validates the call before the tracer's options.
+
+      // Validate the call before the tracer's options, as geth does.
       const rejection = checkCallArgs(call, environment)
       if (rejection !== undefined) throw failed('server', rejection.reason)
+
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
       return writeTrace(
         context,
@@ -121,6 +126,7 @@ export function traceMethods() {
           const { dialect } = context.settings
           const traced = { gas, spec, chain, logsBefore, dialect, callHeader: at.header }
           const tracer = createTracer(config, { traced, ...output })
+
           const { pace, start } = createDeadline(context)
           start(config.timeout)
           tracer.write(
@@ -133,6 +139,7 @@ export function traceMethods() {
   } satisfies Handlers
 }
 
+/** Wraps a config decoder, so that it throws `ClientTracerRequired` for a tracer that only a node has. */
 function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: number) => C): typeof read {
   return (value, index) => {
     const config = read(value, index)
@@ -160,6 +167,7 @@ function traceBlock(
       trace()
       out.text('}')
     }
+
     out.text('[')
     traceTransactions(
       context,
@@ -176,6 +184,7 @@ function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {
   return { tracer: (deps) => createTracer(config, deps), timeout: config.timeout }
 }
 
+/** An `around` function that writes nothing around a trace. */
 function unwrapped(_index: number, trace: () => void): void {
   trace()
 }

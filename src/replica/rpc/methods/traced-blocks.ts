@@ -14,11 +14,17 @@ import { requireRules } from '#replica/rpc/view/block-rules.ts'
 import { type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { BlockTracing, TracedBlocks } from '#replica/rpc/view/trace-cache.ts'
 
-/** A longer `trace_filter` is not an indexer's poll. */
+/**
+ * The most blocks of a `trace_filter` that uses the cache. A longer range is unlikely to be an indexer
+ * polling the head.
+ */
 const FILTER_BLOCKS_MAX = 16
 const KEY_LENGTH_MAX = 1_024
 
-/** Which part of which blocks a call asks for. `tracer` is equal for all calls that have the same output. */
+/**
+ * The blocks that a call asks for, and which part of their traces. `tracer` is equal for all calls that have
+ * the same output.
+ */
 interface Wanted extends Pick<TracedBlocks, 'use' | 'index'> {
   readonly tracing: (BlockTracing & { readonly tracer: string }) | undefined
   readonly number: number | undefined
@@ -75,7 +81,8 @@ export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext)
 }
 
 /**
- * Returns undefined if the call has to run by itself.
+ * Returns the blocks whose cached traces can serve a call, or undefined if the call must run without the
+ * cache.
  *
  * @param revision see `RevisionOf`
  */
@@ -84,10 +91,12 @@ export function tracedBlocksOf(call: Call, context: RpcContext, revision: string
   try {
     const wanted = (RESOLVERS[call.method] as Resolver)(call.params as unknown[], context)
     const { number: first = 0, count = 1, index, use, tracing } = wanted
+
     const isOld = index === undefined && first <= head.head.number - rpcLimits.cachedTraceBlocksMax.value
     const isInRange = first > 0 && count <= FILTER_BLOCKS_MAX && first + count - 1 <= head.head.number
     if (isOld || !isInRange || tracing === undefined || tracing.tracer.length > KEY_LENGTH_MAX)
       return undefined
+
     const prefix = [
       revision,
       storeView.identity()?.feed,
@@ -97,7 +106,8 @@ export function tracedBlocksOf(call: Call, context: RpcContext, revision: string
     ].join()
     const blocks = Array.from({ length: count }, (_, i) => {
       const number = first + i
-      // A cached trace is served only while a replay could be.
+      // Throw unless the block's rules and parent state are available, so that a cached trace is served only
+      // while a replay would be possible too.
       requireRules(context, number)
       viewAt(context, { kind: 'number', number: number - 1 })
       return { number, key: `${prefix},${storeView.hashAt(number)}` }
@@ -113,7 +123,10 @@ function debugBlock(params: readonly unknown[], context: RpcContext, block: type
   return { number: numberOf(context, where), use: 'block', tracing: debugTracing(config, params) }
 }
 
-/** The output of the struct logger is too large to keep, and a short timeout is a request to fail. */
+/**
+ * Describes a debug_trace* call for the cache. Returns undefined for the struct logger, whose output is too
+ * large to keep, and for a timeout below the default, which the caller expects to be enforced.
+ */
 function debugTracing(config: TraceConfig, [, given]: readonly unknown[]): Wanted['tracing'] {
   const { tracer, tracerConfig, timeout } = config
   if (tracer === undefined || (timeout !== undefined && durationMs(timeout) < rpcLimits.traceTimeoutMs.value))

@@ -35,7 +35,8 @@ export const transactionMethods = {
   eth_getTransactionByHash: (params, context) => {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
-    // It may be in a transaction pool or in a block that is not here yet, so only a node knows.
+    // Forward an unknown hash, because the transaction may be in a node's pool, or in a block that this
+    // replica lacks.
     if (found === undefined) throw unknownTransaction(context, null)
     return transactionResult(found, context, hash)
   },
@@ -45,6 +46,7 @@ export const transactionMethods = {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
+
     // Every stored block has its receipts, so this one does not exist unless it predates the oldest stored
     // block.
     if (context.storeView.chainFrom > 0) throw prunedHistory(context)
@@ -55,6 +57,7 @@ export const transactionMethods = {
     const { number = Infinity } = storeView.transaction(hash) ?? {}
     if (number > head.head.number)
       throw new ForwardRequired({ reason: 'unknown_transaction', error: NO_CLIENT })
+
     const block = { blockNumber: quantityText(number), blockHash: headerAt({ storeView }, number).hash }
     return { status: 'included', ...block, finalized: number <= head.finalized.number }
   },
@@ -73,7 +76,10 @@ export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
   return raw(found)
 }
 
-/** Forwards a lookup. A store that has pruned blocks must not deny a transaction that it used to serve. */
+/**
+ * Forwards the lookup of an unknown transaction. If the store has pruned blocks, the fallback is an error
+ * instead of `result`, because the transaction may be in one of them.
+ */
 function unknownTransaction({ storeView }: RpcContext, result: Json): ForwardRequired {
   const fallback = storeView.prunedBelow > 0 ? { error: PRUNED_HISTORY } : { result }
   return new ForwardRequired({ reason: 'unknown_transaction', ...fallback })
@@ -86,6 +92,7 @@ function findTransaction(context: RpcContext, hash: Uint8Array): LoadedTransacti
   return transactionAt(context, location.number, location.index)
 }
 
+/** Creates a handler that encodes the transaction at a block and index, or returns `none` if there is no such transaction. */
 function byBlockAndIndex(
   selectorParam: typeof NUMBER,
   encode: (one: LoadedTransaction, context: RpcContext) => Json | EncodedResult,
@@ -106,12 +113,15 @@ function transactionResult(
 ): EncodedResult {
   const { number } = block.header
   const blockFields = { ...block.transactionContext, extraOf: extraReader(context, number) }
+
   if (block.annex !== undefined) {
-    // It need not be the hash of the bytes.
+    // Read the stored hash, because in a block with an annex, a transaction's hash need not be that of its
+    // bytes.
     const hash = knownHash ?? (context.storeView.logContext(number)?.transactionHash(index) as Uint8Array)
     const write = opaqueTransactionWriter(blockFields, block.annex)
     return new EncodedResult(jsonBytes((out) => write(out, { raw: bytes, hash, sender, index, annex })))
   }
+
   const hash = knownHash ?? keccak256(bytes)
   return new EncodedResult(
     jsonBytes((out) => writeTransaction(out, blockFields, { raw: bytes, hash, sender, index })),

@@ -1,10 +1,11 @@
 /**
  * Gathers the evidence for portable calls on a replica's main thread (docs/internals/portable-calls.md). It passes the
- * threads' checks to the masters, and reads every master's report each second, so that what any replica's check has shown
- * holds here too.
+ * threads' checks to the masters, and reads every master's report each second, so that a fact confirmed for
+ * any replica is known here too.
  *
- * It reads them whenever the head has no trusted rules, even before the first call. Masters probe only while they are
- * asked, and a block that they have skipped cannot be probed once the node has pruned it.
+ * It reads the reports whenever the head has no trusted rules, even before the first call. Masters probe
+ * blocks only while their reports are requested, and a block that they have skipped cannot be probed once the
+ * node has pruned it.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import {
@@ -29,23 +30,36 @@ import { type CheckList, type ConfirmerMethods, type EvidenceMethods, WAIT_MS } 
 import { Knowledge, type KnowledgeUpdate } from './knowledge.ts'
 
 const REPORT_INTERVAL_MS = 1_000
-/** After this time without a report, a master's setting and fingerprint no longer count if another master responds. */
+/**
+ * After this time without a report, a master's on/off setting and fingerprint are ignored if another master
+ * responds.
+ */
 const SILENCE_MS = 10_000
-/** Requests for reports in flight to one master. */
+/** The most requests for reports in flight to one master. */
 const REPORTS_MAX = 8
-/** Further checks are dropped. A call then goes to the node, and a later one brings its check again. */
+/**
+ * The most checks in flight. Further checks are dropped: the call then goes to the node, and a later call
+ * requests the check again.
+ */
 const IN_FLIGHT_MAX = { confirmations: 16, samples: 4 }
 
+/** The connection to one master, and the state from its latest report. */
 interface Master {
   readonly request: ExecutionClientRpc
-  /** The hashes of the blocks that are being requested, and an empty text for a plain report. */
+  /**
+   * The block hashes of the report requests in flight. An empty string stands for a request without a block.
+   */
   readonly inFlight: Set<string>
-  heardMs?: number
+  /** When the master last responded with a report. */
+  respondedMs?: number
   cursor?: ReportCursor
   isOff?: boolean
   fingerprint?: string | undefined
   refuted?: readonly string[] | undefined
-  /** The epoch in which it has been given the profiles that it has lost by a restart. */
+  /**
+   * The master's epoch (`cursor.epoch`) in which it was last sent the profiles that it had lost by
+   * restarting.
+   */
   restoredEpoch?: string
 }
 
@@ -99,28 +113,33 @@ export class Confirmer {
   async #followReports(signal: AbortSignal): Promise<void> {
     const { clock, hasNoRules } = this.#deps
     for (; !signal.aborted; await waitForTick(clock, REPORT_INTERVAL_MS, signal)) {
-      // Calls at older blocks may need evidence although the head has rules. Only a report can turn them on again.
+      // Also read reports after any recent use, because calls at older blocks may need evidence although the
+      // head has rules, and while portable calls are off, because only a report can turn them on again.
       const isInUse = clock.nowMs() < this.#usedMs + FACT_MS || this.#knowledge.fingerprints === undefined
       if (isInUse || hasNoRules()) this.#readReports()
     }
   }
 
+  /** Requests the masters' reports, along with the profile of `block` if it is given. */
   #readReports(block?: BlockRef): void {
     const addresses = this.#deps.masters()
     for (const address of this.#masters.keys())
       if (!addresses.includes(address)) this.#masters.delete(address)
 
-    // A master probes for as long as it is asked, which is of no use while another has ended portable calls.
-    const off = this.#responding().flatMap(([address, { isOff }]) => (isOff ? address : []))
+    // If any masters have turned portable calls off, ask only them, because a request makes the others probe in vain.
+    const off = this.#responding()
+      .filter(([, { isOff }]) => isOff)
+      .map(([address]) => address)
     for (const address of off.length > 0 ? off : addresses) {
       const reading = this.#readReport(address, block)
       if (block !== undefined) this.#track(reading)
     }
   }
 
+  /** Lists the masters that have responded within `SILENCE_MS`. */
   #responding(): [address: string, Master][] {
     const sinceMs = this.#deps.clock.nowMs() - SILENCE_MS
-    return [...this.#masters].filter(([, { heardMs = sinceMs }]) => heardMs > sinceMs)
+    return [...this.#masters].filter(([, { respondedMs = sinceMs }]) => respondedMs > sinceMs)
   }
 
   async #readReport(address: string, block: BlockRef | undefined): Promise<void> {
@@ -137,7 +156,8 @@ export class Confirmer {
     inFlight.delete(subject)
     if (report === undefined) return
 
-    // Of a master of another release, only the setting means the same.
+    // From a master with another version of portable calls, use only the cursor and the on/off setting,
+    // because the rest may have another meaning.
     const { cursor, isOff } = report
     const usable: PortableReport =
       report.version === PORTABLE_VERSION ? report : { cursor, isOff, profiles: [] }
@@ -152,7 +172,10 @@ export class Confirmer {
       ])
   }
 
-  /** Returns the profiles that are known here but were not in a master's report, once after each of its starts. */
+  /**
+   * Returns the profiles that this replica has but a master's report lacks. It does so once after each start
+   * of that master, and otherwise returns none.
+   */
   #lostBy(master: Master, { cursor, fingerprint, profiles }: PortableReport): CallProfile[] {
     if (fingerprint === undefined || master.restoredEpoch === cursor.epoch) return []
     master.restoredEpoch = cursor.epoch
@@ -161,21 +184,22 @@ export class Confirmer {
     return this.#knowledge.profilesWith(fingerprint).filter(({ block }) => !reported.has(block.hash))
   }
 
+  /** Records a master's report, and sends any news in it to the threads. */
   #applyReport(address: string, master: Master, report: PortableReport): void {
     const { cursor, isOff, fingerprint = master.fingerprint, refuted = master.refuted } = report
-    const isOvertaken = cursor.epoch === master.cursor?.epoch && cursor.sequence < master.cursor.sequence
-    if (!isOvertaken) Object.assign(master, { cursor, isOff, fingerprint, refuted })
-    master.heardMs = this.#deps.clock.nowMs()
+    const isStale = cursor.epoch === master.cursor?.epoch && cursor.sequence < master.cursor.sequence
+    if (!isStale) Object.assign(master, { cursor, isOff, fingerprint, refuted })
+    master.respondedMs = this.#deps.clock.nowMs()
 
     const responding = this.#responding().map(([, one]) => one)
     const isEnded = responding.some((one) => one.isOff)
     const fingerprints = isEnded ? undefined : responding.flatMap((one) => one.fingerprint ?? [])
     const profiles = report.profiles.map((profile) => ({ ...profile, master: address }))
-    const facts = isOvertaken
+    const facts = isStale
       ? []
       : (report.facts ?? []).map((fact) => ({ ...fact, fingerprint: String(fingerprint) }))
 
-    // Most reports have nothing new, and need not wake the threads.
+    // Do not wake the threads if the report has nothing new, which is the usual case.
     const isSame =
       fingerprints?.join() === this.#knowledge.fingerprints?.join() && report.refuted === undefined
     if (isSame && profiles.length + facts.length === 0) return
@@ -192,7 +216,7 @@ export class Confirmer {
     this.#samples.release()
   }
 
-  /** Makes the checks in order, for as long as they confirm their facts. */
+  /** Runs the checks in order, and stops at the first that does not confirm all its facts. */
   async #confirm(list: CheckList): Promise<void> {
     const { profile, caller } = list
     if (!this.#confirmations.tryAcquire(caller)) return
@@ -202,18 +226,20 @@ export class Confirmer {
       const facts = outcome.map((fact) => ({ ...fact, fingerprint: profile.fingerprint }))
       if (facts.length > 0) this.#send({ fingerprints: this.#knowledge.fingerprints, facts })
 
-      const confirmed = new Set(facts.flatMap(({ key, isConfirmed }) => (isConfirmed ? key : [])))
+      const confirmed = new Set(facts.filter(({ isConfirmed }) => isConfirmed).map(({ key }) => key))
       if (check.kind !== 'confirmation' || !check.facts.every((key) => confirmed.has(key))) break
     }
     this.#confirmations.release(caller)
   }
 
+  /** Sends a check to the master that made the profile. Returns the resulting facts, or none if the request fails. */
   async #check(check: CallCheck, { profile, caller }: Omit<CheckList, 'checks'>): Promise<readonly Fact[]> {
     const request: CheckRequest = { block: profile.block, fingerprint: profile.fingerprint, check, caller }
     const result = await this.#masters.get(profile.master)?.request(PORTABLE_METHODS.check, [request])
     return Array.isArray(result) ? result : []
   }
 
+  /** Keeps a request in `#pending` until it ends. */
   #track(request: Promise<void>): void {
     const tracked = request.finally(() => this.#pending.delete(tracked))
     this.#pending.add(tracked)

@@ -20,15 +20,19 @@ import { type FactState, Knowledge, type KnowledgeUpdate, type SourcedProfile } 
 
 /** How long a call that cannot be served without a profile or a fact waits for it, before it is forwarded. */
 export const WAIT_MS = 250
-/** How long after the first request for a new head's profile calls wait for it, before they borrow one. */
+/** How long calls wait for a new head's profile, from its first request, before they borrow an ancestor's. */
 const HEAD_WAIT_MS = 100
-/** One served call in so many is sampled, on average, and at least one in this time. */
+/**
+ * On average, one in `calls` served calls is repeated at the node as a sample, and at least one per
+ * `intervalMs`.
+ */
 const SAMPLING = { calls: 100, intervalMs: 1_000 }
 /** The delay before a profile or a fact is requested again doubles from `firstMs` to `maxMs`. */
 const BACKOFF = { firstMs: 100, maxMs: 60_000, keysMax: 4_096 }
-/** The blocks whose prepared profiles are kept. */
+/** The number of blocks whose prepared profiles are kept. */
 const PREPARED_MAX = 256
 
+/** Checks for one master to run at the block of a profile, on behalf of a caller. */
 export interface CheckList {
   readonly profile: Pick<SourcedProfile, 'block' | 'fingerprint' | 'master'>
   readonly checks: readonly CallCheck[]
@@ -63,13 +67,16 @@ export class Evidence {
   readonly #channel: Channel<EvidenceMethods, ConfirmerMethods>
   readonly #deps: { readonly clock: Clock; readonly random: Random }
   readonly #knowledge: Knowledge
-  /** By block hash, with the profile that each was made from. */
+
+  /** The prepared blocks by hash, each with the profile that it was made from. */
   readonly #prepared = new LRUCache<string, { readonly from: CallProfile; readonly block: GuardedBlock }>({
     max: PREPARED_MAX,
   })
   readonly #attempts = new LRUCache<string, Attempt>({ max: BACKOFF.keysMax })
-  /** By the hash of a recent head. `done` is there while calls wait for its profile. */
+  /** The recent heads whose profile was missing, by hash. `done` is set while calls wait for the profile. */
   readonly #awaited = new LRUCache<string, { done: PromiseWithResolvers<void> | undefined }>({ max: 16 })
+
+  /** The next sample is due after this many more calls, or at this time. */
   #sample = { afterCalls: 0, atMs: 0 }
 
   constructor(mailbox: ChannelMailbox, deps: { readonly clock: Clock; readonly random: Random }) {
@@ -93,7 +100,7 @@ export class Evidence {
     return Boolean(this.#knowledge.fingerprints?.length)
   }
 
-  /** The keys of all that samples have refuted. */
+  /** The keys of all facts that samples have refuted. */
   get refuted(): ReadonlySet<string> {
     return this.#knowledge.refuted
   }
@@ -108,7 +115,7 @@ export class Evidence {
     return lender && this.#prepare(header, lender.profile, () => borrowBlock(lender, header))
   }
 
-  /** Returns the newest block with its own profile among the few up to `number`. */
+  /** Returns the newest block that has its own profile among the `BORROWED_BLOCKS` blocks up to `number`. */
   newestProbed(number: number, headerAt: HeaderAt): GuardedBlock | undefined {
     for (let at = number; at > number - BORROWED_BLOCKS && at >= 0; at--) {
       const header = headerAt(at)
@@ -146,7 +153,7 @@ export class Evidence {
     return this.#channel.request('settled', undefined)
   }
 
-  /** Returns false if a master has said that a block will get no profile. */
+  /** Returns false if a master has reported that a block will get no profile. */
   mayBeProbed(hash: string): boolean {
     return this.#knowledge.mayBeProbed(hash)
   }
@@ -161,7 +168,10 @@ export class Evidence {
     return last === undefined || this.#deps.clock.nowMs() >= last.atMs + last.delayMs
   }
 
-  /** Tells whether the last request for a subject may still be in flight, or could not be made at all. */
+  /**
+   * Returns `pending` if the last request for a subject may still be in flight, `hopeless` if no check could
+   * be built for it, and otherwise `over`.
+   */
   progressOf(subject: string): 'pending' | 'hopeless' | 'over' {
     const last = this.#attempts.peek(subject)
     if (last?.isHopeless) return 'hopeless'
@@ -169,7 +179,7 @@ export class Evidence {
   }
 
   /**
-   * Has the checks made at a block, in order, as far as the node's budget allows.
+   * Asks a master to run the checks at a block, in order, as far as the node's budget allows.
    *
    * @param request.checks undefined if the facts cannot be checked
    */
@@ -183,18 +193,20 @@ export class Evidence {
   }
 
   /**
-   * Counts a served call, and returns true if it should be repeated at the node. A node may have pruned an older block,
-   * so only a call at a recent one is the sample of each second.
+   * Counts a served call, and returns true if it should be repeated at the node. Only a call at a recent
+   * block qualifies for the sample that is due each second, because the node may have pruned an older block.
    */
   wantsSample(isRecent: boolean): boolean {
     return --this.#sample.afterCalls <= 0 || (isRecent && this.#deps.clock.nowMs() >= this.#sample.atMs)
   }
 
-  /** Has a served call repeated at the node, and draws the gap until the next one. */
+  /**
+   * Asks a master to repeat a served call at the node, and draws the number of calls until the next sample.
+   */
   sample({ profile }: GuardedBlock, sample: Sample, isRecent: boolean): void {
     const { clock, random } = this.#deps
 
-    // The gaps are geometric, so that no pattern of calls can avoid them.
+    // Draw from a geometric distribution, so that no pattern of calls can avoid being sampled.
     const afterCalls = -Math.log(1 - random.unit()) * SAMPLING.calls
     const atMs = isRecent ? clock.nowMs() + SAMPLING.intervalMs : this.#sample.atMs
     this.#sample = { afterCalls, atMs }
@@ -211,7 +223,10 @@ export class Evidence {
     return profile && this.#prepare(header, profile, () => guardBlock(profile, header))
   }
 
-  /** Keeps a prepared block, so that the EVM need not load its environment for each call. */
+  /**
+   * Returns the cached block for a profile, or makes and caches it, so that the EVM need not load its
+   * environment for each call.
+   */
   #prepare(
     header: Header,
     from: CallProfile,
@@ -231,7 +246,9 @@ export class Evidence {
     this.#channel.notify('fetchProfile', { number, hash })
   }
 
-  /** Starts the next, longer delay. */
+  /**
+   * Records a request, and doubles the delay before the next one. The backoff starts over after a long pause.
+   */
   #recordAttempt(subject: string, { isHopeless }: Pick<Attempt, 'isHopeless'>): void {
     const atMs = this.#deps.clock.nowMs()
     const last = this.#attempts.get(subject)
@@ -241,7 +258,10 @@ export class Evidence {
   }
 }
 
-/** Returns the part of a profile that says where a check is made. The rest is not worth copying to the main thread. */
+/**
+ * Returns the fields of a profile that identify where a check runs. The other fields are not worth copying to
+ * the main thread.
+ */
 function targetOf(profile: CallProfile): CheckList['profile'] {
   const { block, fingerprint, master } = profile as SourcedProfile
   return { block, fingerprint, master }

@@ -6,9 +6,14 @@ import { LRUCache } from 'lru-cache'
 import { type CallProfile, type Fact, RENEWAL_MS } from '#ethereum/chain/call-profile.ts'
 import type { Clock } from '#base/io/clock.ts'
 
-/** The newest blocks at which calls can stay local without another request to a master. */
+/**
+ * The number of block profiles that are cached. Calls at these blocks need no further request to a master.
+ */
 const PROFILES_MAX = 4_096
-/** Callers choose the keys, so a fact that is in use is the last to go. */
+/**
+ * The number of facts that are cached. Callers can create any number of keys, so the least recently used fact
+ * is evicted.
+ */
 const FACTS_MAX = 16_384
 
 /** A profile, with the link address of the master whose node it describes. */
@@ -21,7 +26,7 @@ export interface KnowledgeUpdate {
   /** The hash of a block that a master cannot probe. */
   readonly unprobeable?: string | undefined
   readonly facts?: readonly (Fact & { readonly fingerprint: string })[]
-  /** The keys of all that is refuted, if they have changed. */
+  /** The keys of all refuted facts, if they have changed. */
   readonly refuted?: readonly string[]
 }
 
@@ -63,7 +68,8 @@ export class Knowledge {
     for (const profile of profiles) this.#profiles.set(profile.block.hash, profile)
     if (unprobeable !== undefined) this.#unprobeable.set(unprobeable, true)
 
-    // An operator turns portable calls off and on to start afresh.
+    // Forget all facts while portable calls are off, so that an operator can reset them by turning the calls
+    // off and on.
     if (fingerprints === undefined) return this.#facts.clear()
 
     const nowMs = this.#clock.nowMs()
@@ -89,7 +95,7 @@ export class Knowledge {
     return profile !== undefined && this.#fingerprints?.includes(profile.fingerprint) ? profile : undefined
   }
 
-  /** Returns false if a master has said that a block will get no profile. */
+  /** Returns false if a master has reported that a block will get no profile. */
   mayBeProbed(hash: string): boolean {
     return !this.#unprobeable.has(hash)
   }

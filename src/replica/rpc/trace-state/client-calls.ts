@@ -8,9 +8,12 @@ import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/r
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 
-/** A run that wants so many calls is over its budget, so the rest need not be listed. */
+/**
+ * The most calls that one run collects. One more than the budget suffices to show that the run exceeds it.
+ */
 const CALLS_MAX = replicaRpcLimits.stateFetchesMax.value + 1
 
+/** The node's responses so far for one subject of a trace, and the calls that are still needed. */
 export class ClientCalls {
   readonly #of: Subject
   readonly #settings: RpcContext['settings']
@@ -41,6 +44,7 @@ export class ClientCalls {
   peek([method, params]: ClientCall): { readonly result: unknown } | undefined {
     const call: ClientCall = [method, withEndpointLimits({ method, params }, this.#settings) as unknown[]]
     const key = callKey(call)
+
     if (this.#responses.has(key)) return { result: this.#responses.get(key) }
     if (this.#wanted.size < CALLS_MAX) this.#wanted.set(key, call)
     return undefined
@@ -59,8 +63,10 @@ export class ClientCalls {
     }
   }
 
+  /** Aborts the run with a `StateNeed` if `peek` has met calls that have not been made yet. */
   #requireWanted(): void {
     if (this.#wanted.size === 0) return
+
     const calls = [...this.#wanted.values()]
     throw new ForwardRequired(notSynced().fallback, {
       of: this.#of,

@@ -9,7 +9,7 @@ import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
 
-/** Calls of one trace_callMany that are sent to the node's prestate tracer. */
+/** The most calls of one trace_callMany that are sent to the node's prestate tracer. */
 const CALLS_MAX = 32
 const METHOD = 'debug_traceCall'
 const TRACER = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }
@@ -21,7 +21,7 @@ export interface RawCall {
   readonly blockOverrides?: unknown
 }
 
-/** Returns one `debug_traceCall` for each of the first calls, on the state after `block`. */
+/** Returns one `debug_traceCall` for each of the first `CALLS_MAX` calls, on the state after `block`. */
 export function prestateCalls(
   calls: readonly RawCall[],
   block: unknown,
@@ -30,6 +30,7 @@ export function prestateCalls(
   const limits = exceeds(settings.callGasMax || Infinity, KEYS_GAS_MAX)
     ? { ...settings, callGasMax: KEYS_GAS_MAX, isGasCapLowered: true }
     : settings
+
   return calls.slice(0, CALLS_MAX).map(({ call, stateOverrides, blockOverrides }) => {
     const params = toClientParams(METHOD, [call, block, { ...TRACER, stateOverrides, blockOverrides }])
     return [METHOD, withEndpointLimits({ method: METHOD, params }, limits) as unknown[]]

@@ -23,15 +23,22 @@ const NO_CODE = new Uint8Array(0)
 
 type Fields = Readonly<Record<string, unknown>>
 
+/** The point in the chain whose state a view shows. */
 export interface Position {
   readonly blockHash: BlockHash
-  /** The state is that before this transaction, or else that after the block. */
+  /**
+   * The index of the transaction before which the state is read. If absent, the state is that after the
+   * block.
+   */
   readonly index?: number
   /** Returns the hash of an ancestor, or undefined if it has not been fetched yet. */
   hashAt(number: number): BlockHash | undefined
 }
 
-/** Use it within `ClientCalls.speculate`. Its methods throw a `chain/*` Fault if a response is missing or malformed. */
+/**
+ * A state view over the node's prestates. Use it within `ClientCalls.speculate`. Its methods throw a
+ * `chain/*` Fault if a response is missing or malformed.
+ */
 export class PrestateView implements StateView {
   readonly #prestates: readonly Fields[]
   readonly #withCode: readonly Fields[]
@@ -39,7 +46,10 @@ export class PrestateView implements StateView {
   readonly #client: ClientCalls
   readonly #codes = new Map<Hex, Uint8Array>()
 
-  /** The first parameter has results of the prestate tracer at this position. */
+  /**
+   * `withCode` and `withoutCode` are results of the prestate tracer at this position, with and without
+   * contract code.
+   */
   constructor(
     { withCode = [], withoutCode = [] }: Partial<Record<'withCode' | 'withoutCode', readonly unknown[]>>,
     position: Position,
@@ -49,8 +59,9 @@ export class PrestateView implements StateView {
     this.#withCode = this.#prestates.slice(0, withCode.length)
     this.#position = position
     this.#client = client
-    // Execution clients differ in whether a prestate without code shows which accounts have any. One round trip
-    // reads them all.
+
+    // Request every account that only a prestate without code lists, all in one round trip, because nodes
+    // differ in whether such a prestate shows which accounts have code.
     for (const accounts of this.#prestates.slice(withCode.length))
       for (const address of Object.keys(accounts) as Hex[])
         if (this.#listed(address, this.#withCode).length === 0) this.#peek(address)
@@ -63,6 +74,7 @@ export class PrestateView implements StateView {
     const balance = integerOf(account['balance'], 256)
     const code = account['code'] === undefined ? NO_CODE : jsonBytes(account['code'], 'code')
     if (nonce === 0n && balance === 0n && code.length === 0) return Lookup.absent
+
     const hash = keccak256(code)
     this.#codes.set(toHex(hash), code)
     out.set(bigintTo(nonce, 8))
@@ -75,12 +87,14 @@ export class PrestateView implements StateView {
     const name = toHex(address)
     const key = toHex(slot)
     const valueIn = ({ storage }: Fields): unknown => jsonObject(storage ?? {}, 'storage')[key]
+
+    const listed = this.#listed(name)
+      .map(valueIn)
+      .find((found) => found !== undefined)
+    // Read an unlisted slot by tracing a call to the account, with its code replaced by `PUSH32 key, SLOAD`.
     const value =
-      this.#listed(name)
-        .map(valueIn)
-        .find((found) => found !== undefined) ??
-      // PUSH32 key, SLOAD
-      valueIn(this.#read(name, { stateOverrides: { [name]: { code: `0x7f${key.slice(2)}54` } } }))
+      listed ?? valueIn(this.#read(name, { stateOverrides: { [name]: { code: `0x7f${key.slice(2)}54` } } }))
+
     const word = value === undefined ? new Uint8Array(32) : jsonFixed(value, 32, 'a storage value')
     out.set(word)
     return word.some((byte) => byte !== 0) ? Lookup.found : Lookup.absent
@@ -96,10 +110,11 @@ export class PrestateView implements StateView {
     return Lookup.found
   }
 
+  /** Returns an account's entry in each of the prestates that list it. */
   #listed(address: Hex, prestates = this.#prestates): Fields[] {
-    return prestates.flatMap((accounts) =>
-      accounts[address] === undefined ? [] : [jsonObject(accounts[address], 'an account')],
-    )
+    return prestates
+      .filter((accounts) => accounts[address] !== undefined)
+      .map((accounts) => jsonObject(accounts[address], 'an account'))
   }
 
   /** Reads an account by tracing a call to it. Until the response is there, the account is guessed to be empty. */
@@ -110,6 +125,7 @@ export class PrestateView implements StateView {
       : jsonObject(jsonObject(response.result, 'a prestate')[to] ?? {}, 'an account')
   }
 
+  /** Returns the prestate of a small call to an account, or requests it and returns undefined. */
   #peek(to: Hex, overrides: object = {}): ReturnType<ClientCalls['peek']> {
     const { blockHash, index } = this.#position
     const options = {
@@ -123,7 +139,7 @@ export class PrestateView implements StateView {
 
 /** Decodes a balance or a nonce. Execution clients write them in hex or as numbers, and may omit a zero. */
 function integerOf(value: unknown, bits: number): bigint {
-  // A larger number has lost digits in JSON.parse.
+  // Reject a number above the safe range, because it has lost digits in JSON.parse.
   const isExact = Number.isSafeInteger(value ?? 0) || /^0x[0-9a-f]+$/i.test(String(value))
   const integer = isExact ? BigInt((value ?? 0) as string | number) : -1n
   if (BigInt.asUintN(bits, integer) === integer) return integer

@@ -20,15 +20,19 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Rounds of requests for single keys per traced block or call, after which it falls back to a node. */
 export const FETCH_ROUNDS_MAX = 16
-/** The same for a call to which the node is no fallback, because it has failed to trace it or lacks the method. */
+/**
+ * The limit of rounds for a call that cannot fall back to the node, because the node has failed to trace it
+ * or lacks the method.
+ */
 export const UNAIDED_ROUNDS_MAX = 256
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
 /** Calls of one trace that are in flight to the node. */
 const CALLS_IN_FLIGHT_MAX = 4
 const FETCHES_MAX = replicaRpcLimits.stateFetchesMax.value
-/** The budgets that all blocks of a trace_filter may use together. */
+/** All blocks of a trace_filter together may use this many times the budget of one block. */
 const SUBJECTS_MAX = 16
+/** A proof counts as one more fetch for each this many slots. */
 const SLOTS_PER_FETCH = 16
 const NOTHING: SuppliedState = { kind: 'nothing' }
 
@@ -47,6 +51,7 @@ export interface SupplierDeps {
 export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchAccount) => StateSupplier {
   const handleNeed = createNeedHandler(deps)
   const fetches = new Semaphore(CONCURRENT_FETCHES_MAX) // the compute queue bounds how many wait
+
   return (account) => {
     let fetchesMax = 0
     let untilMs = deps.clock.nowMs() + TIME_MAX_MS
@@ -54,15 +59,22 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
     let roundsMax = FETCH_ROUNDS_MAX
     let subject: Subject | undefined
     let responses = new Map<string, unknown>()
+
     return async (need, signal) => {
-      // The node may be unable to take over a `trace_filter`, so each of its blocks gets the whole time.
-      if (need.of !== subject && need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
-      if (need.of !== subject)
+      // Reset the limits for each new subject, such as the next block of a `trace_filter`. The timeout restarts
+      // too if the block needs the node's responses, because the node may be unable to take over the whole filter.
+      if (need.of !== subject) {
+        if (need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
         fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
-      if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
+        subject = need.of
+        rounds = 0
+        responses = new Map()
+      }
+
       if (need.of === 'branch') roundsMax = UNAIDED_ROUNDS_MAX
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
       if (account.fetches + fetchesFor(need) > fetchesMax) return undefined
+
       const isWanted = (): boolean =>
         !signal.aborted && !account.hasLostNode?.() && deps.clock.nowMs() <= untilMs
       const request: ExecutionClientRpc = async (method, params, options) => {
@@ -73,16 +85,20 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
         account.onFetch?.(units)
         return deps.request(method, params, { ...options, ...account })
       }
+
       await fetches.acquire({ caller: account.callerKey })
       try {
-        // Always store proven state, so that the next attempt gets further.
+        // Give up if the trace has ended or the disk is low. Proven state (`keep`) is stored regardless, so
+        // that the next attempt gets further.
         if (need.kind !== 'keep' && !isWanted()) return undefined
         if (need.kind !== 'keep' && need.kind !== 'responses' && deps.isDiskLow?.()) return undefined
+
         const supplied = await handleNeed(need, {
           request,
           responses,
           onUntraced: () => (roundsMax = UNAIDED_ROUNDS_MAX),
         })
+
         if (supplied === undefined || account.hasLostNode?.()) return undefined
         return { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
       } finally {
@@ -92,21 +108,28 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
   }
 }
 
-/** Returns the least that a round costs. An account that turns out to be a contract takes another call. */
+/**
+ * Returns the lowest number of fetches that a round can cost. An account that turns out to be a contract
+ * takes one more.
+ */
 function fetchesFor(need: StateNeed): number {
   if (need.kind !== 'keys') return 'calls' in need ? need.calls.length : 0
+
   const { keys } = need.cold
   const slots = keys.filter(({ kind }) => kind === 'slot').length
   return new Set(keys.map(({ address }) => address)).size + Math.floor(slots / SLOTS_PER_FETCH)
 }
 
+/** What the handler of a need gets from the trace's supplier. */
 interface Attempt {
-  /** Makes no call once the trace has ended, or has used up its time or its budget. */
+  /** Calls the node, unless the trace has ended or has used up its time or its budget. */
   readonly request: ExecutionClientRpc
   readonly responses: Map<string, unknown>
+  /** Called if the node fails to trace a call, which then cannot fall back to it. */
   readonly onUntraced: () => void
 }
 
+/** Creates the function that fetches or stores what one `StateNeed` names. It resolves to undefined if that fails. */
 function createNeedHandler({ fetcher }: SupplierDeps) {
   /** Each witness is cached from its request until the block's state is stored. */
   const witnesses = new Map<BlockHash, Promise<unknown>>()
@@ -114,8 +137,12 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
     const pending = witnesses.get(block) ?? request('debug_executionWitness', [block])
     witnesses.set(block, pending)
     if (witnesses.size > CONCURRENT_FETCHES_MAX) witnesses.delete(witnesses.keys().next().value as BlockHash)
+
     const json = await pending
     if (json !== undefined) return { kind: 'witness', json }
+
+    // Find out the node's oldest state, so that the trace can report whether the block is too old for a
+    // witness.
     witnesses.delete(block)
     const known = (await request('eth_capabilities', [])) as
       | { readonly state?: { readonly oldestBlock?: unknown } }
@@ -123,6 +150,7 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
     const oldestState = Number(known?.state?.oldestBlock)
     return Number.isSafeInteger(oldestState) ? { kind: 'noWitness', oldestState } : NOTHING
   }
+
   return async (
     need: StateNeed,
     { request, responses, onUntraced }: Attempt,
@@ -146,7 +174,11 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
       case 'responses': {
         const calls = need.calls.values()
         let isUnavailable = false
-        const onUnavailable = (): void => void (isUnavailable = true)
+        const onUnavailable = (): void => {
+          isUnavailable = true
+        }
+
+        // The concurrent loops share one iterator, so each call is made once.
         const requestNext = async (): Promise<void> => {
           for (const call of calls)
             if (!isUnavailable)
@@ -155,8 +187,10 @@ function createNeedHandler({ fetcher }: SupplierDeps) {
                 await request(...call, { onUnavailable, traceFormat: need.traceFormat }),
               )
         }
+
         await Promise.all(Array.from({ length: CALLS_IN_FLIGHT_MAX }, requestNext))
-        // The trace would take a missing response for pruned data, and fail with an error that nobody retries.
+        // Supply nothing if the node was unavailable, because the trace would take a missing response for
+        // pruned data, and fail with an error that callers do not retry.
         return isUnavailable ? undefined : { kind: 'responses', responses }
       }
       case 'peer':

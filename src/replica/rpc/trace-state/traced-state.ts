@@ -43,10 +43,15 @@ const CODE_HASH_AT = 40
 export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>): StateView {
   const { supplied, storeView } = context
   const { number: of, hash: block } = replay.block.header
-  // A key that is missing at the parent may have changed since, if it was cleared or the block is not canonical.
+
+  // Fetch missing keys at the parent instead of the head if they may have changed since, which is so if
+  // storage was cleared or the block is not canonical.
   const isAtParent = storeView.isSideChain || storeView.lastClearedAt >= of
   const target = supplied && fetchTarget(context, isAtParent ? of - 1 : context.head.head.number)
   if (supplied === undefined || target === undefined) return replay.view
+
+  // If the witness has arrived, ask the supplier to store the state that it proves. The trace then runs
+  // again.
   const view = storeView.stateAt(of - 1)
   if (supplied.of === of && supplied.kind === 'witness') {
     const found = provenBy(
@@ -56,11 +61,14 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
     )
     throw notSynced({ of, kind: 'keep', block, first: target.first, found })
   }
+
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
     const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the node has witnesses of blocks ${range}`
     throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
   }
+
+  // At a missing key, request the block's witness first, and single keys in later rounds.
   return new PartialStateView(view, (key) => {
     throw notSynced(
       supplied.of === of
@@ -81,18 +89,22 @@ export function stateOfCalls(
 ): StateView | undefined {
   const { supplied, storeView } = context
   if (supplied === undefined || fetchTarget(context, context.head.head.number) === undefined) return undefined
+
   const view = storeView.stateAt(number)
   const of = 'calls'
   return new PartialStateView(view, (key) => {
     const fetchAt = blockToFetch(context, number, key)
     const target = fetchTarget(context, fetchAt)
     if (target === undefined) throw lostState(number, key)
+
+    // Fetch this key together with the missing keys that the prestates list. The first round requests those prestates.
     if (supplied.of === of) {
       const named = supplied.kind === 'prestates' ? missingOf(supplied.jsons, view) : []
       const keys = [key, ...named.filter((other) => blockToFetch(context, number, other) === fetchAt)]
       const { fallback } = fetchAt < context.head.head.number ? lostState(number, key) : notSynced()
       throw new ForwardRequired(fallback, { of, kind: 'keys', cold: { ...target, keys } })
     }
+
     const at = { blockHash: storeView.hashAt(number) }
     const calls = prestateCalls(rawCalls, at, context.settings).map(([, params]) => params)
     throw notSynced({ of, kind: 'prestates', calls })
@@ -150,6 +162,7 @@ function missingOf(prestates: readonly unknown[], view: StateView): readonly Mis
   const out = new Uint8Array(ACCOUNT_BYTES)
   const lacksCode = (): boolean =>
     toHex(out, CODE_HASH_AT) !== EMPTY_CODE_HASH && view.code(out.subarray(CODE_HASH_AT)) === undefined
+
   for (const [who, account] of prestates.flatMap((prestate) => hexEntries(prestate, 20))) {
     const address = toHex(who)
     const lookup = view.account(who, out)

@@ -43,6 +43,7 @@ export interface FrameTree {
 }
 
 export interface FrameOptions {
+  /** Whether the tree includes subcalls. If false, it has only the top frame. */
   readonly hasCalls: boolean
   readonly hasLogs: boolean
   /** Called when a frame exits. Returning false omits it from its parent's calls. */
@@ -56,6 +57,7 @@ export interface FrameOptions {
 export const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000
 
+/** Creates a watcher that builds the frame tree during execution, and charges its memory to the budget. */
 export function watchFrames(
   traced: TracedTransaction,
   options: FrameOptions,
@@ -63,11 +65,15 @@ export function watchFrames(
 ): FrameTree {
   let root: Frame | undefined
   const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
+
   const hasIndex = !inDialect(traced.dialect, 'noLogIndex')
   const countsInTransaction = inDialect(traced.dialect, 'logIndexInTransaction')
   let logs = countsInTransaction ? 0 : (traced.logsBefore ?? 0)
   let exited: Frame | undefined
+
+  /** Whether the tree includes frames at a depth, where the top frame has depth 1. */
   const isKept = (depth = open.length): boolean => options.hasCalls || depth === 1
+  /** Whether the innermost open frame will be in the tree, and so counts against the budget. */
   const isHeld = (frame: Frame): boolean =>
     open.length === 1 || (isKept() && options.keeps?.(frame) !== false)
   const addLog = (log: EvmLog, frame: Frame | undefined, depth: number): void => {
@@ -76,6 +82,7 @@ export function watchFrames(
     budget.reserve(LOG_BYTES + 2 * log.data.length)
     frame.logs.push({ ...log, index: hasIndex ? index : undefined, position: frame.calls.length })
   }
+
   return {
     root: () => root,
     current: () => open.at(-1)?.frame,
@@ -83,7 +90,8 @@ export function watchFrames(
       enter(entered) {
         // The top frame includes the transaction's intrinsic gas.
         const gas = open.length === 0 ? traced.gas : entered.gas
-        // V8 adds the members after a spread one by one, which costs more than most calls do.
+        // List the members instead of spreading `entered`, because V8 adds the members after a spread one by
+        // one, which costs more than executing most calls.
         const { opcode, from, to, value, reservoir, input } = entered
         const frame = {
           opcode,
@@ -102,6 +110,7 @@ export function watchFrames(
           error: undefined,
           isOutOfGas: false,
         }
+
         open.push({ frame, logsBefore: logs })
         if (!isHeld(frame)) return
         budget.reserve(FRAME_BYTES)
@@ -110,16 +119,20 @@ export function watchFrames(
       exit(left) {
         const last = open.at(-1)
         if (last === undefined) return
+
         const { frame, logsBefore } = last
         const parent = open.at(-2)?.frame
+
         finish(frame, left, traced.spec)
         if (isHeld(frame)) budget.hold(frame, 'output')
         open.pop()
         exited = frame
+
         if (frame.error !== undefined) {
           if (!countsInTransaction) logs = logsBefore
           clearLogs(frame)
         }
+
         if (parent === undefined) root = frame
         else if (options.hasCalls && options.keeps?.(frame) !== false) parent.calls.push(frame)
       },

@@ -26,7 +26,11 @@ export function createCallTracer(
     watcher: tree,
     write({ gasUsed, settlement }) {
       const root = tree.root()
-      if (root === undefined) return void out.put(JSON_TEXT.null)
+      if (root === undefined) {
+        out.put(JSON_TEXT.null)
+        return
+      }
+
       root.gasUsed = gasUsed
       if (root.error === FAILED_DEPOSIT) writeFailedDeposit(out, root)
       else writeFrame(out, root, traced.spec >= SPEC.amsterdam ? { settlement } : undefined)
@@ -40,7 +44,10 @@ function writeFailedDeposit(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }
 
-/** Present from Amsterdam on (EIP-8037). The top frame shows the transaction's settlement in place of its own gas. */
+/**
+ * Marks a frame that reports state gas, as all do from Amsterdam on (EIP-8037). The top frame has the
+ * transaction's `settlement`, which it shows in place of its own gas.
+ */
 interface StateGas {
   readonly settlement?: GasSettlement
 }
@@ -51,6 +58,7 @@ function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined
   if (calls.length > 0) writeList(out.put(N.calls), calls, (_, call) => writeFrame(out, call, stateGas && {}))
   if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
   if (value !== undefined) out.put(N.value).integer(value)
+
   if (stateGas !== undefined) {
     const { regular = frame.regularGasUsed, state = frame.stateGasUsed, refund } = stateGas.settlement ?? {}
     out
@@ -61,6 +69,7 @@ function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined
     if (refund !== undefined) out.put(N.gasRefund).integer(refund)
     out.put(N.stateGasReservoir).integer(frame.reservoir)
   }
+
   out.text(',"type":"').text(nameOf(opcode)).text('"}')
 }
 
@@ -86,12 +95,16 @@ export function writeLog(out: JsonBytes, { address, topics, data, index, positio
   out.put(N.position).integer(position).put(JSON_TEXT.close)
 }
 
+/** Writes a JSON array, calling `write` for each item. */
 export function writeList<T>(
   out: JsonBytes,
   items: readonly T[],
   write: (out: JsonBytes, item: T) => void,
 ): void {
   out.put(JSON_TEXT.openList)
-  for (const [i, item] of items.entries()) write(i === 0 ? out : out.put(JSON_TEXT.comma), item)
+  for (const [i, item] of items.entries()) {
+    if (i > 0) out.put(JSON_TEXT.comma)
+    write(out, item)
+  }
   out.put(JSON_TEXT.closeList)
 }

@@ -79,14 +79,16 @@ export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, 
 }
 
 /**
- * Returns a text that is equal only for tracers with the same output.
+ * Returns a cache key that is equal only for tracers with the same output.
  *
  * @throws RpcFailure if the configuration is invalid
  */
 export function tracerKey(name: string, config: unknown): string {
   if (!Object.hasOwn(FLAGS, name)) return name + JSON.stringify(config)
+
   const read = Object.entries(FLAGS[name as keyof typeof FLAGS](config))
-  return [name, ...read.flatMap(([flag, isSet]) => (isSet ? flag : [])).sort()].join()
+  const setFlags = read.filter(([, isSet]) => isSet).map(([flag]) => flag)
+  return [name, ...setFlags.sort()].join()
 }
 
 function createNamed(name: string, config: unknown, deps: TracerDeps): Tracer {
@@ -118,44 +120,62 @@ function flags<const N extends string>(
   if (value === null) return {}
   if (!isPlainObject(value)) throw wrongKind(value, `${goPackage}.${struct}`)
   if (Object.keys(value).length === 0) return {} // fast path: this runs for each transaction of a block
+
   const read: { [K in N]?: boolean } = {}
   let error: RpcFailure | undefined
   for (const [name, given] of structFields(value, fieldNames(...names))) {
     if (typeof given === 'boolean') read[name] = given
     else if (given !== null) error ??= wrongField(goKind(given), `${struct}.${name}`, 'bool')
   }
+
   if (error !== undefined) throw error
   return read
 }
 
 const ERC7562_FIELDS = fieldNames('stackTopItemsSize', 'ignoredOpcodes', 'withLog')
 
-/** `stackTopItemsSize` is only validated, because it has no effect on geth's output. */
+/**
+ * Parses the configuration of erc7562Tracer. `stackTopItemsSize` is only validated, because it has no effect
+ * on geth's output.
+ */
 function erc7562Config(value: unknown): Erc7562TracerConfig {
   if (value === null) return {}
   if (!isPlainObject(value)) throw wrongKind(value, 'native.erc7562TracerConfig')
+
   let ignoredOpcodes: readonly number[] | undefined
   let withLog = false
   let error: RpcFailure | undefined
   for (const [name, given] of structFields(value, ERC7562_FIELDS)) {
     const field = `erc7562TracerConfig.${name}`
-    if (name === 'ignoredOpcodes') {
-      ignoredOpcodes = Array.isArray(given) ? given.map((each) => opcodeOf(each, field)) : undefined
-      if (given !== null && !Array.isArray(given))
-        error ??= wrongField(goKind(given), field, '[]hexutil.Uint64')
-    } else if (given === null) continue
-    else if (name === 'withLog') {
-      if (typeof given === 'boolean') withLog = given
-      else error ??= wrongField(goKind(given), field, 'bool')
-    } else if (typeof given !== 'number') error ??= wrongField(goKind(given), field, 'int')
-    else if (!Number.isInteger(given) || Math.abs(given) > 2 ** 63)
-      error ??= wrongField(`number ${given}`, field, 'int')
+    switch (name) {
+      case 'ignoredOpcodes':
+        ignoredOpcodes = Array.isArray(given) ? given.map((each) => opcodeOf(each, field)) : undefined
+        if (given !== null && !Array.isArray(given))
+          error ??= wrongField(goKind(given), field, '[]hexutil.Uint64')
+        break
+      case 'withLog':
+        if (typeof given === 'boolean') withLog = given
+        else if (given !== null) error ??= wrongField(goKind(given), field, 'bool')
+        break
+      default:
+        error ??= intFieldError(given, field)
+    }
   }
+
   if (error !== undefined) throw error
   return { ignoredOpcodes, withLog }
 }
 
-/** geth takes the lowest byte of any 64-bit quantity. */
+/** Returns Go's error if a value is neither null nor a valid `int`. */
+function intFieldError(value: unknown, field: string): RpcFailure | undefined {
+  if (value === null) return undefined
+  if (typeof value !== 'number') return wrongField(goKind(value), field, 'int')
+  if (!Number.isInteger(value) || Math.abs(value) > 2 ** 63)
+    return wrongField(`number ${value}`, field, 'int')
+  return undefined
+}
+
+/** Parses an opcode. As in geth, any 64-bit quantity is accepted, and only its lowest byte is used. */
 function opcodeOf(value: unknown, field: string): number {
   const read = tryQuantity(value, 64)
   if (typeof read === 'string') throw wrongField(read, field, 'hexutil.Uint64')

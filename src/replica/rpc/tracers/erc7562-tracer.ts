@@ -57,23 +57,30 @@ export function createErc7562Tracer(
   const ignored = ignoredOpcodes === undefined ? IGNORED_BY_DEFAULT : new Set(ignoredOpcodes)
   const { usages, opcodes } = watchUsage(tree, ignored, budget)
   const { preimages, preimage } = collectPreimages(budget)
+
   const writeFrame = (frame: Frame, isRoot = false): void => {
     writeCall(out, frame)
     if (frame.logs.length > 0) writeList(out.text(',"logs":'), frame.logs, writeLog)
     if (frame.value !== undefined) out.text(',"value":').integer(frame.value)
     writeUsage(out, usages.get(frame))
-    // geth never marks the top frame.
+
+    // As in geth, the top frame is never marked as out of gas.
     out.text(`,"outOfGas":${frame.isOutOfGas && !isRoot}`)
     if (isRoot && preimages.size > 0)
       writeList(out.text(',"keccak":'), [...preimages.values()].sort(compareBytes), (_, one) => out.hex(one))
     if (frame.calls.length > 0) writeList(out.text(',"calls":'), frame.calls, (_, call) => writeFrame(call))
     out.text(`,"type":"${nameOf(frame.opcode)}"}`)
   }
+
   return {
     watcher: { frames: tree.frames, opcodes, preimage },
     write({ gasUsed }) {
       const root = tree.root()
-      if (root === undefined) return void out.put(JSON_TEXT.null)
+      if (root === undefined) {
+        out.put(JSON_TEXT.null)
+        return
+      }
+
       root.gasUsed = gasUsed
       if (root.error === FAILED_DEPOSIT) writeFailedDeposit(out, root)
       else writeFrame(root, true)
@@ -81,6 +88,7 @@ export function createErc7562Tracer(
   }
 }
 
+/** Creates an opcode watcher that records the `Usage` of each frame of the tree. */
 function watchUsage(tree: FrameTree, ignored: ReadonlySet<number>, budget: TraceBudget) {
   const usages = new Map<Frame | undefined, Usage>()
   const current = (): Usage => {
@@ -88,10 +96,12 @@ function watchUsage(tree: FrameTree, ignored: ReadonlySet<number>, budget: Trace
     let usage = usages.get(frame)
     if (usage === undefined) {
       budget.reserve(USAGE_BYTES)
-      usages.set(frame, (usage = new Usage()))
+      usage = new Usage()
+      usages.set(frame, usage)
     }
     return usage
   }
+
   const opcodes: OpcodeWatcher = {
     count(opcode, times) {
       if (ignored.has(opcode) && opcode !== GAS) return
@@ -102,14 +112,18 @@ function watchUsage(tree: FrameTree, ignored: ReadonlySet<number>, budget: Trace
     slot(opcode, key, value) {
       const { reads, writes, transientReads, transientWrites } = current()
       const slot = toHex(key)
-      if (opcode !== SLOAD) {
-        const counts = opcode === SSTORE ? writes : opcode === TLOAD ? transientReads : transientWrites
-        if (!counts.has(slot)) budget.reserve(ENTRY_BYTES)
-        counts.set(slot, (counts.get(slot) ?? 0) + 1)
-      } else if (!reads.has(slot) && !writes.has(slot)) {
+      if (opcode === SLOAD) {
+        if (reads.has(slot) || writes.has(slot)) return
         budget.reserve(ENTRY_BYTES)
         reads.set(slot, [toHex(value)])
+        return
       }
+
+      let counts = transientWrites
+      if (opcode === SSTORE) counts = writes
+      else if (opcode === TLOAD) counts = transientReads
+      if (!counts.has(slot)) budget.reserve(ENTRY_BYTES)
+      counts.set(slot, (counts.get(slot) ?? 0) + 1)
     },
     codeAccess(address) {
       budget.reserve(ENTRY_BYTES)
@@ -141,6 +155,7 @@ function writeUsage(out: JsonBytes, usage = NO_USAGE): void {
   writeMap(out.text(',"writes":'), usage.writes)
   writeMap(out.text(',"transientReads":'), usage.transientReads)
   writeMap(out.text(',"transientWrites":'), usage.transientWrites)
+
   out.text('},"extCodeAccessInfo":').text(JSON.stringify(usage.codeAccesses))
   const counts = [...usage.opcodes].map(([opcode, count]) => [`0x${opcode.toString(16)}`, count] as const)
   writeMap(out.text(',"usedOpcodes":'), counts)

@@ -7,7 +7,7 @@ import { precompilesOf } from '#ethereum/evm/precompiles.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
-import { nameOf } from './frame-names.ts'
+import { nameOf, parityTypeOf } from './frame-names.ts'
 import type { TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
 
 export interface FlatCallTracerConfig {
@@ -24,6 +24,7 @@ export function createFlatCallTracer(
     precompilesOf(traced).has(toHex(to))
   const keeps = (frame: Frame): boolean => includePrecompiles || !isHidden(frame)
   const tree = watchFrames(traced, { hasCalls: true, hasLogs: false, keeps }, budget)
+
   return {
     watcher: tree,
     write({ gasUsed }) {
@@ -54,6 +55,7 @@ function writeFrame(frame: Frame, traceAddress: readonly number[], flat: Flatten
   const { error, calls, opcode } = frame
   const hasResult = opcode !== FRAME_OPCODE.selfDestruct && (error === undefined || error === REVERTED)
   const { blockHash, blockNumber, transactionHash, transactionPosition } = flat.location
+
   const trace: FlatTrace = {
     action: actionOf(frame, traceAddress.length === 0),
     blockHash,
@@ -64,7 +66,7 @@ function writeFrame(frame: Frame, traceAddress: readonly number[], flat: Flatten
     traceAddress,
     transactionHash,
     transactionPosition,
-    type: isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call',
+    type: parityTypeOf(opcode),
   }
   flat.out.text(traceAddress.length === 0 ? '' : ',').text(JSON.stringify(trace))
 }
@@ -72,6 +74,7 @@ function writeFrame(frame: Frame, traceAddress: readonly number[], flat: Flatten
 function actionOf({ opcode, from, to, gas, input, value }: Frame, isRoot: boolean): Json {
   if (opcode === FRAME_OPCODE.selfDestruct)
     return { address: toHex(from), balance: quantityText(value ?? 0n), refundAddress: toHex(to) }
+
   const name = nameOf(opcode).toLowerCase()
   const paid = value === undefined && isRoot ? {} : { value: quantityText(value ?? 0n) }
   const sent = { from: toHex(from), gas: quantityText(gas), ...paid }
@@ -95,6 +98,7 @@ function locationOf({ location }: TracedTransaction) {
   }
 }
 
+/** Parity's error texts, by geth's whole message. */
 const PARITY_ERRORS: Readonly<Record<string, string>> = {
   'contract creation code storage out of gas': 'Out of gas',
   'out of gas': 'Out of gas',
@@ -107,6 +111,7 @@ const PARITY_ERRORS: Readonly<Record<string, string>> = {
   'precompiled failed': 'Built-in failed',
   'invalid input length': 'Built-in failed',
 }
+/** Parity's error texts, by the start of geth's message. */
 const PARITY_ERRORS_BY_START = [
   ['out of gas:', 'Out of gas'],
   ['invalid opcode:', 'Bad instruction'],

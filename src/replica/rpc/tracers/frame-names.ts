@@ -11,6 +11,13 @@ const NAMES: Readonly<Record<number, string>> = {
   [FRAME_OPCODE.selfDestruct]: 'SELFDESTRUCT',
 }
 
+/** Returns the `type` of a frame in Parity's trace format. */
+export function parityTypeOf(opcode: number): 'create' | 'suicide' | 'call' {
+  if (opcode === FRAME_OPCODE.create || opcode === FRAME_OPCODE.create2) return 'create'
+  return opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call'
+}
+
+/** Returns the mnemonic of an opcode that opens a frame, or an empty string for any other. */
 export function nameOf(opcode: number): string {
   return NAMES[opcode] ?? ''
 }

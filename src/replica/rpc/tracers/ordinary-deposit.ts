@@ -9,7 +9,7 @@ import { FRAME_OPCODE, type RunWatcher, type TouchedAccount } from '#ethereum/re
 import { equalBytes } from '#base/lib/bytes.ts'
 
 const NOBODY = new Uint8Array(20)
-/** What revm's inspectors hold if no frame has run. */
+/** The empty frame that revm's inspectors report if no frame has run. */
 const NO_FRAME = {
   opcode: FRAME_OPCODE.call,
   from: NOBODY,
@@ -40,6 +40,7 @@ export function watchOrdinaryDeposit(
   let hasEntered = false
   let hasFailed = false
 
+  /** Returns true if op-revm would load the account for this deposit. */
   const isLoaded = ({ address, isNamed, before, after }: TouchedAccount): boolean => {
     if (equalBytes(address, message.from)) return true
     if (lacksGas) return false

@@ -34,17 +34,19 @@ export function gethHaltLabel({ opcode }: EnteredFrame, exited: ExitedFrame, spe
 }
 
 /**
- * Returns an account's entry in `stateDiff`, or undefined if it has not changed. All fields of a new account have `+`,
- * and those of a deleted one `-`, without its slots.
+ * Returns an account's entry in `stateDiff`, or undefined if it has not changed. All fields of a new account
+ * are marked `+`. Those of a deleted account are marked `-`, and its slots are omitted.
  */
 export function gethAccountDiff(account: TouchedAccount): Json | undefined {
   const { before, after, isAbsentBefore, isAbsentAfter, slots } = account
   if (isAbsentBefore && isAbsentAfter) return undefined
+
   const change = (from: Hex, to: Hex): Json => {
     if (isAbsentBefore) return { '+': to }
     if (isAbsentAfter) return { '-': from }
     return from === to ? '=' : { '*': { from, to } }
   }
+
   const keepsCode = !isAbsentBefore && !isAbsentAfter && equalBytes(before.codeHash, after.codeHash)
   const fields = {
     balance: change(quantityText(before.balance), quantityText(after.balance)),
@@ -54,6 +56,7 @@ export function gethAccountDiff(account: TouchedAccount): Json | undefined {
   const storage = slots
     .filter((slot) => !isAbsentAfter && !equalBytes(slot.before, slot.after))
     .map((slot) => [toHex(slot.key), change(toHex(slot.before), toHex(slot.after))] as const)
+
   const isSame = storage.length === 0 && Object.values(fields).every((field) => field === '=')
   return isSame ? undefined : { ...fields, storage: Object.fromEntries(storage) }
 }
@@ -79,6 +82,7 @@ export function runGethCall(
 ): CallOutcome {
   const failure = (code: keyof typeof CODE, message: string): RpcFailure =>
     index === undefined ? failed(code, message) : failed(code, `call ${index}: ${message}`, { index })
+
   const contradiction = contradictionIn(call)
   if (contradiction !== undefined) throw failure('invalidParams', contradiction)
   const conflict = checkCallArgs(call, { ...environment, legacyFees: false })
@@ -88,12 +92,15 @@ export function runGethCall(
       'rejected',
       'transaction type not supported: maxFeePerGas or maxPriorityFeePerGas before London',
     )
+
   const outcome = run()
   if (outcome.kind === 'rejected') throw failure(REJECTION_CODES[outcome.cause] ?? 'rejected', outcome.reason)
   return outcome
 }
 
-/** Describes why no transaction could have the fields of a call. */
+/**
+ * Returns the reason why no transaction could have the fields of a call, or undefined if they are consistent.
+ */
 function contradictionIn(call: CallObject): string | undefined {
   const {
     maxFeePerGas: feeCap,
@@ -105,16 +112,18 @@ function contradictionIn(call: CallObject): string | undefined {
   if (authorizationList && hasBlobFields) return 'authorizationList conflicts with blob fields'
   if (call.gasPrice !== undefined && (feeCap ?? tip) !== undefined)
     return 'both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified'
+
   if (call.data && call.input && !equalBytes(call.data, call.input)) return 'data and input disagree'
   if ((tip ?? 0n) > (feeCap ?? 0n))
     return `max priority fee per gas higher than max fee per gas: maxPriorityFeePerGas ${tip}, maxFeePerGas ${feeCap ?? 0n}`
+
   if (hasBlobFields && !blobs?.length) return 'blob transaction missing blob hashes'
   const wrong = blobs?.findIndex(([version]) => version !== 1) ?? -1
   if (wrong >= 0) return `blob ${wrong} has invalid hash version`
   return authorizationList?.length === 0 ? 'EIP-7702 transaction with empty auth list' : undefined
 }
 
-/** Runs a function that applies overrides, and words its rejection as geth's trace_* does. */
+/** Runs a function that applies overrides, and converts its failure into the error of geth's trace_*. */
 export function withGethOverrideErrors<T>(apply: () => T): T {
   try {
     return apply()

@@ -43,7 +43,10 @@ import { gethFilterRange, gethUnknownBlock } from '#ethereum/rpc/dialect/trace-f
 import type { TraceFilter } from '#ethereum/rpc/decode/trace-filter.ts'
 import type { BlockRange } from '#ethereum/rpc/server/size-errors.ts'
 
-/** trace_* has no parameter for a longer timeout, so a mined transaction has all of its request's time. */
+/**
+ * Disables the timeout per transaction, so that only the request's timeout applies, because trace_* has no
+ * parameter for a longer one.
+ */
 const UNTIMED = { timeout: '24h' }
 
 export interface TransactionLocation {
@@ -59,6 +62,7 @@ export interface Replayable {
   trace(tracing: Pick<TracedRange, 'tracer' | 'around'>, output: TraceOutput): void
 }
 
+/** Provides the blocks and state for trace_*, either from the store or from the node. */
 export interface TraceSource {
   /** Returns the number of a block. For an unknown one, reth's format returns undefined, and geth's throws its error. */
   findBlock(where: BlockSelector): number | undefined
@@ -73,21 +77,26 @@ export interface TraceSource {
 /**
  * Runs `trace` on the store, or on the node's data if the store cannot serve it.
  *
- * @param of names the responses of the node, which are kept until the subject changes
+ * @param of the subject under which the node's responses are kept, until the trace moves on to another
+ * subject
  * @throws ForwardRequired to fetch state, or if neither source can serve it; and whatever `trace` throws
  */
 export function withSource<T>(context: RpcContext, of: Subject, trace: (source: TraceSource) => T): T {
   const client = new ClientCalls(context, of)
+
   try {
     if (!client.hasResponses) return trace(storeSource(context))
   } catch (error) {
     if (!(error instanceof ForwardRequired) || error.fallback.reason === 'low_memory') throw error
-    // Without a witness, a block's keys would be fetched one round trip at a time.
+
+    // Let the supplier fetch what the store lacks, unless it is single keys of a block. Without a witness,
+    // those would take one round trip each, so the node's data is used instead.
     const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
     if (error.need !== undefined && !isSlow) throw error
     if (context.supplied === undefined)
       throw untraceable(context, 'it needs --masters to get older state from a node')
   }
+
   try {
     return trace(new ClientSource(context, client))
   } catch (error) {
@@ -108,7 +117,10 @@ export function requireBlock(source: TraceSource, where: BlockSelector): number 
   throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
-/** The fallback error is not retryable, because the node may have no trace_* for the forwarded call. */
+/**
+ * Returns the forward for a block that neither source can trace. Its fallback error is not retryable, because
+ * the node may have no trace_* for the forwarded call.
+ */
 function untraceable({ storeView, head }: RpcContext, reason: string): ForwardRequired {
   const range = `${storeView.historyFrom + 1} to ${head.head.number}`
   const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
@@ -130,8 +142,9 @@ function storeSource(context: RpcContext): TraceSource {
       return cached && (JSON.parse(fromUtf8(cached)) as FlatTrace[])
     },
     replay(number, index) {
-      // A backfilled block (`--block-history`) is stored without its parent's state.
+      // Forward a backfilled block (`--block-history`), because it is stored without its parent's state.
       if (storeView.hasPartialState && number <= storeView.headersFrom) throw prunedHistory(context)
+
       const replay = replayOf(context, number, { index })
       const range = { ...UNTIMED, first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {
@@ -146,20 +159,23 @@ function storeSource(context: RpcContext): TraceSource {
 }
 
 /**
- * Implements `findBlock` on the store. To reth, a block that has left the chain is unknown, whereas geth runs calls on it.
+ * Implements `findBlock` on the store. In reth's format, a block that has left the chain is unknown, whereas
+ * geth's format runs calls on it.
  *
  * @throws RpcFailure, and as `findNumber` does
  */
 export function findStored(context: RpcContext, where: BlockSelector): number | undefined {
   const isGeth = context.settings.traceFormat === 'geth'
   if (isGeth && isUnsetFinalityTag(context, where)) throw gethUnknownBlock(where)
+
   try {
     return (
       findNumber(context, where.kind === 'hash' ? { ...where, requireCanonical: false } : where) ??
       unknownBlock(context, where)
     )
   } catch (error) {
-    // The node may have it on a side chain.
+    // Treat an unknown hash like a pruned block, so that the node is asked, which may have it on a side
+    // chain.
     if (isGeth && error instanceof UnknownBlockHash && context.supplied) throw prunedHistory(context)
     if (!(error instanceof NonCanonicalBlock)) throw error
     return sideBlock(context, where, error)
@@ -178,14 +194,21 @@ export function checkGethRange(
   for (const end of [filter.from, filter.to])
     if (end.kind === 'number' && end.number > head.head.number && end.number <= announcedNumber)
       throw new BlockNotYetServed(end.number)
+
   return filter.blockHash ? undefined : gethFilterRange(filter, head, settings.traceFilterBlocksMax)
 }
 
+/** Handles an unknown block: throws geth's error in geth's format, and returns undefined in reth's. */
 function unknownBlock({ settings }: RpcContext, where: BlockSelector): undefined {
   if (settings.traceFormat === 'geth') throw gethUnknownBlock(where)
 }
 
-/** @param elsewhere makes the call run where the state of that block is */
+/**
+ * Handles a block on a side chain: returns undefined in reth's format, and throws in geth's.
+ *
+ * @param elsewhere the error to throw unless a canonical block is required. It makes the call run where that block's
+ *   state is.
+ */
 function sideBlock({ settings }: RpcContext, where: BlockSelector, elsewhere: Error): undefined {
   if (settings.traceFormat !== 'geth') return
   throw where.kind === 'hash' && where.requireCanonical
@@ -193,7 +216,10 @@ function sideBlock({ settings }: RpcContext, where: BlockSelector, elsewhere: Er
     : elsewhere
 }
 
-/** Its methods throw a `chain/malformed` Fault if the node fails to trace, or its response is unusable. */
+/**
+ * The source that reads from the node. Its methods throw a `chain/malformed` Fault if the node fails to
+ * trace, or its response is unusable.
+ */
 class ClientSource implements TraceSource {
   readonly #context: RpcContext
   readonly #client: ClientCalls
@@ -204,37 +230,44 @@ class ClientSource implements TraceSource {
   }
 
   findBlock(where: BlockSelector): number | undefined {
-    const { head } = this.#context
     try {
       return findStored(this.#context, where)
     } catch (error) {
-      // Only the node has a pending block. Any other block that is forwarded is older than the store.
       if (!(error instanceof ForwardRequired)) throw error
+
+      // The store has forwarded the lookup, so the block is either pending or older than the store.
       if (where.kind === 'number') return where.number
-      if (where.kind === 'hash') {
-        const json = this.#lookUp(['eth_getBlockByHash', [where.hash, false]])
-        const header = json === null ? undefined : checkedHeaderFromJson(json, where.hash)
-        if (header === undefined || header.number > head.head.number)
-          return unknownBlock(this.#context, where)
-        return (
-          this.#onChain(header) ??
-          sideBlock(this.#context, where, untraceable(this.#context, 'none for this side chain'))
-        )
-      }
+      if (where.kind === 'hash') return this.#findByHash(where)
       if (where.tag === 'pending') throw error
-      return where.tag === 'earliest' ? 0 : head[where.tag === 'latest' ? 'head' : where.tag].number
+      if (where.tag === 'earliest') return 0
+      return this.#context.head[where.tag === 'latest' ? 'head' : where.tag].number
     }
+  }
+
+  /** Implements `findBlock` for a hash that the store lacks. */
+  #findByHash(where: Extract<BlockSelector, { kind: 'hash' }>): number | undefined {
+    const context = this.#context
+    const json = this.#lookUp(['eth_getBlockByHash', [where.hash, false]])
+    const header = json === null ? undefined : checkedHeaderFromJson(json, where.hash)
+    if (header === undefined || header.number > context.head.head.number) return unknownBlock(context, where)
+
+    return (
+      this.#onChain(header) ?? sideBlock(context, where, untraceable(context, 'none for this side chain'))
+    )
   }
 
   findTransaction(hash: Uint8Array): TransactionLocation | undefined {
     const { storeView, head } = this.#context
     const stored = storeView.transaction(hash)
     if (stored !== undefined) return stored.number <= head.head.number ? stored : undefined
+
     const json = this.#lookUp(['eth_getTransactionReceipt', [toHex(hash)]])
-    // geth's trace_* fails if the transaction may be older than its index.
+    // In geth's format, forward an unknown hash, because geth's trace_* fails if the transaction may be older
+    // than its index.
     if (json === null && this.#context.settings.traceFormat === 'geth')
       throw new ForwardRequired({ reason: 'old_block', result: null })
     if (json === null) return undefined
+
     const { blockNumber, blockHash, transactionIndex } = jsonObject(json, 'a receipt')
     const number = this.#onChain({
       number: jsonNumber(blockNumber, 'blockNumber'),
@@ -246,16 +279,19 @@ class ClientSource implements TraceSource {
   }
 
   /**
-   * Uses the node's own trace_*, whose response is a fraction of the size of a prestate. It counts only if it
-   * covers exactly the transactions that were asked for, whatever a node without the method responds.
+   * Returns the traces from the node's own trace_*, whose response is a fraction of the size of a prestate.
+   * The response is used only if it covers exactly the requested transactions, because a node without the
+   * method may respond with anything.
    */
   readyTraces(number: number, index?: number): readonly FlatTrace[] | undefined {
     const blockHash = this.#hashAt(number)
     const all = jsonList(jsonObject(this.#block(blockHash, false), 'a block')['transactions'], 'transactions')
     const hashes = index === undefined ? all : [all[index]]
+
     const [traces] = this.#client.results(
       index === undefined ? ['trace_block', [quantityText(number)]] : ['trace_transaction', hashes],
     )
+
     if (!Array.isArray(traces) || !traces.every((trace) => trace?.blockHash === blockHash)) return undefined
     const traced = new Set(traces.flatMap(({ transactionHash }) => transactionHash ?? []))
     return String([...traced]) === String(hashes) ? traces : undefined
@@ -264,17 +300,20 @@ class ClientSource implements TraceSource {
   replay(number: number, index?: number): Replayable {
     const context = this.#context
     const client = this.#client
-    requireRules(context, number) // before the block is decoded
+    requireRules(context, number) // first, because a block with unknown rules may fail to decode
+
     const hash = this.#hashAt(number)
     const json = this.#block(hash, true)
     const [raw] = needsRawBlock(json) ? client.results(['debug_getRawBlock', [hash]]) : []
     const block = blockFromJson(json, hash, raw)
     const { header } = block
     const rules = rulesOfBlock(context, number, header.timestamp)
+
     const inputs = this.#inputsOf(block, index)
     const ommerCalls = jsonList(jsonObject(json, 'a block')['uncles'] ?? [], 'uncles').map(
       (_, i): ClientCall => ['eth_getUncleByBlockHashAndIndex', [hash, quantityText(i)]],
     )
+
     return {
       header,
       rules,
@@ -288,16 +327,23 @@ class ClientSource implements TraceSource {
               { ...this.#positionOf(header), index: i },
               client,
             )
+
+            // Compare each replay's gas with the node's receipt, to detect a prestate that gives a wrong result.
             const checked = (deps: TracerDeps): Tracer => {
               const { watcher, write } = tracer(deps)
               return {
                 watcher,
-                write: (ended) => (ended.gasUsed === gasUsed ? write(ended) : void wrong.push(i)),
+                write(ended) {
+                  if (ended.gasUsed === gasUsed) write(ended)
+                  else wrong.push(i)
+                },
               }
             }
+
             const range = { ...UNTIMED, tracer: checked, around, first: i, last: i }
             traceTransactions(context, { block, rules, view, startIndex: i }, range, output)
           }
+
           if (wrong.length > 0)
             throw new Fault(
               'chain/malformed',
@@ -311,7 +357,9 @@ class ClientSource implements TraceSource {
     const hash = this.#hashAt(number)
     const header = checkedHeaderFromJson(this.#block(hash, false), hash)
     const prestates = this.#client.results(...prestateCalls(calls, hash, this.#context.settings))
-    // A call may be valid only after the preceding ones. The view then reads its keys one by one.
+
+    // Ignore the prestates that failed, because a call may be valid only after the preceding calls. The view
+    // then reads that call's keys one by one.
     const known = prestates.filter((prestate) => prestate !== undefined)
     const view = new PrestateView({ withoutCode: known }, this.#positionOf(header), this.#client)
     const rules = rulesOfBlock(this.#context, number, header.timestamp)
@@ -329,6 +377,7 @@ class ClientSource implements TraceSource {
         gasUsed: jsonBigint(gasUsed, 'gasUsed'),
       }
     }
+
     if (index !== undefined) {
       const hash = toHex(transactions[index]?.hash ?? new Uint8Array(0))
       const [prestate, receipt] = this.#client.results(
@@ -337,6 +386,7 @@ class ClientSource implements TraceSource {
       )
       return [inputOf(index, prestate, receipt)]
     }
+
     if (transactions.length === 0) return []
     const results = this.#client.results(
       ['debug_traceBlockByHash', [header.hash, PRESTATE_TRACER]],
@@ -363,10 +413,14 @@ class ClientSource implements TraceSource {
     return this.#client.speculate(() => this.#peekHash(number)) as BlockHash
   }
 
-  /** A block that is older than the store is final, so every node that has it agrees on its hash. */
+  /**
+   * Returns a block's hash from the store or the node, or undefined until the node has responded. A block
+   * that is older than the store is final, so every node that has it agrees on its hash.
+   */
   #peekHash(number: number): BlockHash | undefined {
     const stored = this.#context.storeView.hashAt(number)
     if (stored !== undefined) return stored
+
     const response = this.#client.peek(['eth_getBlockByNumber', [quantityText(number), false]])
     if (response === undefined) return undefined
     if (response.result == null) throw prunedHistory(this.#context)
@@ -379,7 +433,10 @@ class ClientSource implements TraceSource {
     return json
   }
 
-  /** Looks something up by hash. Null counts only from a node that has reached the store's first block. */
+  /**
+   * Looks up a block or receipt by hash at the node. A null result is accepted only if the node has synced up
+   * to the store's first block, and otherwise the call is forwarded.
+   */
   #lookUp(call: ClientCall): unknown {
     const older = quantityText(Math.max(0, this.#context.storeView.chainFrom - 1))
     const [json, lastOlderBlock] = this.#client.results(call, ['eth_getBlockByNumber', [older, false]])

@@ -16,7 +16,7 @@ import {
 } from '#ethereum/revm/run-watcher.ts'
 import type { TraceType } from '#ethereum/rpc/decode/trace-filter.ts'
 import { FRAME_BYTES, isCreation, stateGasText } from './call-frames.ts'
-import { nameOf } from './frame-names.ts'
+import { nameOf, parityTypeOf } from './frame-names.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
@@ -50,7 +50,10 @@ export function createLocatedTracer(deps: TracerDeps, { take, wants, ...options 
   }
 }
 
-/** Creates reth's flatCallTracer. It lists the traces of `trace_transaction`, but with the gas limit in the first. */
+/**
+ * Creates reth's flatCallTracer. It lists the same traces as `trace_transaction`, except that the first has
+ * the transaction's gas limit as its `gas`.
+ */
 export function createParityFlatTracer(
   { includePrecompiles = false }: { readonly includePrecompiles?: boolean },
   deps: TracerDeps,
@@ -87,7 +90,10 @@ interface FrameOptions {
 
 interface ReplayOptions extends FrameOptions {
   readonly types: readonly TraceType[]
-  /** What is replayed. In reth's format, only the results of a block name their transactions, and lack code in vmTrace. */
+  /**
+   * Whether a block or one transaction is replayed; absent for a call. In reth's format, only the results of
+   * a block name their transactions, and they lack code in vmTrace.
+   */
   readonly of?: 'block' | 'transaction'
   /** Receives the accounts that the run touched. */
   readonly touched?: TouchedAccount[]
@@ -97,18 +103,26 @@ interface ReplayOptions extends FrameOptions {
 export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tracer {
   const { format, types, of, touched } = options
   const { traced, budget, out, isNested } = deps
-  // Inside a muxTracer, the other tracers may write their results first.
+
+  // Buffer the start of the result inside a muxTracer, because the other tracers may write their results
+  // first.
   const start = isNested ? new JsonBytes() : out
   const namesTransaction = format === 'geth' ? of !== undefined : of === 'block'
+
   const { frames, traces } = watchCalls(options, deps)
   const listed = types.includes('trace') ? frames : undefined
-  /** geth's `output` is that of the outermost frame, even if it is code that could not be stored. */
+  /**
+   * The output of the last frame to exit. geth's `output` is that of the outermost frame, even if it is code
+   * that could not be stored.
+   */
   let lastOutput: Uint8Array | undefined
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
-  // The WebAssembly module emits this JSON during execution, so it must come first.
+
+  // Start with `vmTrace`, because the WebAssembly module emits its JSON during execution.
   start.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
+
   return {
     watcher: {
       hasRevmHalts: format === 'reth',
@@ -117,7 +131,8 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
           form: format === 'reth' && of === 'block' ? 'rethWithoutCodes' : format,
           text(piece) {
             start.raw(piece)
-            budget[isNested ? 'reserve' : 'recordOutput'](piece.length)
+            if (isNested) budget.reserve(piece.length)
+            else budget.recordOutput(piece.length)
           },
         },
       }),
@@ -144,9 +159,11 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
     write(ended) {
       const output = lastOutput ?? ended.output
       budget.reserve(2 * output.length)
+
       if (isNested) out.raw(start.view())
       out.text(',"output":').hex(output)
       out.text(`,"stateDiff":${JSON.stringify(hasDiff ? stateDiff(accounts, format) : null)},"trace":[`)
+
       let count = 0
       for (const trace of traces()) out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
       out.text(
@@ -156,6 +173,7 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
   }
 }
 
+/** One call frame, with its place in the tree. */
 interface Call {
   readonly entered: EnteredFrame
   readonly parent: Call | undefined
@@ -179,14 +197,23 @@ function watchCalls(
   traces(): Iterable<FlatTrace>
 } {
   const precompiles = new Set(includePrecompiles ? [] : precompilesOf(traced))
-  if (format === 'geth') for (const { at, runs } of moved) precompiles[runs ? 'add' : 'delete'](toHex(at))
+  if (format === 'geth')
+    for (const { at, runs } of moved) {
+      if (runs) precompiles.add(toHex(at))
+      else precompiles.delete(toHex(at))
+    }
+
   const calls: Call[] = []
   /** The frames from the outermost to the running one. A hidden frame is undefined. */
   const open: (Call | undefined)[] = []
+
   const isHidden = ({ opcode, to, value = 0n }: EnteredFrame): boolean =>
-    typeOf(opcode) === 'call' && value === 0n && precompiles.has(toHex(to))
+    parityTypeOf(opcode) === 'call' && value === 0n && precompiles.has(toHex(to))
   const created = new Set<Hex>()
-  /** From Cancun on, an older contract that names itself as the beneficiary changes nothing (EIP-6780). */
+  /**
+   * Detects a SELFDESTRUCT that reth reports with zero addresses. From Cancun on, a contract from an earlier
+   * transaction that names itself as the beneficiary changes nothing (EIP-6780).
+   */
   const hasNoEffect = ({ opcode, from, to }: EnteredFrame): boolean =>
     format === 'reth' &&
     opcode === FRAME_OPCODE.selfDestruct &&
@@ -194,6 +221,7 @@ function watchCalls(
     equalBytes(from, to) &&
     !created.has(toHex(from)) &&
     !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
+
   return {
     *traces() {
       for (const call of calls) yield traceOf(call, format, traced.spec)
@@ -201,10 +229,15 @@ function watchCalls(
     frames: {
       enter(frame) {
         const parent = open.at(-1)
-        if (open.length > 0 && isHidden(frame)) return void open.push(undefined)
+        if (open.length > 0 && isHidden(frame)) {
+          open.push(undefined)
+          return
+        }
+
         const shown = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
         const isWanted = wants?.(shown) ?? true
         const entered = isWanted ? shown : { ...shown, input: NO_BYTES }
+
         budget.reserve(FRAME_BYTES)
         budget.hold(entered, 'input')
         const call = { entered, parent, index: parent ? parent.subtraces++ : 0, isWanted, subtraces: 0 }
@@ -214,6 +247,7 @@ function watchCalls(
       exit(exited) {
         const call = open.pop()
         if (call === undefined) return
+
         call.exited = call.isWanted ? exited : { ...exited, output: NO_BYTES }
         budget.hold(call.exited, 'output')
         if (isCreation(call.entered.opcode) && exited.kind === 'success') created.add(toHex(call.entered.to))
@@ -226,13 +260,15 @@ function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
   const { entered, exited, subtraces } = call
   const path: number[] = []
   for (let at = call; at.parent !== undefined; at = at.parent) path.push(at.index)
-  const type = typeOf(entered.opcode)
+
+  const type = parityTypeOf(entered.opcode)
   const isGeth = format === 'geth'
   const hasStateGas = isGeth && spec >= SPEC.amsterdam && type !== 'suicide'
   const error =
     isGeth && exited?.kind === 'halt' ? gethHaltLabel(entered, exited, spec) : exited && errorOf(exited)
   const isCreated = type === 'create' && !(isGeth && error === REVERTED)
   const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
+
   return {
     type,
     action: hasStateGas
@@ -243,10 +279,6 @@ function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
     subtraces,
     traceAddress: path.reverse(),
   }
-}
-
-function typeOf(opcode: number): 'create' | 'suicide' | 'call' {
-  return isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call'
 }
 
 function actionOf({
@@ -260,7 +292,7 @@ function actionOf({
   const sender = toHex(from)
   const wei = quantityText(value)
   const name = nameOf(opcode).toLowerCase()
-  switch (typeOf(opcode)) {
+  switch (parityTypeOf(opcode)) {
     case 'suicide':
       return { address: sender, balance: wei, refundAddress: toHex(to) }
     case 'create':
@@ -301,6 +333,7 @@ const ERRORS: Readonly<Record<string, string>> = {
   PrecompileErrorWithContext: 'Built-in failed',
 }
 
+/** Returns a frame's `error` in reth's words, or undefined if it succeeded. */
 function errorOf({ kind, reason }: ExitedFrame): string | undefined {
   // revm ends a creation whose creator has the highest nonce without an error.
   if (kind === 'success' || reason === 'NonceOverflow') return undefined
@@ -315,26 +348,31 @@ function errorOf({ kind, reason }: ExitedFrame): string | undefined {
  * ether, and only a creation counts as a change of code. `-` is never used.
  */
 export function stateDiff(accounts: readonly TouchedAccount[], format: TraceFormat = 'reth'): Json {
-  const diffs = accounts.flatMap((account) => {
+  const diffs: (readonly [Hex, Json])[] = []
+  for (const account of accounts) {
     const diff = format === 'geth' ? gethAccountDiff(account) : accountDiff(account)
-    return diff === undefined ? [] : [[toHex(account.address), diff] as const]
-  })
+    if (diff !== undefined) diffs.push([toHex(account.address), diff])
+  }
   return Object.fromEntries(diffs.sort(byKey))
 }
 
+/** Returns an account's entry in reth's `stateDiff`, or undefined if it has none. */
 function accountDiff(account: TouchedAccount): Json | undefined {
   const { before, atDeletion, isDeployed, slots } = account
   if (isDeployed && atDeletion !== undefined) return undefined
+
   const after = atDeletion ?? account.after
   const isNew = isDeployed && before.balance === 0n
   const changed = (from: Hex, to: Hex): Json => (isNew ? { '+': to } : { '*': { from, to } })
   const quantity = (from: bigint, to: bigint): Json =>
     from === to && !isNew ? '=' : changed(quantityText(from), quantityText(to))
+
   const storage = slots
     .filter((slot) => !equalBytes(slot.before, slot.after))
     .map((slot) => [toHex(slot.key), changed(toHex(slot.before), toHex(slot.after))] as const)
   const balance = quantity(before.balance, after.balance)
   const nonce = quantity(before.nonce, after.nonce)
+
   const isSame = balance === '=' && nonce === '=' && equalBytes(before.codeHash, after.codeHash)
   if (isSame && storage.length === 0 && atDeletion === undefined) return undefined
   const code = isDeployed ? changed(toHex(before.code), toHex(after.code)) : '='

@@ -48,13 +48,20 @@ export function createPrestateTracer(
     hasCode: config.disableCode !== true,
     hasCodeHash: !inDialect(traced.dialect, 'noCodeHash'),
   }
+  // Some nodes list every account that the EVM loaded, whereas geth lists those that execution reached.
   const listsLoaded = inDialect(traced.dialect, 'loadedPrestate')
-  // geth takes an account for deleted once its code has run SELFDESTRUCT, even in a frame that reverts.
+
+  // Whether an account counts as deleted. In geth it does once its code has run SELFDESTRUCT, even in a frame
+  // that reverts.
   const isPruned = ({ isDestructed, isCreated, atDeletion }: TouchedAccount): boolean =>
     listsLoaded ? atDeletion !== undefined : isDestructed && (isCreated || traced.spec < SPEC.cancun)
-  // The EVM loads some accounts that nothing names, such as those that receive L1 fees.
+
+  // Whether an account or slot is listed. A node that lists loaded state also includes what the EVM loads
+  // without any instruction naming it, such as the accounts that receive L1 fees.
   const isListed = ({ isReached, isNamed }: TouchedAccount | TouchedSlot): boolean =>
     isReached || (listsLoaded && !isNamed)
+
+  // Whether an account's prior values are shown, which is in question only if it was empty.
   const isShown = ({ before, isDeployed }: TouchedAccount): boolean => {
     if (!isEmpty(before)) return true
     return listsLoaded ? !(config.diffMode === true && isDeployed) : config.includeEmpty === true
@@ -115,7 +122,7 @@ function priorValuesOf(
   return {
     address,
     balance,
-    // Another tracer of a muxTracer may have asked for the code.
+    // Check `hasCode` here too, because another tracer of a muxTracer may have asked the EVM for the code.
     code: hasCode && code.length > 0 ? code : undefined,
     codeHash: !hasCodeHash || equalBytes(codeHash, NO_CODE_HASH) ? undefined : codeHash,
     nonce: nonce > 0n ? nonce : undefined,
@@ -136,6 +143,7 @@ function changeOf(
   const code = !hasCode || equalBytes(after.code, before.code) ? undefined : after.code
   const codeHash = !hasCodeHash || equalBytes(hash, before.codeHash) ? undefined : hash
   const hasNewNonce = after.nonce !== before.nonce
+
   if ((balance ?? code ?? codeHash) === undefined && !hasNewNonce && changedSlots.length === 0)
     return undefined
   const nonce = hasNewNonce && after.nonce > 0n ? after.nonce : undefined
@@ -154,9 +162,12 @@ function writeAccounts(out: JsonBytes, accounts: readonly ShownAccount[], when: 
   for (const [i, { address, balance, code, codeHash, nonce, slots }] of accounts.entries()) {
     if (i > 0) out.put(JSON_TEXT.comma)
     out.hex(address).text(':{')
-    const empty = out.length
-    const member = (name: string): JsonBytes =>
-      (out.length > empty ? out.put(JSON_TEXT.comma) : out).text(name)
+
+    const membersFrom = out.length
+    const member = (name: string): JsonBytes => {
+      if (out.length > membersFrom) out.put(JSON_TEXT.comma)
+      return out.text(name)
+    }
     if (balance !== undefined) member('"balance":').integer(balance)
     if (code !== undefined) member('"code":').hex(code)
     if (codeHash !== undefined) member('"codeHash":').hex(codeHash)

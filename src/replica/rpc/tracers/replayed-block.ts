@@ -44,9 +44,10 @@ export function numberOf(context: RpcContext, where: BlockSelector): number {
   const named = where.kind === 'hash' ? { ...where, requireCanonical: false } : where
   const number = findNumber(context, named)
   if (number !== undefined) return number
-  const name =
-    where.kind === 'hash' ? where.hash : `#${where.kind === 'tag' ? 0 : (where.exact ?? where.number)}`
-  throw failed('server', `block ${name} not found`)
+
+  if (where.kind === 'hash') throw failed('server', `block ${where.hash} not found`)
+  const requested = where.kind === 'tag' ? 0 : (where.exact ?? where.number)
+  throw failed('server', `block #${requested} not found`)
 }
 
 /** Returns the state after a block, for tracing the given calls. */
@@ -72,23 +73,29 @@ export function replayOf(
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { storeView } = context
-  requireRules(context, number) // before the block is decoded
-  // A partial-state store has the state of its start block, but not its body.
+  requireRules(context, number) // first, because a block with unknown rules may fail to decode
+
+  // Read the parent's state directly if the parent is a partial-state store's start block, of which the store
+  // has the state but not the body.
   const isFirst =
     storeView.hasPartialState &&
     parent.number === storeView.headersFrom &&
     parent.number >= storeView.historyFrom
   if (isFirst) requireTrustedState(storeView)
   const view = isFirst ? storeView.stateAt(parent.number) : viewAt(context, parent)
+
   const header = storeView.header(number)
   const count = storeView.blockSummary(number)?.transactionCount
   if (header === undefined || count === undefined) throw prunedHistory(context)
-  // A witness is requested once for a block, so all of the state that it proves is kept.
+
+  // Load the whole block if its witness has arrived, so that all state which the witness proves is stored,
+  // because it is requested only once.
   const range =
     index === undefined || context.supplied?.kind === 'witness'
       ? { from: 0, to: count }
       : { from: firstUncached(context.cache, header.hash, index), to: Math.min(index + 1, count) }
   const block = readTransactions(context, header, range)
+
   const replay = { block, view, pace, rules: rulesOfBlock(context, number, header.timestamp) }
   prefetchReplay(context, replay, range.from)
   return resumeReplay(
@@ -107,11 +114,13 @@ function readTransactions(
   const transactions = new Array<Transaction>(from)
   const senders = new Array<Address>(from)
   const hashes = storeView.logContext(header.number)
+
   let group: Group | undefined
   for (let i = from; i < to; i++) {
     const at = i % GROUP_TRANSACTIONS
     if (i === from || at === 0)
       group = storeView.transactionGroup(header.number, (i - at) / GROUP_TRANSACTIONS)
+
     const raw = group?.transactions[at]
     const sender = group?.senders[at]
     const hash = hashes?.transactionHash(i)
@@ -122,15 +131,21 @@ function readTransactions(
   return { header, transactions, senders }
 }
 
-/** Loads the cold state of the transactions from `first` on side by side, where a replay would meet it in turn. */
+/**
+ * Prefetches the uncached state of the transactions from `first` on concurrently, because a replay would read
+ * it from disk one key at a time.
+ */
 function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Replay, first: number): void {
   const { pageCache } = storeView
-  // A first trial shows by itself whether the state is cold.
+  // Skip the prefetch while the call runs as a trial that has missed no page, because that trial will show
+  // whether the state is cold.
   if (pageCache.trials?.totalMisses === 0) return
+
   const { header } = block
   const transactions = block.transactions.slice(first)
   const senders = block.senders.slice(first)
-  // Unlike the replay's view, this one never fetches a missing key, which a guess may have made up.
+  // Use the plain store view, which never fetches a missing key, because the prefetch runs on guessed values
+  // and may read keys that the block does not.
   const view = storeView.stateAt(header.number - 1)
   prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })
 }
@@ -143,6 +158,7 @@ export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 
   const { header, transactions } = tracedBlock(rlp)
   const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
   const { view, header: parent } = stateAfter(context, number, [])
+
   const rules = rulesOfBlock(context, header.number, header.timestamp)
   const wrong = headerDifference(header, parent, rules)
   if (wrong !== undefined)
@@ -150,6 +166,7 @@ export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 
       'server',
       `invalid header: ${wrong.field} is ${wrong.expected}, and must be ${wrong.computed}`,
     )
+
   const senders = transactions.map((transaction) => {
     context.pace()
     const sender = recoverSender(transaction, rules.fork)
@@ -166,12 +183,15 @@ export function stateBeforeIndex(
   txIndex: bigint,
 ): BlockState & { readonly logsBefore: number } {
   if (number === 0) throw failed('server', 'no transaction in genesis')
+
   const index = BigInt.asIntN(64, txIndex)
   const count = context.storeView.blockSummary(number)?.transactionCount ?? 0
   const isInRange = index === 0n || (index > 0n && index < count)
+
   const replay = replayOf(context, number, { index: isInRange ? Number(index) : 0 })
   const { header } = replay.block
   if (!isInRange) throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
+
   const before = stateBeforeTransaction(replay, Number(index))
   if ('reason' in before) throw missingState(context)
   return {

@@ -1,9 +1,10 @@
 /**
- * Lets the trace of one transaction start close to it. Callers often trace a block's transactions one by one, and replaying
- * each one's predecessors takes quadratic time. So from a block's second trace on, the state changes of each step of a
- * few transactions are cached. A single trace does not pay for collecting them.
+ * Lets the trace of one transaction start close to it. Callers often trace a block's transactions one by one,
+ * and replaying each one's predecessors takes quadratic time. So from a block's second trace on, the state
+ * changes of each step of `STEP_TRANSACTIONS` transactions are cached. The first trace avoids the cost of
+ * collecting them.
  *
- * Invariant: only the changes of a complete step are cached, and none that follow from a guess.
+ * Invariant: only the changes of a complete step are cached, and none that were computed from guessed values.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { accountRecord } from '#ethereum/chain/delta/delta-builder.ts'
@@ -15,16 +16,18 @@ import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 export const STEP_TRANSACTIONS = 16
+/** The cache entry that marks a block as having been traced once. */
 const TRACED = { heldBytes: 0 }
 
+/** The state changes of one step, and the number of logs that its transactions emitted. */
 interface Step {
   readonly changes: StateChanges
   readonly logs: number
 }
 
 /**
- * Returns the first transaction that has to run before the one at `index`, because its step is not cached. That holds
- * until something is added to the cache.
+ * Returns the first transaction that has to run before the one at `index`, because its step is not cached.
+ * The result is valid until something is added to the cache, which may evict a step.
  */
 export function firstUncached(cache: RpcContext['cache'], hash: BlockHash, index: number): number {
   let to = STEP_TRANSACTIONS
@@ -33,7 +36,8 @@ export function firstUncached(cache: RpcContext['cache'], hash: BlockHash, index
 }
 
 /**
- * Advances the replay of a stored block to a transaction at or before `index`. It reads none before `firstUncached`.
+ * Advances the replay of a stored block to a transaction at or before `index`. It reads no transaction before
+ * `firstUncached`.
  *
  * @throws ForwardRequired if state is missing, and whatever the replay's `pace` throws
  */
@@ -44,27 +48,33 @@ export function resumeReplay(
   replay: Replay,
   index: number,
 ): Replay {
-  // The irregular state change of the DAO fork is in no step.
+  // Do not resume in the first step, or in the DAO fork's block, whose irregular state change is in no step.
   if (index < STEP_TRANSACTIONS || replay.rules.isDaoFork) return replay
+
+  // On a block's first trace, only mark the block as traced.
   const { cache } = context
   const { hash } = replay.block.header
   if (firstUncached(cache, hash, STEP_TRANSACTIONS) === 0 && !cache.get(`traced ${hash}`, () => undefined)) {
     cache.set(`traced ${hash}`, TRACED)
     return replay
   }
+
   const changed: Uint8Array[] = []
   const view = new StagedState(withOwnersOfCode(replay.view, changed))
   let resumed = { ...replay, view, logsBefore: 0 }
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction(resumed, to)
-      // The replay goes on without the cache, to find the keys of later transactions in the same round.
+      // Cache nothing if the step used guessed keys. The replay continues without the cache, so that it finds
+      // the missing keys of later transactions in the same round.
       if (context.storeView.pageCache.hasGuessedKeys) return undefined
       context.storeView.pageCache.endIfMissed()
       if ('reason' in step) throw missingState(context)
       return step.hasInvalid ? undefined : encodeStep(step)
     })
-    if (bytes === undefined) break // a trace must meet the invalid transaction, and fail
+    // Stop at a step that cannot be cached. If it has an invalid transaction, the trace must run into that and fail.
+    if (bytes === undefined) break
+
     const { changes, logs } = decodeStep(bytes)
     for (const { address } of changes.accounts) changed.push(address)
     view.apply(changes)
@@ -73,7 +83,10 @@ export function resumeReplay(
   return resumed
 }
 
-/** A partial state fetches missing code only for an account that it has read, and cached changes hide those reads. */
+/**
+ * Wraps a view so that, if some code is missing, it first reads the `changed` accounts. A partial state
+ * fetches missing code only for an account that it has read, and cached changes hide those reads.
+ */
 function withOwnersOfCode(view: StateView, changed: readonly Uint8Array[]): StateView {
   return {
     account: (address, out) => view.account(address, out),
@@ -89,13 +102,14 @@ function withOwnersOfCode(view: StateView, changed: readonly Uint8Array[]): Stat
   }
 }
 
-/** As objects, the changes would take several times as much memory. */
+/** Encodes a step as bytes, because as objects its changes would take several times as much memory. */
 function encodeStep({ changes: { accounts, slots, cleared, codes }, logs }: Step): Uint8Array {
   const out = new ByteWriter(ACCOUNT_BYTES * 2 * (accounts.length + slots.length))
   const list = <T>(items: readonly T[], write: (item: T) => void): void => {
     out.u32(items.length)
     for (const item of items) write(item)
   }
+
   list(accounts, ({ address, after }) => {
     out.raw(address)
     out.u8(after === undefined ? 0 : 1)

@@ -11,7 +11,10 @@ const CALLS: readonly number[] = [
   FRAME_OPCODE.delegateCall,
   FRAME_OPCODE.staticCall,
 ]
-/** Heap size of one entry. Several tracers may share the heap. */
+/**
+ * The heap sizes of one entry of 4byteTracer, and of one preimage without its data. They count against the
+ * budget, which several tracers may share.
+ */
 const NAME_BYTES = 200
 const PREIMAGE_BYTES = 400
 
@@ -33,7 +36,9 @@ export function createFourByteTracer({ traced, budget, out }: TracerDeps): Trace
         },
       },
     },
-    write: () => void out.text(JSON.stringify(counts)),
+    write() {
+      out.text(JSON.stringify(counts))
+    },
   }
 }
 
@@ -64,7 +69,12 @@ export function collectPreimages(budget: TraceBudget) {
 }
 
 export function createNoopTracer({ out }: TracerDeps): Tracer {
-  return { watcher: {}, write: () => void out.text('{}') }
+  return {
+    watcher: {},
+    write() {
+      out.text('{}')
+    },
+  }
 }
 
 /** Creates a tracer that runs several tracers in one execution, and keys their results by name, in sorted order. */
@@ -85,12 +95,14 @@ export function createMuxTracer(
   }
 }
 
+/** Returns a watcher that passes each event on to all watchers that handle it. It omits the hooks that none of them has. */
 function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
   const frames = watchers.flatMap((watcher) => watcher.frames ?? [])
   const opcodes = watchers.flatMap((watcher) => watcher.opcodes ?? [])
   const preimages = watchers.flatMap((watcher) => watcher.preimage ?? [])
   const touched = watchers.flatMap((watcher) => watcher.touched ?? [])
   const operations = watchers.flatMap((watcher) => watcher.operations ?? [])
+
   return {
     ...(operations[0] && {
       operations: { ...operations[0], text: (piece) => operations.forEach((each) => each.text(piece)) },

@@ -47,12 +47,14 @@ export function traceTransactions(
   const { header, transactions } = block
   if (systemTypeOf(transactions[last]?.type ?? 0)?.isUntraced)
     throw needsExecutionClient('the trace of this transaction')
+
   const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
   const dialect = context.settings?.dialect
   const feeRecipients = [header.beneficiary, rules.set.evmRules?.baseFeeRecipient].filter(
     (one) => one !== undefined,
   )
+
   const watcherFor = ({ watcher }: Tracer, index: number): RunWatcher => {
     const transaction = transactions[index] as Transaction
     if (!inDialect(dialect, 'ordinaryDeposits') || !systemTypeOf(transaction.type)?.isDeposit) return watcher
@@ -68,19 +70,24 @@ export function traceTransactions(
       if ('logs' in outcome) logsBefore += outcome.logs.length
       return toExecutionResult(outcome, context)
     }
+
     for (let i = replay.startIndex ?? 0; i <= last; i++) {
-      if (i < first) run()
-      else
-        around(i, () => {
-          const { hash, gasLimit: gas } = transactions[i] as Transaction
-          const traced = { gas, spec, chain, logsBefore, dialect, location: { header, hash, index: i } }
-          context.fill?.spans.push(out.length)
-          const tracer = create({ traced, budget, out })
-          start(timeout)
-          tracer.write(run(watcherFor(tracer, i)))
-          context.fill?.spans.push(out.length)
-          budget.endTransaction()
-        })
+      if (i < first) {
+        run()
+        continue
+      }
+
+      around(i, () => {
+        const { hash, gasLimit: gas } = transactions[i] as Transaction
+        const traced = { gas, spec, chain, logsBefore, dialect, location: { header, hash, index: i } }
+
+        context.fill?.spans.push(out.length)
+        const tracer = create({ traced, budget, out })
+        start(timeout)
+        tracer.write(run(watcherFor(tracer, i)))
+        context.fill?.spans.push(out.length)
+        budget.endTransaction()
+      })
     }
     return undefined
   })

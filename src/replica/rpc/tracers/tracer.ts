@@ -35,6 +35,7 @@ export interface TracedResult {
   readonly output: Uint8Array
 }
 
+/** Observes the execution of one transaction or call through `watcher`, and then writes the result. */
 export interface Tracer {
   readonly watcher: RunWatcher
   /** Finishes writing the tracer's result, which is a single JSON value. */
