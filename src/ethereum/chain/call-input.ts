@@ -58,7 +58,7 @@ export interface HeaderOverrides extends BlockOverrides {
 
 /** The calls of `eth_callMany` that share block overrides. */
 export interface Bundle {
-  /** `data` is set only beside `input`. */
+  /** The calls. A call has `data` only if the caller sent both `data` and `input`. */
   readonly calls: readonly (CallInput & { readonly data?: Uint8Array })[]
   readonly block: BlockOverrides
   /** The results of BLOCKHASH, by block number. */

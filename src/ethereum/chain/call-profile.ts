@@ -1,32 +1,48 @@
 /**
- * What masters and replicas exchange about portable calls (docs/internals/portable-calls.md). All of it is JSON.
+ * The messages that masters and replicas exchange about portable calls (docs/internals/portable-calls.md),
+ * all in JSON.
  *
- * Release 0.3.0 has the same methods with other contents. Its members use no profile of a later release, and the other way
- * round, so they forward their calls.
+ * A master probes its node with test programs at each block, and derives a *profile* of how the node executes
+ * calls. A *fact* records that the node and Drover's EVM agree on one further detail, such as a call to a
+ * system account. A *sample* is a served call that the master repeats at the node; if the results differ, the
+ * account at fault is *refuted*, and calls that involve it are forwarded.
+ *
+ * Release 0.3.0 has the same methods with other contents. Members of that release and of later ones ignore
+ * each other's profiles, and forward their calls instead.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
-/** It is in each request for a report, in each report, and in the fingerprint. Release 0.3.0 sends none. */
+/**
+ * The version of these messages. It is part of each report, each request for one, and the fingerprint.
+ * Release 0.3.0 sends no version.
+ */
 export const PORTABLE_VERSION = 2
 
-/** A replica's requests to a master. They are not valid method names, so no caller can have them forwarded. */
+/**
+ * The methods of a replica's requests to a master. They are not valid JSON-RPC method names, so no caller can
+ * have them forwarded.
+ */
 export const PORTABLE_METHODS = { report: 'portable.report', check: 'portable.check' } as const
 
 /** What a node's responses to the probe have shown about calls at one block. */
 export interface CallProfile {
   readonly block: BlockRef
-  /** Covers all but the environment, the estimates, and a gas cap that varies by block. Facts hold for one fingerprint. */
+  /**
+   * A hash of the node's behaviour. It covers the profile except for the environment, the estimates, and a
+   * gas cap that varies by block. A fact is valid for only one fingerprint.
+   */
   readonly fingerprint: string
   /** The Ethereum fork that fits best. */
   readonly fork: 'osaka' | 'amsterdam' | 'prague' | 'cancun'
   /** What the node charges beyond that fork's prices. */
   readonly surcharges: readonly number[]
   /**
-   * What differs: opcodes and precompiles, as in `CLZ` and `0x5`; the snippets `value`, `halts` and `delegation`; and
-   * `defaultGas` or `givenGas` for the gas at a call's start.
+   * The features in which the node differs from Drover's EVM: opcodes and precompiles, such as `CLZ` and
+   * `0x5`; the probe's snippets `value`, `halts` and `delegation`; and `defaultGas` or `givenGas` for the gas
+   * at a call's start.
    */
   readonly unconfirmed: readonly string[]
   /** The values of the opcodes that read the environment. `BLOCKHASH` is that of the previous block. */
@@ -34,12 +50,16 @@ export interface CallProfile {
   readonly gasCap: Hex
   /** True if the node estimates gas as geth and reth do. */
   readonly hasEstimates: boolean
-  /** True if the least gas for a call with much input is that of the fork (EIP-7623). */
+  /** True if the node requires the same minimum gas for a call with large input as `fork` does (EIP-7623). */
   readonly hasGasFloor: boolean
-  /** The forks that the node schedules after this block. No block borrows the profile across one. */
+  /**
+   * The forks that the node schedules after this block. A later block that has no profile yet may use this
+   * one, but not if one of these forks lies in between.
+   */
   readonly laterForks: readonly ScheduledFork[]
 }
 
+/** The opcodes that read a call's environment. */
 export const ENVIRONMENT = ['NUMBER', 'TIMESTAMP', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'CHAINID', 'BASEFEE', 'BLOBBASEFEE', 'ORIGIN', 'BLOCKHASH'] as const // biome-ignore format: one table
 
 /** An `eth_call` that both the node and Drover's EVM run. The addresses of its overrides are in lower case. */
@@ -48,7 +68,10 @@ export interface Program {
   readonly overrides?: Readonly<Record<Hex, ProgramAccount>> | undefined
 }
 
-/** Drover's EVM reads the named fields, and runs the call without fees. */
+/**
+ * The call object of a program. Drover's EVM reads only the fields named here, and runs the call without
+ * fees.
+ */
 export interface ProgramCall {
   readonly from?: Hex | undefined
   readonly to?: Hex | undefined
@@ -71,81 +94,112 @@ export interface ProgramAccount {
 export interface Comparison extends Program {
   readonly output: Hex
   readonly isRevert: boolean
-  /** The gas that it has used there. */
+  /** The gas that the program used on Drover's EVM. */
   readonly gas: number
 }
 
-/** A call that has been served already, with the keys of what a difference may refute. */
+/**
+ * A call that a replica has already served, to be repeated at the node. If the results differ, the master
+ * refutes `sender`, `recipient` or one of the callees in `parts`.
+ */
 export interface Sample extends Comparison {
   readonly kind: 'sample'
   readonly sender: string | undefined
   readonly recipient: string
-  /** Runs the callees one by one, the innermost first. Its overrides add to the sample's. It is sent only after a difference. */
+  /**
+   * A program that calls the callees one by one, the innermost first, to find the one at fault. Its overrides
+   * add to the sample's. The master sends it to the node only if the sample's results differ.
+   */
   readonly parts: (Comparison & { readonly callees: readonly string[] }) | undefined
 }
 
-/** A program whose equal outcome confirms facts. */
+/** A program that confirms `facts` if it has the same outcome on the node as on Drover's EVM. */
 export interface Confirmation extends Comparison {
   readonly kind: 'confirmation'
   readonly facts: readonly string[]
-  /** True if the program is the driver, with a row for each fact or one row for all. */
+  /**
+   * True if the program is the driver, a small contract that makes the calls under test. Its output has one
+   * row for each fact, or one row for all.
+   */
   readonly isDriver: boolean
-  /** The key of a sender that a caller has chosen. If the node refuses that sender, the facts remain open. */
+  /**
+   * The key of the sender, if a caller has chosen it. If the node refuses that sender, the facts are neither
+   * confirmed nor recorded as failed.
+   */
   readonly sender?: string | undefined
   /**
-   * Set if the program could also differ for a reason that its caller controls. A difference is then recorded under this
-   * key instead of the facts', so that it keeps no other caller from having them confirmed.
+   * Set if the outcomes could also differ for a reason that the caller controls. A difference is then
+   * recorded under this key instead of the facts' keys, so that one caller cannot prevent the facts from
+   * being confirmed for others.
    */
   readonly failureKey?: string | undefined
 }
 
 export type CallCheck = Sample | Confirmation
 
-/** The outcome of a confirmation. One that has failed is kept too, so that it is not repeated. */
+/** The outcome of a confirmation. A failed confirmation is kept too, so that it is not repeated. */
 export interface Fact {
   readonly key: string
   readonly isConfirmed: boolean
-  /** The time for which it still holds. */
+  /** The time until the fact expires. */
   readonly ttlMs: number
 }
 
-/** How long a fact holds, which bounds how long a change that leaves the fingerprint alone can last. */
+/**
+ * The lifetime of a fact. It bounds how long a change in the node's behaviour goes unnoticed if the
+ * fingerprint stays the same.
+ */
 export const FACT_MS = 3_600_000
-/** A fact that is used in this last part of its time is confirmed again. */
+/** A fact that is used within this time before it expires is confirmed again. */
 export const RENEWAL_MS = 600_000
 
-/** `after` is the cursor of the last report. The master first probes `block`, if it can. */
+/**
+ * A replica's request for a report. `after` is the cursor of the last report that it received. If `block` is
+ * set, the master first probes that block, if it can.
+ */
 export interface ReportRequest {
   readonly version?: number
   readonly after?: ReportCursor | undefined
   readonly block?: BlockRef | undefined
-  /** What a master has lost by its restart. It could not probe again the blocks that its node has pruned. */
+  /**
+   * Profiles that the replica returns to a master that has lost them in a restart. The master could not probe
+   * those blocks again once its node has pruned them.
+   */
   readonly restored?: readonly CallProfile[] | undefined
 }
 
-/** `epoch` is new after each start of the master. */
+/** A position in a master's sequence of reports. `epoch` changes with each start of the master. */
 export interface ReportCursor {
   readonly epoch: string
   readonly sequence: number
 }
 
+/** A master's response to a {@link ReportRequest}: what it has learned since the request's cursor. */
 export interface PortableReport {
   readonly version?: number
   readonly cursor: ReportCursor
   readonly isOff: boolean
-  /** That of the node's head. */
+  /** The fingerprint at the node's head. */
   readonly fingerprint?: string | undefined
-  /** Those since the cursor, and that of the requested block, or else those that this block could borrow. */
+  /**
+   * The profiles made since the cursor, and the profile of the requested block. If that block has none, the
+   * profiles of earlier blocks that it may use instead are included.
+   */
   readonly profiles: readonly CallProfile[]
   /** True if the requested block will get no profile, because the node refuses its probe or has another fingerprint there. */
   readonly isUnprobeable?: boolean | undefined
-  /** Those since the cursor, which hold for `fingerprint`. */
+  /** The facts recorded since the cursor. They are valid for `fingerprint`. */
   readonly facts?: readonly Fact[]
-  /** The keys of all that samples have refuted, if they have changed since the cursor. */
+  /**
+   * The keys of everything that samples have refuted. Present only if the list has changed since the cursor.
+   */
   readonly refuted?: readonly string[] | undefined
 }
 
-/** The result lists what is known of the check's facts. It is empty if the check could not be made. */
+/**
+ * A replica's request to run a check at the node. The response lists the check's facts as far as they are
+ * known, and is empty if the check could not be made.
+ */
 export interface CheckRequest extends Pick<CallProfile, 'block' | 'fingerprint'> {
   readonly check: CallCheck
   /** The caller whose call needs the facts. */

@@ -5,6 +5,7 @@
 import { commonDialect } from './dialect.ts'
 
 /**
+ * The names of the settings:
  * - `gasCap`: the gas of a call (geth's `--rpc.gascap`).
  * - `logQueryLimit`: the addresses of a log filter, and its alternatives for one topic (`--rpc.logquerylimit`).
  * - `logRangeLimit`: `toBlock - fromBlock` of a log query (`--rpc.rangelimit`).
@@ -23,27 +24,33 @@ export const CLIENT_SETTINGS = [
   'absentTraits',
 ] as const
 
-/** Safe integers. As in geth's flags, 0 means no limit. A setting that could not be learned is absent. */
+/**
+ * The value of each setting, as a safe integer. As in geth's flags, 0 means no limit. A setting that could
+ * not be learned is absent.
+ */
 export type ClientSettings = Readonly<Partial<Record<(typeof CLIENT_SETTINGS)[number], number>>>
 
-/** Returns the lowest of some limits, of which 0 means none, or undefined if there are no limits to compare. */
+/** Returns the lowest of the limits, where 0 means unlimited, or undefined if the list is empty. */
 export function lowestLimit(limits: readonly number[]): number | undefined {
   const real = limits.filter((limit) => limit > 0)
   return real.length > 0 ? Math.min(...real) : limits[0]
 }
 
-/** Returns whether a count is above a limit, of which 0 means none. */
+/** Returns whether a count is above a limit. A limit of 0 means unlimited. */
 export function exceeds(count: number, limit: number): boolean {
   return limit > 0 && count > limit
 }
 
 /** Combines the settings of several nodes into those that all of them accept. */
 export function strictestSettings(clients: readonly ClientSettings[]): ClientSettings {
-  const entries = CLIENT_SETTINGS.flatMap((name): [string, number | undefined][] => {
+  const entries: [string, number | undefined][] = []
+  for (const name of CLIENT_SETTINGS) {
     const known = clients.flatMap((client) => client[name] ?? [])
-    if (known.length === 0 || name === 'absentTraits') return []
-    if (name === 'dialect') return [[name, commonDialect(clients)]]
-    return [[name, name === 'minPriorityFee' ? Math.max(...known) : lowestLimit(known)]]
-  })
+    if (known.length === 0 || name === 'absentTraits') continue
+
+    if (name === 'dialect') entries.push([name, commonDialect(clients)])
+    else if (name === 'minPriorityFee') entries.push([name, Math.max(...known)])
+    else entries.push([name, lowestLimit(known)])
+  }
   return Object.fromEntries(entries)
 }

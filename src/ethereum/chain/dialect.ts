@@ -38,7 +38,10 @@ export const DIALECT_TRAITS = Object.keys(BITS) as readonly DialectTrait[]
 export type Dialect = number
 export const GETH_DIALECT: Dialect = 0
 
-/** What some responses have shown. A trait is absent if they show nothing about it. */
+/**
+ * Whether a node's responses have shown each trait. A trait has no entry if the responses are no evidence
+ * either way.
+ */
 export type ObservedTraits = Readonly<Partial<Record<DialectTrait, boolean>>>
 
 /** Returns whether a dialect has a trait. */
@@ -61,8 +64,8 @@ export function withAbsentTraits(absent: Dialect, observed: ObservedTraits): Dia
 }
 
 /**
- * Returns the traits that some node has shown and no node was seen to lack. Where nodes differ, geth's form thus
- * applies, whereas a node that has shown nothing about a trait has no say.
+ * Returns the traits that some node has shown and no node was seen to lack. So geth's form applies where
+ * nodes differ, and a node that has shown nothing about a trait does not affect it.
  */
 export function commonDialect(
   nodes: readonly { readonly dialect?: Dialect; readonly absentTraits?: Dialect }[],

@@ -15,5 +15,7 @@ export function covers(held: NeededPart, needed: NeededPart): boolean {
 
 /** Returns the smallest part that covers both `a` and `b`. */
 export function unionOf(a: NeededPart, b: NeededPart): NeededPart {
-  return covers(a, b) ? a : covers(b, a) ? b : 'all'
+  if (covers(a, b)) return a
+  if (covers(b, a)) return b
+  return 'all'
 }

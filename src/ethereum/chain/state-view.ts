@@ -16,11 +16,11 @@ export const ACCOUNT_BYTES = 72
 
 export interface StateView {
   /**
-   * Writes {@link ACCOUNT_BYTES} to `out`. Absent where the account does not exist; an empty account exists
-   * until it is touched (EIP-161).
+   * Writes the account's {@link ACCOUNT_BYTES} to `out`, or returns `absent` if the account does not exist.
+   * An empty account exists until it is touched (EIP-161).
    */
   account(address: Address, out: Uint8Array): Lookup
-  /** Writes 32 bytes to `out`; zeros where absent. `slot` is 32 bytes. */
+  /** Writes the slot's 32-byte value to `out`, which is zeros if the slot is absent. `slot` is 32 bytes. */
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   /**
    * Returns whether the account has any non-zero slot, for a delta's `cleared` list. A view that cannot tell must
@@ -42,8 +42,9 @@ export interface StateView {
    */
   blockHash(number: number, out: Uint8Array): Lookup
   /**
-   * Lets the EVM read accounts and slots natively, as `HostState.select` says. A wrapper may pass this on only if it
-   * neither changes nor records the values that the store has.
+   * Lets the EVM read accounts and slots directly from the native store; see `HostState.select`. A view that
+   * wraps another may delegate this method only if it neither changes nor records the values that the store
+   * has.
    */
   select?(): number
 }

@@ -47,6 +47,7 @@ export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknow
   const json = jsonObject(value, 'block')
   const transactions = jsonList(json['transactions'], 'transactions')
   const withdrawals = json['withdrawals'] ?? undefined
+
   return {
     header: checkedHeaderFromJson(json, hash),
     transactions: transactions.map((one, i) => transactionFromJson(one, raw?.transactions[i]?.raw)),
@@ -89,7 +90,9 @@ export function withdrawalFromJson(value: unknown): Withdrawal {
 export function receiptFromJson(value: unknown, type: number): Receipt {
   const json = jsonObject(value, 'receipt')
   const root = json['root'] ?? '0x'
+  // Select the extra fields that receipts of a system transaction type have, such as a deposit's nonce.
   const names = systemTypeOf(type)?.receiptExtra.filter((name) => (json[name] ?? null) !== null) ?? []
+
   return {
     type,
     outcome:

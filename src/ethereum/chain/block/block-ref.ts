@@ -12,10 +12,10 @@ declare const brand: unique symbol
  */
 export type BlockHash = Hex & { readonly [brand]: 'block hash' }
 
-/** 20 bytes. */
+/** An account address of 20 bytes. */
 export type Address = Uint8Array & { readonly [brand]?: 'address' }
 
-/** 32 bytes. */
+/** A hash or other word of 32 bytes. */
 export type Hash32 = Uint8Array & { readonly [brand]?: 'hash' }
 
 export interface BlockRef {

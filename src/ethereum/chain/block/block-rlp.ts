@@ -19,7 +19,7 @@ export type SenderlessBlock = Omit<Block, 'senders'>
 /** A block of which only the header is decoded. Unlike a `Block`, it is cheap to send to another thread. */
 export interface RawBlock {
   readonly header: Header
-  /** The whole block. */
+  /** The RLP of the whole block. */
   readonly rlp: Uint8Array
 }
 
@@ -31,6 +31,7 @@ export interface RawBlock {
 export function blockFromRlp(item: RlpItem): SenderlessBlock {
   const [header, transactions, ommers, withdrawals, ...rest] = rlpList(item, 'a block')
   if (rest.length > 0) throw new Fault('chain/malformed', 'block RLP must have at most four elements')
+
   return {
     header: knownHeaderFromRlp(encodeRlp(rlpList(header, 'a header'))),
     transactions: rlpList(transactions, 'transactions').map(transactionFromItem),
@@ -46,8 +47,10 @@ export function blockFromRlp(item: RlpItem): SenderlessBlock {
  */
 export function anyBlockFromRlp(item: RlpItem): SenderlessBlock {
   const [header, transactions, ommers, ...rest] = rlpList(item, 'a block')
+  // The fourth element counts as withdrawals only if it decodes as such. All other elements stay opaque.
   const withdrawals = rest[0] && unlessFault(() => rlpList(rest[0], 'withdrawals').map(withdrawalFromItem))
   const extra = rest.slice(withdrawals === undefined ? 0 : 1)
+
   return {
     header: headerFromRlp(encodeRlp(rlpList(header, 'a header'))),
     transactions: rlpList(transactions, 'transactions').map((one) => {
@@ -78,6 +81,7 @@ export function transactionItemsOf(block: RlpItem): readonly RlpItem[] {
  */
 export function transactionFromItem(item: RlpItem): Transaction {
   if (!(item instanceof Uint8Array)) return decodeTransaction(encodeRlp(item))
+
   const transaction = decodeTransaction(item)
   if (transaction.type === 0)
     throw new Fault('chain/malformed', 'legacy transaction must be an RLP list, not a byte string')
@@ -87,6 +91,7 @@ export function transactionFromItem(item: RlpItem): Transaction {
 function withdrawalFromItem(item: RlpItem): Withdrawal {
   const list = rlpList(item, 'a withdrawal')
   if (list.length !== 4) throw new Fault('chain/malformed', 'withdrawal must have four fields')
+
   return {
     index: rlpBigint(list[0], 'index', 8),
     validatorIndex: rlpBigint(list[1], 'validatorIndex', 8),
@@ -104,6 +109,7 @@ export function encodeBlock(block: SenderlessBlock): Uint8Array {
     block.ommers.map(({ rlp }) => decodeRlp(rlp)),
   ]
   if (block.withdrawals !== undefined) parts.push(block.withdrawals.map(withdrawalRlp))
+
   return encodeRlp([...parts, ...(block.extraElements ?? []).map((element) => decodeRlp(element))])
 }
 
@@ -113,17 +119,40 @@ export function encodeBlock(block: SenderlessBlock): Uint8Array {
  */
 export function blockSize(block: SenderlessBlock): number {
   const { header, transactions, ommers, withdrawals, extraElements = [] } = block
-  const list = (length: number): number =>
-    length + (length < 56 ? 1 : length < 0x100 ? 2 : length < 0x10000 ? 3 : length < 0x1000000 ? 4 : 5)
-  const text = ({ length }: Uint8Array): number => list(length)
-  const sum = (lengths: readonly number[]): number => lengths.reduce((total, length) => total + length, 0)
-  const body = sum(transactions.map(({ raw }) => (isUntyped(raw) || isOwnRlp(raw) ? raw.length : text(raw))))
-  const credits =
-    withdrawals === undefined ? 0 : list(sum(withdrawals.map((w) => encodeRlp(withdrawalRlp(w)).length)))
-  const extra = sum(extraElements.map(({ length }) => length))
-  return list(
-    header.rlp.length + list(body) + list(sum(ommers.map(({ rlp }) => rlp.length))) + credits + extra,
+
+  const transactionBytes = sum(transactions.map(({ raw }) => embeddedLength(raw)))
+  const ommerBytes = sum(ommers.map(({ rlp }) => rlp.length))
+  const withdrawalListBytes =
+    withdrawals === undefined
+      ? 0
+      : withPrefix(sum(withdrawals.map((w) => encodeRlp(withdrawalRlp(w)).length)))
+  const extraBytes = sum(extraElements.map(({ length }) => length))
+
+  return withPrefix(
+    header.rlp.length +
+      withPrefix(transactionBytes) +
+      withPrefix(ommerBytes) +
+      withdrawalListBytes +
+      extraBytes,
   )
+}
+
+/** Returns the length of a transaction within a block's RLP, where a typed one is wrapped in a byte string. */
+function embeddedLength(raw: Uint8Array): number {
+  return isUntyped(raw) || isOwnRlp(raw) ? raw.length : withPrefix(raw.length)
+}
+
+/** Returns the length of an RLP list or byte string whose payload has `length` bytes. */
+function withPrefix(length: number): number {
+  if (length < 56) return length + 1
+  if (length < 0x100) return length + 2
+  if (length < 0x10000) return length + 3
+  if (length < 0x1000000) return length + 4
+  return length + 5
+}
+
+function sum(lengths: readonly number[]): number {
+  return lengths.reduce((total, length) => total + length, 0)
 }
 
 /** Returns whether a byte string is its own RLP, without a prefix, as a bare type byte is. */

@@ -6,17 +6,22 @@ export const RECENT_BLOCKS = 32
 
 /** A node's canonical chain, as its master has last seen it. */
 export interface ClientChain {
-  /** The same for all masters of one node. */
+  /** Identifies the node. All masters of one node report the same ID. */
   readonly clientId: string
   /** The head and its nearest ancestors, newest first. */
   readonly blocks: readonly [head: BlockRef, ...ancestors: BlockRef[]]
   readonly safe: BlockRef
   readonly finalized: BlockRef
-  /** 0 if unknown. */
+  /** The time between blocks, or 0 if it is unknown. */
   readonly blockTimeMs: number
-  /** The number of the newest block that the master has proven, or has read from the feed, unless `blocks` contradict it. */
+  /**
+   * The number of the newest block that the master has proven or has read from the feed. A block from the
+   * feed does not count if `blocks` contradict it.
+   */
   readonly provenNumber: number
-  /** True if this chain has an invalid block, the one after `provenNumber`. That vetoes following it. */
+  /**
+   * True if the block after `provenNumber` on this chain is invalid. Gateways must then not follow the chain.
+   */
   readonly isDisproved: boolean
   /** The master's cap on forwarded calls. */
   readonly callsMax: number

@@ -17,17 +17,17 @@ export interface FieldChanges {
 
 /** How the node's logs differ from Drover's. */
 export interface LogChanges {
-  /** For every log of the block, unless there is `eachLog`. */
+  /** The changes to every log of the block. They apply only if `eachLog` is absent. */
   readonly logs: FieldChanges
-  /** By log index. Present only if the logs differ in different ways. */
+  /** The changes to each log, by log index. Present only if the logs differ in different ways. */
   readonly eachLog?: readonly FieldChanges[]
 }
 
 /** The differences that concern a block as a whole. */
 export interface BlockJsonChanges extends LogChanges {
-  /** For `eth_getBlockBy*`. */
+  /** The changes to the response of `eth_getBlockBy*`. */
   readonly block: FieldChanges
-  /** For `eth_getHeaderBy*` and `newHeads`. */
+  /** The changes to the response of `eth_getHeaderBy*` and to `newHeads` notifications. */
   readonly header: FieldChanges
   /** The hashes of transactions that the node lists although no root commits to them. Only a node serves these. */
   readonly uncommitted?: readonly Hex[]
@@ -37,15 +37,22 @@ export interface BlockJsonChanges extends LogChanges {
   readonly lacksWithdrawals?: true
 }
 
+/** All differences between the node's JSON and Drover's for one block, its transactions and its receipts. */
 export interface ClientJson extends BlockJsonChanges {
   /** One entry for each transaction, in both lists. */
   readonly transactions: readonly FieldChanges[]
   readonly receipts: readonly FieldChanges[]
 }
 
-/** Half of V8's longest string. A gigagas of transfers on the OP Stack needs 15 MiB. */
+/**
+ * Maximum size of the changes to a block's transactions and receipts, which is half of V8's longest string. A
+ * gigagas of transfers on the OP Stack needs 15 MiB.
+ */
 const BYTES_MAX = 256 * 2 ** 20
-/** The block's own part is stored with its header, and parsed for many requests. */
+/**
+ * Maximum size of the changes to the block itself. It is lower, because they are stored with the header and
+ * parsed for many requests.
+ */
 const BLOCK_BYTES_MAX = 4 * 2 ** 20
 
 /**
@@ -56,6 +63,7 @@ const BLOCK_BYTES_MAX = 4 * 2 ** 20
 export function checkClientJsonSize(json: ClientJson): void {
   const tooLarge = (limit: string) =>
     new Fault('chain/malformed', `the fields that the node adds to the block exceed ${limit}`)
+
   const { transactions, receipts, ...block } = json
   if (utf8(JSON.stringify(block)).length > BLOCK_BYTES_MAX)
     throw tooLarge(`${BLOCK_BYTES_MAX} bytes for its header and logs`)
@@ -74,6 +82,7 @@ export function parseClientJson(text: string, count: number): ClientJson {
     if (list.length === count) return list.map((changes) => checked(changes, name))
     throw new Fault('chain/malformed', `the node's JSON has ${list.length} ${name}, not ${count}`)
   }
+
   const { eachLog, uncommitted, lacksWithdrawals } = json
   return {
     block: checked(json['block'], 'block'),
@@ -99,6 +108,7 @@ function parse(text: string): unknown {
   }
 }
 
+/** Validates one `FieldChanges` object and returns it without any unknown keys. */
 function checked(value: unknown, what: string): FieldChanges {
   const { set, omit } = jsonObject(value, what)
   return {

@@ -4,7 +4,11 @@
  */
 import { type BlockRef, sameBlock } from './block-ref.ts'
 
-/** Steps grow with the block number, so that they also exceed those of a predecessor whose last head is unknown. */
+/**
+ * The factor between a node head's block number and its lowest `step`. Deriving steps from block numbers
+ * makes a new coordinator's steps exceed those of its predecessor, even if the predecessor's last head is
+ * unknown.
+ */
 const STEPS_PER_BLOCK = 1_024
 
 export interface DecidedHead {
@@ -27,8 +31,9 @@ export type Rollbacks = Readonly<Record<'head' | 'safe' | 'headFrom' | 'safeFrom
 export const NO_ROLLBACKS: Rollbacks = { head: 0, safe: 0, headFrom: 0, safeFrom: 0 }
 
 /**
- * Returns true if `next` has a lower head or safe block than `served`, although its feed has not lowered that block
- * since. If `next` is the later one, the feed has lost the record that decided `served`.
+ * Returns true if `next` has a lower head or safe block than `served`, and no rollback on the feed explains
+ * that. If `next` is the later of the two heads, this means that the feed has lost the record that decided
+ * `served`.
  */
 export function fallsShortOf(
   served: DecidedHead,
@@ -70,12 +75,14 @@ export function sameHead(a: DecidedHead, b: DecidedHead): boolean {
 }
 
 /**
- * Returns true if `next` may follow `served`, when either is a node head. Feed positions then say nothing about
- * the blocks, so only the direct successor, which was chosen with `served` in view, may have a lower one.
+ * Returns true if `next` may follow `served`, when at least one of them is a node head. Feed positions then
+ * do not order the blocks. So only the direct successor of `served`, which was chosen with knowledge of it,
+ * may have a lower block. Any other head must be later and must not be lower.
  */
 export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boolean {
   const isSamePosition = next.position === served.position
   if (isSamePosition && next.step === stepAfter(served, next.head)) return true
+
   const isLater = isSamePosition ? (next.step ?? 0) > (served.step ?? 0) : next.position > served.position
   const isAsHigh = isNodeHead(next)
     ? next.head.number === served.head.number

@@ -19,6 +19,7 @@ export function envelopeType(bytes: Uint8Array): number {
 export function splitEnvelope(bytes: Uint8Array, what: string): { type: number; payload: Uint8Array } {
   const first = bytes[0]
   if (first !== undefined && first >= 0xc0) return { type: 0, payload: bytes }
+
   if (first === undefined || first > 0x7f || first === 0)
     throw new Fault(
       'chain/malformed',

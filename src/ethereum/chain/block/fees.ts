@@ -8,7 +8,7 @@ import { isActive, type BlobParameters, type Rules } from '#ethereum/chain/fork/
 import { GAS_PER_BLOB } from './verify-block.ts'
 
 const MIN_BLOB_BASE_FEE = 1n
-/** EIP-7918. */
+/** The execution gas whose price is the reserve price of one blob (EIP-7918). */
 const BLOB_BASE_COST = 8_192n
 const INITIAL_BASE_FEE = 1_000_000_000n
 
@@ -29,6 +29,7 @@ export function fakeExponential(factor: bigint, numerator: bigint, denominator: 
       'chain/malformed',
       `excess blob gas ${numerator} is out of range (update fraction ${denominator})`,
     )
+
   let sum = 0n
   let term = factor * denominator
   for (let i = 1n; term > 0n; i++) {
@@ -53,16 +54,18 @@ export function blobBaseFee(excessBlobGas: bigint, { baseFeeUpdateFraction }: Bl
  */
 export function nextExcessBlobGas(parent: Header, rules: Rules, blob: BlobParameters): bigint {
   if (blob.max === 0) return 0n
+
   const excess = parent.excessBlobGas ?? 0n
   const used = parent.blobGasUsed ?? 0n
   const target = BigInt(blob.target) * GAS_PER_BLOB
   if (excess + used < target) return 0n
-  if (
+
+  // From Osaka on, the excess does not fall while the price of a blob is below its reserve price (EIP-7918).
+  const isBelowReserve =
     isActive(rules, 'osaka') &&
     BLOB_BASE_COST * (parent.baseFeePerGas ?? 0n) > GAS_PER_BLOB * blobBaseFee(excess, blob)
-  ) {
-    return excess + (used * BigInt(blob.max - blob.target)) / BigInt(blob.max)
-  }
+  if (isBelowReserve) return excess + (used * BigInt(blob.max - blob.target)) / BigInt(blob.max)
+
   return excess + used - target
 }
 
@@ -76,12 +79,15 @@ export function nextBaseFee(
 ): bigint {
   const baseFee = parent.baseFeePerGas
   if (baseFee === undefined) return INITIAL_BASE_FEE
+
   const target = parent.gasLimit / elasticity
   if (parent.gasUsed === target) return baseFee
+
   if (parent.gasUsed > target) {
     const delta = (baseFee * (parent.gasUsed - target)) / target / denominator
     return baseFee + (delta > 1n ? delta : 1n)
   }
+
   const next = baseFee - (baseFee * (target - parent.gasUsed)) / target / denominator
   return next > 0n ? next : 0n
 }

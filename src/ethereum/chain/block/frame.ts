@@ -10,12 +10,12 @@ import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import type { SystemCall } from '#ethereum/revm/evm-values.ts'
 
-/** EIP-4895. */
+/** A withdrawal from the beacon chain (EIP-4895). */
 export interface Withdrawal {
   readonly index: bigint
   readonly validatorIndex: bigint
   readonly address: Address
-  /** Gwei. */
+  /** In Gwei. */
   readonly amount: bigint
 }
 
@@ -23,11 +23,11 @@ export interface Withdrawal {
 export interface Block {
   readonly header: Header
   readonly transactions: readonly Transaction[]
-  /** One for each transaction. */
+  /** The sender of each transaction. */
   readonly senders: readonly Address[]
-  /** Before the Merge; else empty. */
+  /** Empty from the Merge on. */
   readonly ommers: readonly Header[]
-  /** From Shanghai on. */
+  /** Present from Shanghai on. */
   readonly withdrawals?: readonly Withdrawal[]
   /** The RLP of each further element of the body, whose layout is unknown. Never empty. */
   readonly extraElements?: readonly Uint8Array[]
@@ -38,14 +38,21 @@ export interface Block {
 }
 
 /**
- * Proof levels: how thoroughly a frame's delta was verified, weakest first (`docs/concepts/guarantees.md#what-is-verified`). The last
- * two mark the frames of a gap. The state after a `healing` frame is not its block's, and after a `healed` one it is.
+ * Proof levels: how thoroughly a frame's delta was verified, weakest first
+ * (`docs/concepts/guarantees.md#what-is-verified`).
+ *
+ * The last two mark the frames of a gap. After a `healing` frame, the state is still incomplete and does not
+ * match that frame's block. After a `healed` frame, it matches again.
+ *
  * Feeds and stores encode a level by its index, and one index is reserved.
  */
 export const LEVELS = ['none', 'receipts', undefined, 'root', 'hash', 'healing', 'healed'] as const
 export type Level = NonNullable<(typeof LEVELS)[number]>
 
-/** Returns whether a frame's delta is a part of a gap's difference, and not what its block has changed. */
+/**
+ * Returns whether a frame's delta is one part of the state difference across a gap, instead of its own
+ * block's changes.
+ */
 export function isHealFrame(level: Level): boolean {
   return level === 'healing' || level === 'healed'
 }
@@ -83,17 +90,19 @@ export interface Frame {
    */
   readonly before?: ValuesBefore
   /**
-   * `claimed`: the senders may have come from the node, and executing the block verified them. Without
-   * rules, it means that some have no signature that Drover can read, and those are unproven.
+   * How the senders were obtained: `recovered` from their signatures, or `claimed`. Claimed senders may have
+   * come from the node, and executing the block has verified them. In a frame without rules, `claimed` means
+   * that some transactions have no signature that Drover can read, so that their senders are unproven.
    */
   readonly senders: 'recovered' | 'claimed'
   readonly source: Source
   readonly level: Level
   /**
-   * The master had no trusted rules for this block. A replica runs no code at it and applies no fee or header rule.
+   * Set if the master had no trusted rules for this block. A replica then executes no code at this block, and
+   * applies no fee or header rule to it.
    */
   readonly withoutRules?: true
-  /** Only with `withoutRules`. */
+  /** How the node's JSON differs from Drover's. Present only in a frame with `withoutRules`. */
   readonly clientJson?: ClientJson
 }
 

@@ -14,7 +14,7 @@ import { compareField, type Difference } from './difference.ts'
 import type { Frame } from './frame.ts'
 import { ommersHash, receiptsRootAndBloom, transactionsRoot, withdrawalsRoot } from './roots.ts'
 
-/** The root of no list. Chains without withdrawals use it as a placeholder. */
+/** A root of 32 zero bytes, which no list has. Chains without withdrawals use it as a placeholder. */
 const ZERO_ROOT = toHex(new Uint8Array(32))
 
 /** Returns whether a block has a header field, body element, transaction or receipt of unknown layout. */
@@ -42,6 +42,7 @@ export function opaqueBodyDifference(
 ): Difference | undefined {
   const { header, transactions, ommers, withdrawals, extraElements } = block
   const isLeftOut = json?.lacksWithdrawals && withdrawals === undefined && extraElements === undefined
+
   return (
     compareField('transactionsRoot', toHex(transactionsRoot(transactions)), toHex(header.transactionsRoot)) ??
     compareField('ommersHash', toHex(ommersHash(ommers)), toHex(header.ommersHash)) ??
@@ -61,22 +62,33 @@ export function opaqueReceiptsDifference(
   return compareField('receiptsRoot', toHex(receiptsRootAndBloom(receipts).root), toHex(header.receiptsRoot))
 }
 
+/** Checks the withdrawals against their root, and returns the mismatch or undefined. */
 function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChanges): Difference | undefined {
   const { header, transactions, withdrawals } = block
+
+  // Find the root. The node's JSON overrides the header field at Ethereum's position, because a chain may
+  // order its fields differently.
   const inPosition = omit?.includes('withdrawalsRoot') ? undefined : header.withdrawalsRoot
   const root = set?.['withdrawalsRoot'] ?? (inPosition && toHex(inPosition))
+
   if (withdrawals?.length === 0) {
-    // An empty list cannot show that the root has another meaning, or hiding withdrawals would pass. The type of the
-    // first transaction can, and the transactions root proves it.
+    // Accept an empty list without comparing it only where the root is known to have another meaning. The
+    // empty list alone is no evidence of that, because a node could then hide withdrawals. The type of the
+    // first transaction is evidence, because the transactions root proves it.
     const isRedefined = systemTypeOf(transactions[0]?.raw[0] ?? 0)?.commitments !== undefined
     if (isRedefined || header.number === 0 || root === ZERO_ROOT) return undefined
   }
+
   if (typeof root !== 'string' && !withdrawals?.length) return undefined
   const computed = withdrawals === undefined ? rootOfUnknownList(block) : withdrawalsRoot(withdrawals)
   return compareField('withdrawalsRoot', computed ? toHex(computed) : 'none', String(root ?? 'none'))
 }
 
-/** Computes the root of withdrawals that have an unknown layout, or of none if the body ends before them. */
+/**
+ * Computes the root of withdrawals that have an unknown layout, taking them from the body's first extra
+ * element. Without such an element, it returns the root of an empty list. Returns undefined if the element is
+ * not a list.
+ */
 export function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array | undefined {
   const list = extraElements?.[0] ? decodeRlp(extraElements[0]) : []
   return list instanceof Uint8Array ? undefined : orderedTrieRoot(list.map((item) => encodeRlp(item)))

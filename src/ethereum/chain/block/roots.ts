@@ -27,15 +27,18 @@ export function transactionsRoot(transactions: readonly Transaction[]): Uint8Arr
  */
 export function receiptsRootAndBloom(receipts: readonly Receipt[]): ReceiptsCommitment {
   const bloom = new Uint8Array(BLOOM_BYTES)
-  const own = shortLived(BLOOM_BYTES)
+  const receiptBloom = shortLived(BLOOM_BYTES)
   const encoded: Uint8Array[] = []
+
   const leaves = receipts.map((receipt) => {
-    addLogs(own.fill(0), receipt.logs, bloom)
-    const whole = shortLivedReceipt(receipt, own)
+    addLogs(receiptBloom.fill(0), receipt.logs, bloom)
+    const whole = shortLivedReceipt(receipt, receiptBloom)
     encoded.push(whole)
+
     const inRoot = committed(receipt)
-    return inRoot === receipt ? whole : shortLivedReceipt(inRoot, own)
+    return inRoot === receipt ? whole : shortLivedReceipt(inRoot, receiptBloom)
   })
+
   return { root: orderedTrieRoot(leaves), bloom, encoded }
 }
 
@@ -46,6 +49,7 @@ export interface ReceiptsCommitment {
   readonly encoded: readonly Uint8Array[]
 }
 
+/** Returns the receipt as the receipts root covers it: without its extra fields, if its type leaves those out. */
 function committed(receipt: Receipt): Receipt {
   if (receipt.extra === undefined || systemTypeOf(receipt.type)?.isInRoot?.(receipt.extra) !== false)
     return receipt
@@ -57,6 +61,7 @@ export function withdrawalsRoot(withdrawals: readonly Withdrawal[]): Uint8Array 
   return orderedTrieRoot(withdrawals.map((withdrawal) => encodeRlp(withdrawalRlp(withdrawal))))
 }
 
+/** Converts a withdrawal to its RLP item. */
 export function withdrawalRlp({ index, validatorIndex, address, amount }: Withdrawal): RlpItem {
   return [rlpOf(index), rlpOf(validatorIndex), address, rlpOf(amount)]
 }
@@ -77,12 +82,15 @@ export function requestsHash(requests: readonly Uint8Array[]): Uint8Array {
 /** Computes the root of a small, full state. Zero slots are skipped. */
 export function stateRoot(accounts: readonly AccountChange[], slots: readonly SlotChange[]): Uint8Array {
   const storage = Map.groupBy(slots, ({ address }) => toHex(address))
+
   const entries = accounts.flatMap(({ address, after }) => {
     if (after === undefined) return []
+
     const root = storageRoot(storage.get(toHex(address)) ?? [])
     const value = encodeRlp([rlpOf(after.nonce), rlpOf(after.balance), root, after.codeHash])
     return [{ key: keccak256(address), value }]
   })
+
   return trieRoot(entries)
 }
 

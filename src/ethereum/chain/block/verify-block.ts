@@ -26,17 +26,24 @@ export function blockDifference(block: Block): Difference | undefined {
   const { header, transactions, ommers, withdrawals } = block
   if (hasUnknownParts({ block, receipts: [] }))
     return { field: 'layout', expected: 'unknown fields or transactions', computed: 'those of a known fork' }
-  const own = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
+
+  // On some chains, the type of the first transaction gives these two header fields another meaning.
+  const redefined = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
   // A genesis has no withdrawals, so any `withdrawalsRoot` is accepted.
   const isGenesis = header.number === 0 && withdrawals?.length === 0
-  const credited =
-    (isGenesis ? header : own)?.withdrawalsRoot ?? (withdrawals && withdrawalsRoot(withdrawals))
+  const computedRoot =
+    (isGenesis ? header : redefined)?.withdrawalsRoot ?? (withdrawals && withdrawalsRoot(withdrawals))
   const blobs = transactions.reduce((n, t) => n + (t.type === 3 ? t.blobVersionedHashes.length : 0), 0)
+
   return (
     bytesDiffer('transactionsRoot', header.transactionsRoot, transactionsRoot(transactions)) ??
     bytesDiffer('ommersHash', header.ommersHash, ommersHash(ommers)) ??
-    bytesDiffer('withdrawalsRoot', header.withdrawalsRoot, credited) ??
-    numbersDiffer('blobGasUsed', header.blobGasUsed ?? 0n, own?.blobGasUsed ?? BigInt(blobs) * GAS_PER_BLOB)
+    bytesDiffer('withdrawalsRoot', header.withdrawalsRoot, computedRoot) ??
+    numbersDiffer(
+      'blobGasUsed',
+      header.blobGasUsed ?? 0n,
+      redefined?.blobGasUsed ?? BigInt(blobs) * GAS_PER_BLOB,
+    )
   )
 }
 
@@ -52,12 +59,12 @@ export function receiptsDifference(
   { root, bloom } = receiptsRootAndBloom(receipts),
 ): Difference | undefined {
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
+  // Skip the gas from Amsterdam on, because a block's gas is then the larger of two sums that the receipts do not
+  // contain (EIP-8037).
+  const isGasInReceipts = header.blockAccessListHash === undefined
+
   return (
-    // From Amsterdam on, a block's gas is the larger of two sums, and the receipts do not contain them
-    // (EIP-8037).
-    (header.blockAccessListHash === undefined
-      ? numbersDiffer('gasUsed', header.gasUsed, gasUsed)
-      : undefined) ??
+    (isGasInReceipts ? numbersDiffer('gasUsed', header.gasUsed, gasUsed) : undefined) ??
     bytesDiffer('receiptsRoot', header.receiptsRoot, root) ??
     bytesDiffer('logsBloom', header.logsBloom, bloom)
   )
@@ -66,11 +73,11 @@ export function receiptsDifference(
 /** The results of executing a block. */
 export interface ExecutionResults {
   readonly receipts: readonly Receipt[]
-  /** From Prague on (EIP-7685). */
+  /** The execution requests (EIP-7685), from Prague on. */
   readonly requests: readonly Uint8Array[] | undefined
   /** The block's gas, counted by the rules of its fork. */
   readonly gasUsed: bigint
-  /** RLP, from Amsterdam on (EIP-7928). */
+  /** The RLP of the block access list (EIP-7928), from Amsterdam on. */
   readonly accessList?: Uint8Array
 }
 
@@ -100,6 +107,7 @@ function bytesDiffer(
 ): Difference | undefined {
   if (expected === undefined && computed === undefined) return undefined
   if (expected !== undefined && computed !== undefined && equalBytes(expected, computed)) return undefined
+
   return {
     field,
     expected: expected ? toHex(expected) : 'none',

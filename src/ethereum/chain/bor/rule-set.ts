@@ -1,6 +1,6 @@
 /**
- * The rule set of Polygon PoS, up to the Salvador fork. Up to Dandeli it has followed a real bor node. The later
- * forks follow bor's source and the PIPs.
+ * The rule set of Polygon PoS, up to the Salvador fork. The rules up to Dandeli have been tested against a
+ * real bor node. Those of the later forks were written from bor's source and the PIPs.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import { compareField } from '#ethereum/chain/block/difference.ts'
@@ -39,10 +39,11 @@ export const BOR_FORKS = [
   'uburu',
   'salvador',
 ] as const
-/** BN254, BLAKE2 F and BLS12-381. */
+/** The precompiles that PIP-88 reprices: BN254, BLAKE2 F and BLS12-381. */
 const PIP88_PRECOMPILES = [0x06, 0x07, 0x08, 0x09, 0x0b, 0x0c, 0x0d, 0x0e, 0x0f, 0x10, 0x11]
 const VANITY_BYTES = 32
 const SEAL_BYTES = 65
+/** The index of `extraData` among a header's fields. */
 const EXTRA_FIELD = 12 // biome-ignore format: one table
 export type BorFork = (typeof SHARED_FORKS | typeof BOR_FORKS)[number]
 
@@ -58,10 +59,12 @@ export interface BorParameters {
   readonly blockAlloc: ReadonlyMap<number, readonly ProtocolStep[]>
 }
 
+/** Builds the rule set for a range of blocks with the same parameters. */
 export function borRuleSet(parameters: BorParameters): RuleSet {
   const { has, coinbase, stateReceiver: to } = parameters
   const sealer = (header: Header): Address | undefined => recoverSealer(header, has('jaipur') ? 16 : 15)
   const configured = has('rio') && coinbase?.some((byte) => byte !== 0) ? coinbase : undefined
+
   return {
     absentFields: [
       'withdrawalsRoot',
@@ -75,11 +78,10 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
         ? compareField('extraData', 'a seal', 'none')
         : gasLimitDifference(header, parent),
     nextBaseFee(parent) {
-      // From Dandeli on, the gas target is no longer half the limit, and in later forks the producer chooses
-      // it.
+      // From Dandeli on, the base fee is not computed here: the gas target is no longer half the limit, and
+      // in later forks the producer chooses it.
       if (has('dandeli', parent.number)) return undefined
-      const denominator = has('bhilai', parent.number) ? 64n : has('delhi', parent.number) ? 16n : 8n
-      return nextBaseFee(parent, { denominator })
+      return nextBaseFee(parent, { denominator: baseFeeDenominator(parameters, parent.number) })
     },
     sealing: 'authority',
     feeRecipient: (header) => configured ?? sealer(header) ?? header.beneficiary,
@@ -100,6 +102,13 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
   }
 }
 
+/** Returns the base fee change denominator (EIP-1559) that applies to the child of block `parentNumber`. */
+function baseFeeDenominator({ has }: BorParameters, parentNumber: number): bigint {
+  if (has('bhilai', parentNumber)) return 64n
+  if (has('delhi', parentNumber)) return 16n
+  return 8n
+}
+
 /**
  * Returns the steps that run after a block's transactions. Before Madhugiri, the first block of a sprint may
  * commit a span and state syncs, which only the state root reflects.
@@ -111,6 +120,7 @@ function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAll
       reason:
         'before bor.madhugiriBlock, the first block of a sprint makes system calls that it does not record: attach at a later block',
     }
+
   const calls: ProtocolStep[] = systemCalls?.length ? [{ kind: 'calls', calls: systemCalls }] : []
   return [...calls, ...(blockAlloc.get(header.number) ?? [])]
 }
@@ -123,6 +133,7 @@ function evmRulesOf({ has, burntContract }: BorParameters): EvmChainRules {
   if (has('cancun') && (!has('madhugiri') || has('madhugiriPro')))
     precompiles.push({ number: 0x100, version: has('lisovo') ? 'osaka' : 'rip7212' })
   if (has('chicago')) for (const number of PIP88_PRECOMPILES) precompiles.push({ number, version: 'pip88' })
+
   return {
     ruleSet: RULE_SET.bor,
     baseFeeRecipient: burntContract,
@@ -143,6 +154,7 @@ function evmRulesOf({ has, burntContract }: BorParameters): EvmChainRules {
  */
 function recoverSealer({ rlp, extraData }: Header, signedFields: number): Address | undefined {
   if (extraData.length < VANITY_BYTES + SEAL_BYTES) return undefined
+
   const seal = extraData.subarray(-SEAL_BYTES)
   const fields = rlpList(decodeRlp(rlp), 'a header').slice(0, signedFields)
   const hash = keccak256(encodeRlp(fields.with(EXTRA_FIELD, extraData.subarray(0, -SEAL_BYTES))))

@@ -25,7 +25,8 @@ export const borFamily: ChainFamily = {
     ...BOR_FORKS.map((fork) => `bor.${fork}Block`),
   ],
   untestedKeys: BOR_FORKS.slice(BOR_FORKS.indexOf('valencia')).map((fork) => `bor.${fork}Block`),
-  // `blockAlloc` takes effect after a block's transactions, so no call or trace depends on it.
+  // Replicas do not need `blockAlloc`: it takes effect after a block's transactions, so no call or trace
+  // depends on it.
   parameterKeys: ['sprint', 'burntContract', 'coinbase', 'stateReceiverContract'],
   read,
 }
@@ -37,6 +38,7 @@ function read(json: JsonObject): ChainConfig {
     ...SHARED_FORKS.map((fork) => [fork, activationOf(json, `${fork}Block`)] as const),
     ...BOR_FORKS.map((fork) => [fork, activationOf(bor, `${fork}Block`)] as const),
   ])
+
   const sprint = byNumber(bor, 'sprint', jsonNumber)
   const burnt = byNumber(bor, 'burntContract', address)
   const coinbase = byNumber(bor, 'coinbase', address)
@@ -47,6 +49,8 @@ function read(json: JsonObject): ChainConfig {
     ),
     blockAlloc: new Map(byNumber(bor, 'blockAlloc', replacedCodes)),
   }
+
+  // Split the chain into ranges of blocks in which no fork or parameter changes, and build the rules of each.
   const changes = [
     0,
     ...older.schedule.blocks,
@@ -61,11 +65,13 @@ function read(json: JsonObject): ChainConfig {
       burntContract: valueAt(burnt, from),
       coinbase: valueAt(coinbase, from),
     }
+
     const unmerged = older.simulatedRules({ number: from, timestamp: 0, merged: false }).fork
     // Lisovo added CLZ, the last part of Osaka's EVM.
     const fork = has('lisovo') ? 'osaka' : (SHARED_FORKS.findLast((one) => has(one)) ?? unmerged)
     return [from, { chainId: older.chainId, fork, set: borRuleSet({ has, ...values, ...fixed }) }]
   })
+
   const rulesAt = (number: number): Rules => valueAt(ranges, number) as Rules
   const blocks = ascending([...older.schedule.blocks, ...forks.values()])
   return {
@@ -79,6 +85,7 @@ function read(json: JsonObject): ChainConfig {
 /** A value and the first block to which it applies. */
 type Entry<T> = readonly [from: number, value: T]
 
+/** Parses a table of `config.bor` that is keyed by block number, and returns its entries in ascending order. */
 function byNumber<T>(bor: JsonObject, key: string, parse: (value: unknown, what: string) => T): Entry<T>[] {
   const what = `config.bor.${key}`
   return Object.entries(jsonObject(bor[key] ?? {}, what))
@@ -99,6 +106,7 @@ function address(value: unknown, what: string): Uint8Array {
   return jsonFixed(String(value).replace(/^(0x)?/, '0x'), 20, what)
 }
 
+/** Parses one block's entry of `blockAlloc` into the steps that replace the code of its accounts. */
 function replacedCodes(value: unknown, what: string): ProtocolStep[] {
   return Object.entries(jsonObject(value, what)).map(([key, account]) => {
     const { code = '0x', balance = 0 } = jsonObject(account, what)

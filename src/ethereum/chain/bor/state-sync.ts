@@ -18,12 +18,13 @@ const STATE_RECEIVER = '0x0000000000000000000000000000000000001001'
 export const STATE_SYNC: SystemType = {
   type: 0x7f,
   decode(raw) {
-    eventsIn(raw)
+    eventsIn(raw) // throws if the payload is malformed
     return { from: new Uint8Array(20), to: new Uint8Array(20), gasLimit: 0n, value: 0n, data: NO_BYTES }
   },
   rpcFields: () => ({ maxFeePerGas: 0n, maxPriorityFeePerGas: 0n, yParity: 0n }),
   isUntraced: true,
-  // Not `commitState`, which accepts only the next event.
+  // List the calls of `onStateReceive` and not those of `commitState`, because `commitState` accepts only the
+  // next event and so cannot be repeated.
   innerCalls: (raw) =>
     eventsIn(raw).map(([id = NO_BYTES, receiver = NO_BYTES, data = NO_BYTES]) => ({
       from: STATE_RECEIVER,
@@ -46,9 +47,11 @@ export function commitStateCalls(raw: Uint8Array, timestamp: number): Uint8Array
 /** Encodes a call of a function with the parameters `(uint256, bytes)`. */
 function calldata(selector: Uint8Array, integer: bigint, bytes: Uint8Array): Uint8Array {
   const words = [integer, 64n, BigInt(bytes.length)].map((value) => bigintTo(value, 32))
-  return concatBytes(selector, ...words, bytes, new Uint8Array(-bytes.length & 31))
+  const padding = new Uint8Array(-bytes.length & 31) // up to a multiple of 32 bytes
+  return concatBytes(selector, ...words, bytes, padding)
 }
 
+/** Decodes and validates the events of a state sync transaction, each as `[id, receiver, data, hash]`. */
 function eventsIn(raw: Uint8Array): Uint8Array[][] {
   return rlpList(decodeRlp(raw.subarray(1)), 'a state sync').map((event) => {
     const [id, receiver, data, hash, ...rest] = rlpList(event, 'an event')

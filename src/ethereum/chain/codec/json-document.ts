@@ -33,7 +33,7 @@ export class JsonDocument {
   readonly #bytes: Uint8Array
 
   constructor(bytes: Uint8Array) {
-    // A plain view, because Node's Buffer has a slower `subarray`.
+    // Use a plain view, because Node's Buffer has a slower `subarray`.
     this.#bytes = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
     this.root = [this.#skipSpace(0)]
   }
@@ -43,14 +43,19 @@ export class JsonDocument {
     for (const start of field ?? [this.#bytes.length]) {
       if (this.#bytes[start] !== OPEN_OBJECT)
         throw new Fault('chain/malformed', `${what} must be a JSON object`, { field: what })
+
       let at = this.#skipSpace(start + 1)
       while (this.#bytes[at] !== CLOSE_OBJECT) {
         this.#expect(at, QUOTE)
         const keyEnd = this.#end(at)
         const valueAt = this.#after(keyEnd, COLON)
         yield [this.#decode(at, keyEnd) as string, valueAt]
+
         at = this.#skipSpace(this.#end(valueAt))
-        if (this.#bytes[at] !== CLOSE_OBJECT) this.#expect((at = this.#after(at, COMMA)), QUOTE)
+        if (this.#bytes[at] !== CLOSE_OBJECT) {
+          at = this.#after(at, COMMA)
+          this.#expect(at, QUOTE)
+        }
       }
     }
   }
@@ -65,6 +70,7 @@ export class JsonDocument {
   value(field: Field, what: string, depth = 0): unknown {
     const at = field[0] as number
     if (this.#bytes[at] !== OPEN_OBJECT || depth === STRUCT_DEPTH_MAX) return this.#decode(at, this.#end(at))
+
     return Object.fromEntries(
       [...this.#fields(field, what).values()].map(({ key, values }) => [
         key,
@@ -73,14 +79,17 @@ export class JsonDocument {
     )
   }
 
+  /** Collects an object's fields by their folded keys, merging or replacing repeated ones as Go does. */
   #fields(field: Field | undefined, what: string): Map<string, { key: string; values: number[] }> {
     const fields = new Map<string, { key: string; values: number[] }>()
     for (const [key, at] of this.members(field, what)) {
       const folded = foldKey(key)
       const earlier = fields.get(folded)?.values
-      // Whether Go ignores this null or clears the field depends on the field's type.
+
+      // Reject a null that follows a value, because whether Go ignores it or clears the field depends on the field's type.
       if (earlier !== undefined && this.#isNull([at]) && !this.#isNull(earlier))
         throw new Fault('chain/malformed', `${what} has ${key} twice, and the second is null: remove one`)
+
       if (earlier !== undefined && this.#isObject(earlier) && this.#isObject([at])) earlier.push(at)
       else fields.set(folded, { key, values: [at] })
     }
@@ -98,6 +107,7 @@ export class JsonDocument {
   #decode(from: number, to: number): unknown {
     const text = fromUtf8(this.#bytes.subarray(from, to))
     if (text.startsWith('"') && !text.includes('\\')) return text.slice(1, -1)
+
     try {
       return JSON.parse(text, exactIntegers)
     } catch (cause) {
@@ -110,6 +120,7 @@ export class JsonDocument {
   #end(from: number): number {
     const bytes = this.#bytes
     let depth = 0
+
     for (let at = from; at < bytes.length; at++) {
       const byte = bytes[at] as number
       if (byte === QUOTE) {
@@ -147,7 +158,10 @@ export class JsonDocument {
   }
 }
 
-/** A reviver for JSON.parse that returns integers beyond 2^53 as bigints. geth writes quantities of any size so. */
+/**
+ * Revives integers beyond 2^53 as bigints for JSON.parse, because geth writes quantities of any size as JSON
+ * numbers.
+ */
 export function exactIntegers(_key: string, value: unknown, context?: { readonly source?: string }): unknown {
   const source = context?.source
   const isRounded = typeof value === 'number' && !Number.isSafeInteger(value)

@@ -29,7 +29,9 @@ export function withKeysOf(known: readonly string[], value: unknown, what: strin
   )
 }
 
-/** Converts a key to lower case as Go's JSON decoder does, which also takes a long s for an s. */
+/**
+ * Converts a key to lower case as Go's JSON decoder does, which also treats the long s (U+017F) as an `s`.
+ */
 export function foldKey(key: string): string {
   return key.toLowerCase().replaceAll('ſ', 's')
 }

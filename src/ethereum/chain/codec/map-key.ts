@@ -6,12 +6,15 @@
 import { toHex, utf8 } from '#base/lib/bytes.ts'
 import { transientKeccak256 } from '#ethereum/revm/keccak.ts'
 
-/** V8 hashes a string of 16,384 characters or more by its length alone. A lower limit also saves memory. */
+/**
+ * Maximum length of a text that is used as its own key. It must stay below 16,384 characters, from which on
+ * V8 hashes a string by its length alone. A lower limit also saves memory.
+ */
 const TEXT_CHARACTERS_MAX = 4_096
 
 /**
- * Returns the map key for JSON text that a caller has chosen, which is its hash if it is long. Otherwise a lookup would
- * compare it with every key of the same length.
+ * Returns the map key for JSON text that a caller has chosen. A long text is replaced with its hash, because
+ * a lookup would otherwise compare it with every key of the same length.
  */
 export function textKey(json: string): string {
   return json.length > TEXT_CHARACTERS_MAX ? toHex(transientKeccak256(utf8(json))) : json

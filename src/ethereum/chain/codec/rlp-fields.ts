@@ -66,11 +66,14 @@ const ZERO = new Uint8Array(0)
 /** Converts an unsigned integer to an RLP item: big-endian without leading zeros, and empty for zero. */
 export function rlpOf(value: bigint | number): Uint8Array {
   if (value === 0n || value === 0) return ZERO
+
   const small = Number(value)
   if (!Number.isSafeInteger(small) || small < 0) return trimZeros(bigintTo(BigInt(value), 32))
+
   // Fast path: most integers are small, and converting through hex is slow.
   let length = 0
   for (let end = 1; end <= small; end *= 256) length++
+
   const bytes = new Uint8Array(length)
   for (let left = small; length > 0; left = Math.floor(left / 256)) bytes[--length] = left % 256
   return bytes

@@ -69,7 +69,8 @@ test('decodeRlp accepts only bytes that re-encode identically', () => {
     fc.tuple(anyItem, fc.nat(), fc.nat(255)).map(([item, at, value]) => {
       const rlp = encodeRlp(item)
       rlp[at % rlp.length] = value
-      return value % 3 === 0 ? rlp.subarray(0, -1) : value % 3 === 1 ? Uint8Array.of(...rlp, value) : rlp
+      if (value % 3 === 0) return rlp.subarray(0, -1)
+      return value % 3 === 1 ? Uint8Array.of(...rlp, value) : rlp
     }),
   )
   fc.assert(

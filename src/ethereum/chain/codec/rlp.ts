@@ -17,7 +17,10 @@ export interface RlpLimits {
   readonly itemsMax: number
 }
 
-/** Only gas limits a block or a receipt on some chains, so these only keep the memory in proportion to the input. */
+/**
+ * Returns the default limits for an input. They are not fixed, because on some chains only gas limits the
+ * size of a block or receipt. They only keep memory in proportion to the input.
+ */
 function limitsFor({ length }: Uint8Array): RlpLimits {
   return { bytesMax: length, itemsMax: Math.max(2_000_000, Math.ceil(length / 6)) } // an empty log has 4 items in 24 bytes
 }
@@ -71,12 +74,13 @@ export function decodeRlpAt(bytes: Uint8Array, at: number, limits: RlpLimits = l
   const item = read(reading, at, limit, 0)
   return { item, end: reading.end }
 }
+
 export interface ItemAt {
   readonly item: RlpItem
   readonly end: number
 }
 
-/** Cheaper than `instanceof Uint8Array`. */
+/** Returns whether an item is a list. `Array.isArray` is cheaper than `instanceof Uint8Array`. */
 const isList = Array.isArray as (item: RlpItem) => item is readonly RlpItem[]
 
 function payloadLength(list: readonly RlpItem[]): number {
@@ -94,19 +98,27 @@ function withPrefix(length: number): number {
   return length < 56 ? 1 + length : 1 + bytesOf(length) + length
 }
 
+/** Returns the number of bytes needed to write a length. */
 function bytesOf(length: number): number {
-  return length < 0x100 ? 1 : length < 0x10000 ? 2 : length < 0x1000000 ? 3 : 4
+  if (length < 0x100) return 1
+  if (length < 0x10000) return 2
+  if (length < 0x1000000) return 3
+  return 4
 }
 
-/** Up to this length a loop costs less than `set`. */
+/**
+ * Maximum length of a byte string that is copied in a loop. Up to this length, a loop costs less than `set`.
+ */
 const LOOPED_BYTES_MAX = 20
 
+/** Writes an item to `out` at offset `at`, and returns the offset after it. */
 function write(item: RlpItem, out: Uint8Array, at: number): number {
   if (isList(item)) {
     let to = writePrefix(0xc0, payloadLength(item), out, at)
     for (let i = 0; i < item.length; i++) to = write(item[i] as RlpItem, out, to)
     return to
   }
+
   const { length } = item
   const from = length === 1 && (item[0] as number) < 0x80 ? at : writePrefix(0x80, length, out, at)
   if (length > LOOPED_BYTES_MAX) out.set(item, from)
@@ -119,6 +131,7 @@ function writePrefix(base: number, length: number, out: Uint8Array, at: number):
     out[at] = base + length
     return at + 1
   }
+
   const n = bytesOf(length)
   out[at] = base + 55 + n
   for (let i = 0; i < n; i++) out[at + 1 + i] = (length >>> (8 * (n - 1 - i))) & 0xff
@@ -132,23 +145,31 @@ interface DecodeState {
   itemsLeft: number
 }
 
+/** Decodes the item at `at`, which must end by `limit`, and sets `reading.end` to the offset after it. */
 function read(reading: DecodeState, at: number, limit: number, depth: number): RlpItem {
   const { bytes } = reading
   const prefix = bytes[at]
   if (prefix === undefined || at >= limit) throw malformed('unexpected end of input', at)
   if (--reading.itemsLeft < 0) throw malformed('too many items', at)
-  if (prefix < 0x80) return bytes.subarray(at, (reading.end = at + 1))
+
+  if (prefix < 0x80) {
+    reading.end = at + 1
+    return bytes.subarray(at, at + 1)
+  }
+
   const hasItems = prefix >= 0xc0
   const code = prefix - (hasItems ? 0xc0 : 0x80)
   const from = at + 1 + (code < 56 ? 0 : code - 55)
   const end = from + (code < 56 ? code : readLength(bytes, at, limit, code))
   if (end > limit) throw malformed('item exceeds its list or the size limit', at)
   reading.end = end
+
   if (!hasItems) {
     if (end === from + 1 && (bytes[from] as number) < 0x80)
       throw malformed('single byte below 0x80 has a length prefix', at)
     return bytes.subarray(from, end)
   }
+
   if (depth >= DEPTH_MAX) throw malformed(`lists nest deeper than ${DEPTH_MAX}`, at)
   const children: RlpItem[] = []
   for (let next = from; next < end; next = reading.end) children.push(read(reading, next, end, depth + 1))
@@ -160,6 +181,7 @@ function read(reading: DecodeState, at: number, limit: number, depth: number): R
 function readLength(bytes: Uint8Array, at: number, limit: number, code: number): number {
   const n = code - 55
   if (n > 4 || at + 1 + n > limit) throw malformed('length is truncated or longer than 4 bytes', at)
+
   let length = 0
   for (let i = 0; i < n; i++) length = length * 256 + (bytes[at + 1 + i] as number)
   if (length < 56 || bytesOf(length) !== n) throw malformed('length is not minimally encoded', at)

@@ -63,13 +63,17 @@ export function makeDelta(changes: StateChanges): Delta {
 
 /** Hashes the keys of state changes. */
 export function hashKeys({ accounts, slots, cleared, codes }: StateChanges): HashedStateChanges {
-  // The slots of an account usually follow each other.
+  // Reuse the hash of the previous slot's address, because the slots of an account usually follow each other.
   let owner: Address | undefined
   let accountHash: Hash32 = NO_BYTES
+
   return {
     accounts: accounts.map(({ address, after }) => ({ hash: keccak256(address), address, after })),
     slots: slots.map(({ address, key, value }) => {
-      if (owner === undefined || !equalBytes(owner, address)) accountHash = keccak256((owner = address))
+      if (owner === undefined || !equalBytes(owner, address)) {
+        owner = address
+        accountHash = keccak256(address)
+      }
       return { accountHash, hash: keccak256(key), address, key, value }
     }),
     cleared: cleared.map((address) => ({ hash: keccak256(address), address })),
@@ -90,6 +94,7 @@ export function makeHashedDelta(changes: HashedStateChanges): Delta {
     accounts.every(hasAddress) &&
     cleared.every(hasAddress) &&
     slots.every((slot) => hasAddress(slot) && slot.key !== undefined)
+
   const delta: Delta = {
     accounts: {
       count: accounts.length,
@@ -113,6 +118,7 @@ export function makeHashedDelta(changes: HashedStateChanges): Delta {
       },
     }),
   }
+
   const problem = deltaProblem(delta)
   assert(problem === undefined, `delta must be built from distinct, complete changes: ${problem}`)
   return delta
@@ -152,6 +158,7 @@ export function accountAt(delta: Delta, i: number): AccountChange {
   const { accounts } = delta
   const address = row(preimagesOf(delta).addresses, i, 20)
   if (accounts.exists[i] !== 1) return { address, after: undefined }
+
   return {
     address,
     after: {
@@ -176,7 +183,8 @@ export function slotAt(delta: Delta, i: number): SlotChange {
 export function readAccount(columns: AccountColumns, i: number, out: Uint8Array): Lookup {
   const { exists, nonces, balances, codeHashes } = columns
   if (exists[i] !== 1) return Lookup.absent
-  // Loops, because a view costs more than copying these few bytes.
+
+  // Copy in loops, because creating a view costs more than copying these few bytes.
   for (let k = 0; k < 8; k++) out[k] = nonces[8 * i + k] as number
   for (let k = 0; k < 32; k++) {
     out[8 + k] = balances[32 * i + k] as number
@@ -219,6 +227,7 @@ export function column<Row>(
   return out
 }
 
+/** Writes a value right-aligned into the `width` bytes that end at offset `end`. */
 function putEndingAt(into: Uint8Array, end: number, value: bigint | Uint8Array, width: number): void {
   const bytes = typeof value === 'bigint' ? bigintTo(value, width) : value
   assert(bytes.length <= width, 'value must fit the width of its column')

@@ -39,6 +39,7 @@ export function beforeProblem(before: ValuesBefore, { accounts, slots }: Delta):
   const expected = [count, 8 * count, 32 * count, 32 * count, 32 * slots.count]
   if (columns.some((length, i) => length !== expected[i]))
     return 'the length of a column does not match the delta'
+
   return accountProblem({ ...accounts, exists, nonces, balances, codeHashes })
 }
 
@@ -55,6 +56,7 @@ function lengthProblem({ accounts, slots, cleared, codes }: Delta): string | und
     slots.hashes.length === 32 * s &&
     slots.values.length === 32 * s
   if (!fits) return 'the length of a column does not match its count'
+
   if (cleared.length % 32 !== 0) return 'length of cleared is not a multiple of 32 bytes'
   return codes.every(({ hash }) => hash.length === 32) ? undefined : 'a code hash is not 32 bytes'
 }
@@ -72,6 +74,7 @@ function accountProblem({ count, exists, nonces, balances, codeHashes }: Account
   for (let i = 0; i < count; i++) {
     if (exists[i] === 1) continue
     if (exists[i] !== 0) return 'exists flag is not 0 or 1'
+
     const values = [row(nonces, 8, i), row(balances, 32, i), row(codeHashes, 32, i)]
     if (!values.every(isZero)) return 'a non-existent account has non-zero fields'
   }
@@ -83,17 +86,22 @@ export function deletionProblem({ accounts, slots, cleared }: Delta): string | u
   const deleted = new Set<string>()
   for (let i = 0; i < accounts.count; i++)
     if (accounts.exists[i] === 0) deleted.add(wordKey(accounts.hashes, 32 * i))
+
   for (let at = 0; at < cleared.length; at += 32)
     if (!deleted.has(wordKey(cleared, at))) return 'a cleared account is not listed as deleted'
+
   for (let i = 0; deleted.size > 0 && i < slots.count; i++)
     if (deleted.has(wordKey(slots.accountHashes, 32 * i))) return 'a deleted account lists a slot'
   return undefined
 }
 
+/** Checks that each code is non-empty and belongs to a listed account. */
 function codeProblem({ accounts, codes }: Delta): string | undefined {
   if (codes.length === 0) return undefined
+
   const named = new Set<string>()
   for (let i = 0; i < accounts.count; i++) named.add(toHex(row(accounts.codeHashes, 32, i)))
+
   for (const { hash, code } of codes) {
     if (code.length === 0) return 'an empty code is listed'
     if (!named.has(toHex(hash))) return 'a code belongs to none of the listed accounts'

@@ -30,6 +30,7 @@ export function firstDifference(one: Delta, other: Delta): DeltaDifference | und
       .filter((each) => a.get(each)?.value !== b.get(each)?.value)
       .toSorted()
     if (key === undefined) continue
+
     const first = a.get(key)
     const second = b.get(key)
     return {
@@ -40,6 +41,7 @@ export function firstDifference(one: Delta, other: Delta): DeltaDifference | und
   return undefined
 }
 
+/** One section of a delta in readable form, keyed by a description of each row's hashed key. */
 type Rows = readonly (readonly [
   key: string,
   { readonly value: string; readonly plainKey?: string | undefined },
@@ -47,12 +49,12 @@ type Rows = readonly (readonly [
 
 function accountRows({ accounts, preimages }: Delta): Rows {
   return Array.from({ length: accounts.count }, (_, i) => {
-    const [nonce, balance] = [cell(accounts.nonces, 8, i), cell(accounts.balances, 32, i)].map((bytes) =>
-      bigintFrom(bytes),
-    )
+    const nonce = bigintFrom(cell(accounts.nonces, 8, i))
+    const balance = bigintFrom(cell(accounts.balances, 32, i))
     const codeHash = toHex(cell(accounts.codeHashes, 32, i))
     const code = codeHash === EMPTY_CODE_HASH ? '' : `, code hash ${codeHash}`
     const value = accounts.exists[i] === 1 ? `nonce ${nonce}, balance ${balance}${code}` : 'no account'
+
     const plainKey = preimages && `the account ${toHex(cell(preimages.addresses, 20, i))}`
     return [hashedAccount(accounts.hashes, i), { value, plainKey }]
   })

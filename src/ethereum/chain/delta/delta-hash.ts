@@ -36,7 +36,7 @@ export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Arr
   ])
 }
 
-/** Big-endian. */
+/** Encodes numbers as big-endian 32-bit integers. */
 function u32s(values: readonly number[]): Uint8Array {
   const out = new Uint8Array(4 * values.length)
   // Avoids DataView, for which V8 would first move a short array off its heap.

@@ -11,13 +11,16 @@ import type { Address } from '#ethereum/chain/block/block-ref.ts'
 
 export interface Delta {
   readonly accounts: AccountColumns
-  /** An account that does not exist after the block lists no slots. */
+  /** The changed slots. An account that does not exist after the block has none here. */
   readonly slots: SlotColumns
   /** n × 32, sorted: the hashes of the accounts that had storage before the block and do not exist after it. */
   readonly cleared: Uint8Array
   /** New codes, sorted by hash. Each is new for its account; another account may already have it. */
   readonly codes: readonly Code[]
-  /** Present only if the source knew the plain key of every row. Not part of the delta's hash. */
+  /**
+   * The plain keys. Present only if the source knew the plain key of every row. They are not part of the
+   * delta's hash.
+   */
   readonly preimages?: DeltaPreimages
 }
 
@@ -28,7 +31,7 @@ export interface DeltaPreimages {
   /** n × 20 and n × 32, one for each slot. */
   readonly slotAddresses: Uint8Array
   readonly slotKeys: Uint8Array
-  /** n × 20. */
+  /** n × 20, one for each entry of `Delta.cleared`. */
   readonly cleared: Uint8Array
 }
 
@@ -36,7 +39,10 @@ export interface AccountColumns {
   readonly count: number
   /** n × 32: the hashes of the addresses, strictly ascending. */
   readonly hashes: Uint8Array
-  /** n × 1: 1 exists after the block, 0 does not (then nonce, balance and code hash are zeros). */
+  /**
+   * n × 1: 1 if the account exists after the block, otherwise 0. For 0, the nonce, balance and code hash are
+   * zeros.
+   */
   readonly exists: Uint8Array
   /** n × 8, big-endian. */
   readonly nonces: Uint8Array
@@ -52,7 +58,7 @@ export interface SlotColumns {
   readonly accountHashes: Uint8Array
   /** n × 32: the hashes of the keys. Strictly ascending by (account hash, hash). */
   readonly hashes: Uint8Array
-  /** n × 32 after the block; zero means absent. */
+  /** n × 32: the values after the block. Zero means that the slot is absent. */
   readonly values: Uint8Array
 }
 
@@ -72,7 +78,7 @@ export interface ValuesBefore {
   readonly nonces: Uint8Array
   readonly balances: Uint8Array
   readonly codeHashes: Uint8Array
-  /** n × 32, of each listed slot; zero means absent. */
+  /** n × 32: the previous value of each listed slot. Zero means that the slot was absent. */
   readonly slotValues: Uint8Array
 }
 

@@ -32,14 +32,20 @@ export class LayeredState implements StateView {
   apply({ accounts, slots, cleared, codes }: Delta): void {
     for (let at = 0; at < cleared.length; at += 32)
       this.#storages.set(wordKey(cleared, at), { slots: new Map(), isCleared: true })
+
     for (let i = 0; i < accounts.count; i++)
       this.#accounts.set(wordKey(accounts.hashes, 32 * i), { columns: accounts, i })
+
     for (let i = 0; i < slots.count; i++) {
       const owner = wordKey(slots.accountHashes, 32 * i)
       let storage = this.#storages.get(owner)
-      if (storage === undefined) this.#storages.set(owner, (storage = { slots: new Map(), isCleared: false }))
+      if (storage === undefined) {
+        storage = { slots: new Map(), isCleared: false }
+        this.#storages.set(owner, storage)
+      }
       storage.slots.set(wordKey(slots.hashes, 32 * i), { columns: slots, i })
     }
+
     for (const { hash, code } of codes) this.#codes.set(wordKey(hash), code)
   }
 
@@ -56,6 +62,7 @@ export class LayeredState implements StateView {
       for (let k = 0; k < 32; k++) out[k] = columns.values[32 * i + k] as number
       return isZero(entry) ? Lookup.absent : Lookup.found
     }
+
     if (storage?.isCleared !== true) return this.#base.slot(address, slot, out)
     out.fill(0, 0, 32)
     return Lookup.absent

@@ -11,7 +11,7 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-vie
 
 interface Account {
   readonly address: Address
-  /** `ACCOUNT_BYTES`, or undefined if the account was deleted. */
+  /** The account in the layout of `StateView.account`, or undefined if it was deleted. */
   readonly record: Uint8Array | undefined
 }
 
@@ -38,12 +38,15 @@ export class StagedState implements StateView {
 
   apply({ accounts, slots, cleared, codes }: StateChanges): void {
     for (const address of cleared) this.#newStorage(address, true)
+
     for (const { address, after } of accounts)
       this.#accounts.set(addressKey(address), { address, record: after && accountRecord(after) })
+
     for (const slot of slots) {
       const storage = this.#storages.get(addressKey(slot.address)) ?? this.#newStorage(slot.address, false)
       storage.slots.set(wordKey(slot.key), slot)
     }
+
     for (const code of codes) this.#codes.set(wordKey(code.hash), code)
   }
 
@@ -56,6 +59,7 @@ export class StagedState implements StateView {
   account(address: Address, out: Uint8Array): Lookup {
     const account = this.#accounts.size === 0 ? undefined : this.#accounts.get(addressKey(address))
     if (account === undefined) return this.#base.account(address, out)
+
     if (account.record === undefined) return Lookup.absent
     out.set(account.record)
     return Lookup.found
@@ -68,6 +72,7 @@ export class StagedState implements StateView {
       out.set(change.value)
       return isZero(change) ? Lookup.absent : Lookup.found
     }
+
     if (storage?.isCleared !== true) return this.#base.slot(address, slot, out)
     out.fill(0, 0, 32)
     return Lookup.absent
@@ -96,16 +101,21 @@ export class StagedState implements StateView {
     const cleared: Address[] = []
     const slots: SlotChange[] = []
     const before = new Uint8Array(32)
+
     for (const storage of this.#storages.values()) {
       const { address } = storage
       const clears = storage.isCleared && this.#hadStorage(address)
       if (clears) cleared.push(address)
+
+      // Keep the slots whose value differs from the base state's, which counts as zero if the storage was
+      // cleared.
       for (const slot of storage.slots.values()) {
         if (clears) before.fill(0)
         else this.#base.slot(address, slot.key, before)
         if (!equalBytes(before, slot.value)) slots.push(slot)
       }
     }
+
     const { accounts, codes } = this.#netAccounts()
     return { accounts, slots, cleared, codes }
   }
@@ -114,6 +124,7 @@ export class StagedState implements StateView {
     const accounts: StateChanges['accounts'][number][] = []
     const codes: Code[] = []
     const before = shortLived(ACCOUNT_BYTES)
+
     for (const { address, record: after } of this.#accounts.values()) {
       const existed = this.#base.account(address, before) === Lookup.found
       if (after === undefined) {
@@ -121,12 +132,16 @@ export class StagedState implements StateView {
         continue
       }
       if (existed && equalBytes(before, after)) continue
+
       const nonce = copyOf(after, 0, 8)
       const balance = copyOf(after, 8, 32)
       const codeHash = copyOf(after, 40, 32)
       accounts.push({ address, after: { nonce, balance, codeHash } })
+
       const code = this.#codes.size === 0 ? undefined : this.#codes.get(wordKey(codeHash))
-      if (code !== undefined && !(existed && equalBytes(before.slice(40), codeHash))) codes.push(code)
+      if (code === undefined) continue
+      const hadSameCode = existed && equalBytes(before.slice(40), codeHash)
+      if (!hadSameCode) codes.push(code)
     }
     return { accounts, codes }
   }

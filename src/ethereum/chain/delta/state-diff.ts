@@ -18,7 +18,7 @@ export interface AccountDiff {
   /** Undefined where the account does not exist. */
   readonly before: AccountLeaf | undefined
   readonly after: Omit<AccountLeaf, 'storageRoot'> | undefined
-  /** Required if {@link hasNewCode}. */
+  /** The account's code after the block. Required if {@link hasNewCode} returns true. */
   readonly code?: Uint8Array | undefined
   /** Ignored if the account does not exist after the block. */
   readonly slots: readonly SlotDiff[]
@@ -46,6 +46,7 @@ export function deltaFromDiffs(diffs: readonly AccountDiff[]): {
   const cleared = accounts.filter(
     ({ before, after }) => before && !after && toHex(before.storageRoot) !== EMPTY_TRIE_ROOT,
   )
+
   return {
     delta: makeHashedDelta({ accounts, slots, cleared, codes: accounts.filter(hasNewCode).map(newCode) }),
     before: {

@@ -43,9 +43,11 @@ export function parseBlobSchedule(
     if (given !== undefined) return blobParameters(given, name)
     return name === 'osaka' ? parametersOf('prague') : DEFAULTS[name]
   }
+
   return BLOB_FORKS.flatMap((key) => {
     const at = activationOf(config, key)
     if (at === undefined) return []
+
     const name = key.slice(0, -'Time'.length)
     const parameters = parametersOf(name)
     // From Amsterdam on, a named fork keeps the previous parameters unless the config sets new ones.
@@ -83,6 +85,7 @@ export function blobParameters(value: unknown, fork: string): BlobParameters {
     max: jsonNumber(json['max'], `${where}.max`),
     baseFeeUpdateFraction: jsonBigint(json['baseFeeUpdateFraction'], `${where}.baseFeeUpdateFraction`),
   }
+
   if (parameters.target > parameters.max || parameters.max === 0 || parameters.baseFeeUpdateFraction === 0n)
     throw new Fault(
       'chain/malformed',

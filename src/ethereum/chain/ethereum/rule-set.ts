@@ -7,7 +7,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 const EXTRA_BYTES_MAX = 32
 const GAS_LIMIT_MIN = 5_000n
 const GAS_LIMIT_DIVISOR = 1_024n
-/** EIP-1559: the gas limit doubles at the fork's first block. */
+/** The factor by which the gas limit grows at the first block of London (EIP-1559). */
 const ELASTICITY = 2n
 
 export const ETHEREUM: RuleSet = {
@@ -23,7 +23,10 @@ export const ETHEREUM: RuleSet = {
   forwarded: [],
 }
 
-/** The blocks of a Clique chain before its Merge. Drover has no rules for them, so their execution fails. */
+/**
+ * The rule set for blocks of a Clique chain before its Merge. Drover cannot execute them, so it fails every
+ * block.
+ */
 export const CLIQUE: RuleSet = {
   ...ETHEREUM,
   after: () => ({
@@ -31,7 +34,10 @@ export const CLIQUE: RuleSet = {
   }),
 }
 
-/** The blocks before Shanghai of a chain whose config does not name the Merge block. They must be mined. */
+/**
+ * The rule set for blocks before Shanghai on a chain whose config does not name the Merge block. It accepts
+ * only mined blocks, because one without difficulty shows that the Merge has happened.
+ */
 export const BEFORE_UNKNOWN_MERGE: RuleSet = {
   ...ETHEREUM,
   after: ({ header }) =>
@@ -45,15 +51,17 @@ function extraDifference({ extraData: { length } }: Header): Difference | undefi
   return compareField('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)
 }
 
+/** Checks that the gas limit is above the minimum and close enough to the parent's. Returns undefined if it is. */
 export function gasLimitDifference(
   { gasLimit, baseFeePerGas }: Header,
   parent: Header,
 ): Difference | undefined {
-  const isFirst = baseFeePerGas !== undefined && parent.baseFeePerGas === undefined
-  const before = isFirst ? parent.gasLimit * ELASTICITY : parent.gasLimit
+  const isFirstLondonBlock = baseFeePerGas !== undefined && parent.baseFeePerGas === undefined
+  const before = isFirstLondonBlock ? parent.gasLimit * ELASTICITY : parent.gasLimit
   const step = before / GAS_LIMIT_DIVISOR
   const apart = gasLimit > before ? gasLimit - before : before - gasLimit
   if (gasLimit >= GAS_LIMIT_MIN && apart < step) return undefined
+
   return compareField(
     'gasLimit',
     `at least ${GAS_LIMIT_MIN} and less than ${step} away from ${before}`,

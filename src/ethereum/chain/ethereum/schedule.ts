@@ -17,6 +17,7 @@ import {
   TIME_FORKS,
   type TimeFork,
 } from '#ethereum/chain/fork/rules.ts'
+import type { RuleSet } from '#ethereum/chain/fork/rule-set.ts'
 import { BEFORE_UNKNOWN_MERGE, CLIQUE, ETHEREUM } from './rule-set.ts'
 
 type ForkKey = readonly [key: string, fork: Fork]
@@ -72,14 +73,15 @@ function read(config: JsonObject): ChainConfig {
   const timeForks = scheduled(config, TIME_FORK_KEYS)
   const blobs = parseBlobSchedule(config)
   const daoBlock = blockForks.find(({ fork }) => fork === 'dao')?.at
+
   const mergeBlock = mergeNumber(config, chainId)
   const london = activationOf(config, 'londonBlock') ?? 0
   const shanghai = activationOf(config, 'shanghaiTime') ?? Infinity
   // As in geth, Shanghai implies the Merge, whose block a config need not name.
   const isMerged = (number: number, timestamp: number): boolean =>
     number >= (mergeBlock ?? Infinity) || (timestamp >= shanghai && number >= london)
-  const isMergeUnknown = mergeBlock === undefined && (config['terminalTotalDifficulty'] ?? null) !== null
-  const beforeMerge = config['clique'] ? CLIQUE : isMergeUnknown ? BEFORE_UNKNOWN_MERGE : ETHEREUM
+  const beforeMerge = ruleSetBeforeMerge(config, mergeBlock)
+
   const deposits = config['depositContractAddress'] ?? undefined
   const depositContract =
     deposits === undefined
@@ -89,16 +91,19 @@ function read(config: JsonObject): ChainConfig {
   // All blocks under the same rules share one object, so callers can cache results by object identity.
   let last: Rules | undefined
   const rules = (number: number, timestamp: number, merged: boolean): Rules => {
-    // V8 13 deoptimises `for … of` loops here again and again, and every call at a block gets here.
+    // Use `findLast`, because V8 13 repeatedly deoptimises `for … of` loops here, and this runs for every
+    // call.
     const fork: Fork = merged
       ? (timeForks.findLast((entry) => timestamp >= entry.at)?.fork ?? 'merge')
       : (blockForks.findLast((entry) => number >= entry.at)?.fork ?? 'frontier')
     const blob = merged ? blobs.findLast((entry) => timestamp >= entry.at)?.parameters : undefined
     const set = merged ? ETHEREUM : beforeMerge
+
     if (last?.fork !== fork || last.blob !== blob)
       last = { chainId, fork, set, ...(blob && { blob }), ...depositContract }
     return number === daoBlock ? { ...last, isDaoFork: true } : last
   }
+
   return {
     json: config,
     unknownForks: [],
@@ -110,6 +115,14 @@ function read(config: JsonObject): ChainConfig {
       return rules(number, timestamp, merged && isLondon)
     },
   }
+}
+
+/** Selects the rule set for the blocks before the Merge. */
+function ruleSetBeforeMerge(config: JsonObject, mergeBlock: number | undefined): RuleSet {
+  if (config['clique']) return CLIQUE
+
+  const isMergeUnknown = mergeBlock === undefined && (config['terminalTotalDifficulty'] ?? null) !== null
+  return isMergeUnknown ? BEFORE_UNKNOWN_MERGE : ETHEREUM
 }
 
 /**
@@ -138,6 +151,7 @@ export function checkForkOrder(value: unknown): void {
   const config = normalizeConfig(value)
   // BPO3 to BPO5 follow Amsterdam since geth 1.17.10, and precede it in older releases. Both orders are valid.
   const times = ['shanghaiTime', ...BLOB_FORKS]
+
   for (const keys of [
     BLOCK_FORKS.map(([key]) => key),
     times.filter((key) => !LATE_BPO_FORKS.includes(key)),
@@ -147,6 +161,7 @@ export function checkForkOrder(value: unknown): void {
     for (const key of keys) {
       const at = activationOf(config, key)
       if (at === undefined && OPTIONAL.has(key)) continue
+
       if (last !== undefined && at !== undefined && (last.at === undefined || last.at > at)) {
         const when = last.at === undefined ? 'is not scheduled' : `is at ${last.at}`
         throw new Fault(
@@ -166,14 +181,17 @@ function scheduleOf(
   const blocks = ['mergeNetsplitBlock', ...BLOCK_FORKS.map(([key]) => key)].flatMap(
     (key) => activationOf(config, key) ?? [],
   )
+
   const times = [...new Set(['shanghaiTime', ...BLOB_FORKS])].flatMap((key): TimeFork[] => {
     const at = activationOf(config, key)
     const blob = blobs.find((entry) => entry.key === key)?.parameters
     return at === undefined ? [] : [{ at, ...(blob && { blob }) }]
   })
+
   return { blocks: [...new Set(blocks)].sort((a, b) => a - b), times: times.sort((a, b) => a.at - b.at) }
 }
 
+/** Returns the forks of `table` that the config schedules, each with its activation block or timestamp. */
 function scheduled(
   config: JsonObject,
   table: readonly ForkKey[],
@@ -188,22 +206,24 @@ function scheduled(
   })
 }
 
-/** Returns whether a config tells from which block or time on the chain uses proof of stake. */
+/** Returns whether a config specifies from which block or time on the chain uses proof of stake. */
 export function schedulesMerge(config: JsonObject): boolean {
   const total = config['terminalTotalDifficulty'] ?? undefined
   const isSet = (key: string): boolean => activationOf(config, key) !== undefined
   return total !== undefined && (Number(total) === 0 || isSet('mergeNetsplitBlock') || isSet('shanghaiTime'))
 }
 
-/** The number of the first block after the Merge; undefined if the config does not tell it. */
+/** Returns the number of the first block after the Merge, or undefined if the config does not specify it. */
 function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   const total = config['terminalTotalDifficulty'] ?? undefined
   // Number() may round a large total difficulty (mainnet's), but only the comparison with zero matters here.
   if (total !== undefined && Number(total) === 0) return 0
+
   const known = total === undefined ? undefined : MERGED_AT[String(chainId)]
   const at = known ?? activationOf(config, 'mergeNetsplitBlock')
   if (at !== undefined) return at
   if (config['terminalTotalDifficultyPassed'] === true) return 0
+
   const [after] = TIME_FORK_KEYS.map(([key]) => key).filter((key) => activationOf(config, key) !== undefined)
   if (after === undefined || schedulesMerge(config)) return undefined
   throw new Fault(

@@ -9,7 +9,6 @@ import { jsonNumber, type JsonObject } from '#ethereum/chain/codec/json-fields.t
  */
 export function activationOf(config: JsonObject, key: string): number | undefined {
   const at = config[key] ?? undefined
-  return at === undefined || Number(at) > Number.MAX_SAFE_INTEGER
-    ? undefined
-    : jsonNumber(at, `config.${key}`)
+  if (at === undefined || Number(at) > Number.MAX_SAFE_INTEGER) return undefined
+  return jsonNumber(at, `config.${key}`)
 }

@@ -2,11 +2,11 @@
  * Checks a config of an Ethereum chain against the node's `eth_config` (EIP-7910), and completes it.
  *
  * The config may lack the current fork, which is then added. After that its fork id must equal the reported
- * one, which shows that no earlier fork is missing or at another time. Upcoming forks are the node's to
- * decide: those that it does not report are removed, and those that only it reports are added.
+ * one, which shows that no earlier fork is missing or at another time. For upcoming forks, the node's report
+ * takes precedence: forks that it does not report are removed, and forks that only it reports are added.
  *
- * Invariant: from the current fork on, the result has the node's rules, or an unknown fork, or
- * `uncertainFrom` says that they cannot be determined.
+ * Invariant: from the current fork on, the result has the node's rules, or an unknown fork, or an
+ * `uncertainFrom` that marks where the rules cannot be determined.
  */
 import { BLOB_FORKS } from '#ethereum/chain/ethereum/blob-schedule.ts'
 import { ethereumFamily } from '#ethereum/chain/ethereum/schedule.ts'
@@ -43,17 +43,22 @@ export function agreeWithReport(candidate: ChainConfig, report: Report, chain: R
   const { current } = report
   if (candidate.chainId !== current.chainId)
     return { difference: `its chain ID is ${candidate.chainId}, but eth_config has ${current.chainId}` }
+
   const start = chain.genesis.timestamp
   const now = Math.max(current.at, start)
   const unknown = candidate.unknownForks.filter((fork) => isTimeFork(fork) && fork.at <= now)
   const newest = unknown.filter(({ at }) => Math.max(at, start) === now)
-  // An unnamed fork is identified again, because an older release may have added it.
+
+  // Remove the unknown forks at the current fork's time and identify them again, because an older release may have added
+  // them without a name. If one of them has a name, the config cannot be completed.
   const cancelled = newest.map(({ key }) => ({ key, at: NEVER }))
-  const agreement = newest.every(isUnnamed)
-    ? complete(withForks(candidate, cancelled), report, chain)
-    : undefined
-  if (agreement !== undefined && ('config' in agreement || unknown.length === 0)) return agreement
-  // An unknown fork may explain any difference. The operator can trust it, so later forks must still be seen.
+  if (newest.every(isUnnamed)) {
+    const agreement = complete(withForks(candidate, cancelled), report, chain)
+    if ('config' in agreement || unknown.length === 0) return agreement
+  }
+
+  // Report no difference, because an active unknown fork may explain it. Still add the reported forks as unknown ones,
+  // because the operator may trust the active fork, and later forks must then be noticed.
   const entries = [current, ...report.upcoming].filter(({ at }) => at > start)
   return { config: withUnnamedForks(candidate, entries) }
 }
@@ -66,13 +71,16 @@ export function withUnnamedForks(config: ChainConfig, entries: readonly ReportEn
   )
 }
 
+/** Rebuilds a config's current and upcoming forks from the report, or returns why the current fork disagrees. */
 function complete(
   candidate: ChainConfig,
   { current, upcoming }: Report,
   { genesis, history }: ReportContext,
 ): Agreement {
   const now = Math.max(current.at, genesis.timestamp)
-  // An unknown fork that has a name stays, because `eth_config` does not show every kind of fork.
+
+  // Remove the forks after the current one, to add them again from the report. Keep unknown forks that have a name,
+  // because `eth_config` does not show every kind of fork.
   const later = forksAfter(candidate.json, { number: NEVER, timestamp: now }).filter(
     (fork) => isUnnamed(fork) || !candidate.unknownForks.some(({ key }) => key === fork.key),
   )
@@ -80,6 +88,8 @@ function complete(
     ...candidate.json,
     ...Object.fromEntries(later.map(({ key }) => [key, undefined])),
   })
+
+  // Apply the current fork, and compare the resulting fork id with the reported one.
   const isFirst = now <= Math.max(genesis.timestamp, reportedSince(candidate) ?? 0)
   const active = withEntry(past, { ...current, at: now }, isFirst ? 'first' : 'later')
   if (typeof active === 'string') return { difference: active }
@@ -88,10 +98,29 @@ function complete(
     return { difference: `its fork ID is ${own[0]}, but eth_config has ${current.forkId}` }
 
   const known = later.filter((fork) => !isUnnamed(fork))
+  return withUpcomingForks(active, { ...current, at: now }, upcoming, known)
+}
+
+/**
+ * Adds the reported upcoming forks to a config that is correct up to the current fork.
+ *
+ * @param known the named later forks of the original config, which are restored where they fit the report
+ */
+function withUpcomingForks(
+  active: ChainConfig,
+  current: ReportEntry,
+  upcoming: readonly ReportEntry[],
+  known: readonly ScheduledFork[],
+): Agreement {
   let config = active
-  let previous = { ...current, at: now }
+  let previous = current
+
   for (const entry of upcoming) {
     if (isUnknownAt(config, previous.at)) return { config: withUnnamedForks(config, [entry]) }
+
+    // Try all known forks up to this entry, then only those at its time, then none, and take the first choice
+    // that fits the fork ids. No fork can lie before the report's next fork, so that entry skips the first
+    // choice.
     const isNext = entry === upcoming[0]
     const between = known.filter(
       ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
@@ -101,11 +130,14 @@ function complete(
       .map((forks) => withUpcoming(withForks(config, forks), previous, entry))
       .find((one) => one !== undefined)
     if (extended === undefined) return { config, uncertainFrom: isNext ? entry.at : previous.at + 1 }
-    // A fork id confirms the times of the forks between the next and the last, but not what they change.
+
+    // Mark the config as uncertain from the first known fork between the two entries, because a fork id confirms the time
+    // of such a fork, but not what it changes.
     const unconfirmed = timesOf(extended).find(
       (at) => at > previous.at && at < entry.at && !isUnknownAt(extended, at),
     )
     if (unconfirmed !== undefined) return { config: extended, uncertainFrom: unconfirmed }
+
     config = extended
     previous = entry
   }
@@ -140,10 +172,13 @@ function withEntry(
   const before = rulesAt(config, at)
   const isScheduled = position === 'first' || timesOf(config).includes(at)
   const unknown = () => withForks(config, [{ key: UNNAMED_FORK_KEYS.unknown, at }])
+
   if (fork === undefined)
     return isScheduled
       ? 'eth_config has precompiles or system contracts that match no fork of this release'
       : unknown()
+
+  // Add the named forks that the config lacks at this time.
   const missing = forksUpTo(fork).filter((name) => !isActive(before, name))
   if (!isActive(before, 'merge') || (missing.length === 0 && !isReportedAs(before, fork)))
     return `it is at ${before.fork}, but eth_config is at ${fork}`
@@ -153,23 +188,32 @@ function withEntry(
     missing.map((name) => ({ key: `${name}Time`, at: position === 'first' ? 0 : at })),
   )
   if (named.unknownForks.length > config.unknownForks.length) return `it does not schedule the Merge`
+
+  // Compare the blob parameters. If they differ, set them on a new blob fork or on the last one that is
+  // scheduled.
   const isNew = !isScheduled && missing.length === 0
   if (blob === undefined || isSameBlob(blob, rulesAt(named, at).blob))
     return isNew ? unknown() : withDepositContract(named, entry)
+
   const earlier = position === 'later' ? rulesAt(named, at - 1) : undefined
   if (earlier && isReportedAs(earlier, fork) && isSameBlob(blob, earlier.blob))
     return `its fork at ${at} changes blob parameters, but the one in eth_config does not`
+
   const carrier = isNew ? { key: UNNAMED_FORK_KEYS.blobs, at } : lastBlobFork(named, at)
   return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)
 }
 
-/** Execution clients differ in the default for a config that names no deposit contract, so the node's is adopted. */
+/**
+ * Adopts the node's deposit contract if the config names none, because nodes differ in their default. Returns
+ * the difference if the config names another one.
+ */
 function withDepositContract(
   config: ChainConfig,
   { at, depositContract }: ReportEntry,
 ): ChainConfig | string {
   const bytes = rulesAt(config, at).depositContract
   const own = toHex(bytes ?? new Uint8Array(20))
+
   if (depositContract === undefined || depositContract === own) return config
   if (bytes === undefined)
     return parseChainConfig({ ...config.json, depositContractAddress: depositContract })
@@ -198,7 +242,10 @@ function timesOf({ json }: ChainConfig): number[] {
   return [...new Set(forksIn(json).flatMap((fork) => (isTimeFork(fork) ? fork.at : [])))]
 }
 
-/** Lists the fork ids that a config may have. An unknown key need not be a fork, and a block may lie ahead. */
+/**
+ * Lists the fork ids that a config may have at a timestamp. There are several, because an unknown key need
+ * not be a fork, and an unknown fork's block may not have been reached yet.
+ */
 function forkIdsOf(
   config: ChainConfig,
   genesis: Pick<Header, 'hash' | 'timestamp'>,
@@ -206,6 +253,7 @@ function forkIdsOf(
 ): string[] {
   const unknown = config.unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
   const start = { ...genesis, hash: fromHex(genesis.hash) }
+
   return [config.schedule.times, timesOf(config).map((at) => ({ at }))].flatMap((times) =>
     Array.from({ length: unknown.length + 1 }, (_, count) => {
       const blocks = [...new Set([...config.schedule.blocks, ...unknown.slice(0, count)])]

@@ -27,9 +27,9 @@ import {
   type ScheduledFork,
 } from './rules.ts'
 
-/** The number of entries in a heartbeat. */
+/** Maximum number of fork entries in a heartbeat. */
 export const ANNOUNCED_FORKS_MAX = 64
-/** The length of a config that heartbeats repeat. */
+/** Maximum length of a replacement config, as JSON. Every heartbeat repeats it. */
 const CONFIG_LENGTH_MAX = 8_192
 
 /** What replicas know without heartbeats. */
@@ -41,13 +41,16 @@ export interface FeedRules {
 }
 
 /**
- * Lists the forks that turn the feed's config into `config`: those after the feed's first block, the unknown and
- * untested ones, and the cancellation of those that `config` lacks. If the feed's config has other rules than that,
- * a replacement for it comes first. If even that does not help, they end with a mismatch, from which on replicas
- * forward calls. There is always room for one more entry.
+ * Lists the forks that turn the feed's config into `config`: those after the feed's first block, the unknown
+ * and untested ones, and the cancellation of those that `config` lacks.
+ *
+ * If these forks alone do not give the feed's config the same rules, the list begins with a replacement
+ * config. If that is not enough either, the list ends with a mismatch entry, from whose time on replicas
+ * forward calls. The result always has fewer than `ANNOUNCED_FORKS_MAX` entries, so that the caller can add
+ * one.
  *
  * @param known.named forks whose keys the node has confirmed. Any other blob-parameter fork was numbered by
- *   this master, which may have missed one, so it is announced without its number.
+ * this master, which may have missed one, so it is announced without its number.
  * @param known.activated keys of forks that replicas may have stored as active
  */
 export function forksToAnnounce(
@@ -60,18 +63,8 @@ export function forksToAnnounce(
   const announced = (fork: ScheduledFork): ScheduledFork =>
     /^bpo\d/.test(fork.key) && !named.has(fork.key) ? { ...fork, key: UNNAMED_FORK_KEYS.blobs } : fork
   const since = Math.max(reportedSince(config) ?? 0, reportedSince(feed.config) ?? 0)
-  const differenceAfter = (forks: readonly ScheduledFork[]): number | undefined => {
-    const result = withForks(feed.config, forks)
-    if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
-    if (configText(ownRulesIn(result.json)) !== configText(ownRulesIn(config.json))) return since
-    // A fork of the feed's config would hide an unnamed one at the same time, or add an unknown one.
-    const [theirs, ours] = [result, config].map(({ unknownForks }) => unknownForks.map(describeFork))
-    const odd = [...config.unknownForks, ...result.unknownForks].find(
-      (fork) => !theirs?.includes(describeFork(fork)) || !ours?.includes(describeFork(fork)),
-    )
-    const oddFrom = odd && (isTimeFork(odd) ? odd.at : since)
-    return firstDifference(nearestConfig(result), nearestConfig(config), since) ?? oddFrom
-  }
+  const differenceAfter = (forks: readonly ScheduledFork[]) =>
+    disagreementFrom(withForks(feed.config, forks), config, since)
 
   const schedule = forksIn(config.json).filter(isTimeFork)
   const cancelled = [...new Set([...feedForks.filter(isTimeFork).map(({ key }) => key), ...known.activated])]
@@ -83,9 +76,11 @@ export function forksToAnnounce(
   )
   const usual = [...open, ...later, ...cancelled]
   if (usual.length > ANNOUNCED_FORKS_MAX - 2) return [mismatchFrom(0)]
+
   const differsFrom = differenceAfter(usual)
   if (differsFrom === undefined) return usual
 
+  // The forks alone are not enough, so try to replace the whole config.
   const { chainId, noRules } = config
   const value = configText(
     noRules === undefined ? configForReplicas(configUpTo(config.json, feed.base)) : { chainId, noRules },
@@ -93,6 +88,26 @@ export function forksToAnnounce(
   const whole = [{ key: CONFIG_KEY, at: 0, value }, ...usual]
   const isEnough = value.length <= CONFIG_LENGTH_MAX && differenceAfter(whole) === undefined
   return isEnough ? whole : [...usual, mismatchFrom(differsFrom)]
+}
+
+/**
+ * Returns the timestamp from which the config that replicas would arrive at differs from the master's, or undefined if
+ * they agree. A difference that has no time of its own is dated `since`.
+ */
+function disagreementFrom(result: ChainConfig, config: ChainConfig, since: number): number | undefined {
+  if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
+  if (configText(ownRulesIn(result.json)) !== configText(ownRulesIn(config.json))) return since
+
+  // Look for an unknown fork that only one side has. A fork of the feed's config can hide an unnamed fork at the same
+  // time, or be unknown itself.
+  const inResult = result.unknownForks.map(describeFork)
+  const inConfig = config.unknownForks.map(describeFork)
+  const unshared = [...config.unknownForks, ...result.unknownForks].find(
+    (fork) => !inResult.includes(describeFork(fork)) || !inConfig.includes(describeFork(fork)),
+  )
+  const unsharedFrom = unshared && (isTimeFork(unshared) ? unshared.at : since)
+
+  return firstDifference(nearestConfig(result), nearestConfig(config), since) ?? unsharedFrom
 }
 
 /** Returns the entry that makes replicas forward calls from a timestamp on. */
@@ -107,6 +122,7 @@ export function mismatchFrom(timestamp: number): ScheduledFork {
 export function firstDifference(one: ChainConfig, other: ChainConfig, since = 0): number | undefined {
   const forks = [...forksIn(one.json), ...forksIn(other.json)].filter(isTimeFork)
   const times = new Set([since, ...forks.map(({ at }) => at).filter((at) => at > since)])
+
   for (const timestamp of [...times].sort((a, b) => a - b)) {
     const a = rulesAt(one, timestamp)
     const b = rulesAt(other, timestamp)
@@ -119,6 +135,7 @@ export function firstDifference(one: ChainConfig, other: ChainConfig, since = 0)
 
 function rulesAt(config: ChainConfig, timestamp: number): Rules | 'unknown' | 'mismatch' {
   if (config.unknownForks.some(({ key, at }) => key === MISMATCH_KEY && at <= timestamp)) return 'mismatch'
+
   try {
     return config.simulatedRules({ number: NEVER, timestamp, merged: true })
   } catch (error) {

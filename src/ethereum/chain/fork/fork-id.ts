@@ -15,6 +15,7 @@ export function forkId(
     ...blocks.filter((number) => number > 0),
     ...new Set(times.map(({ at }) => at).filter((at) => at > genesis.timestamp && at <= timestamp)),
   ]
+
   let sum = crc32(genesis.hash, 0)
   for (const at of passed) sum = crc32(eightBytes(at), sum)
   return toHex(fourBytes(sum))

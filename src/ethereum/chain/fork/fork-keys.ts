@@ -13,7 +13,10 @@ const PARAMETER_SECTIONS = new Set(['bor', 'optimism', 'clique', 'ethash', 'chec
  * settings that older versions of geth wrote.
  */
 const NO_FORK = /^(blobSchedule|reportedSince|trustedCheckpoint(Oracle)?|\d+)$|I[dD]$|[dD]ifficulty$/
-/** From 2001 to 2286. No chain is expected to have a fork at such a block number. */
+/**
+ * The range of integers that are taken for timestamps, from the year 2001 to 2286. No chain is expected to
+ * have a fork at such a block number.
+ */
 const TIMESTAMPS = { from: 1e9, to: 1e10 }
 const DEPTH_MAX = 8
 
@@ -49,13 +52,16 @@ export function withValue(json: JsonObject, path: string, value: unknown): JsonO
   }
 }
 
+/** Finds the forks in one section of a config and in its subsections. `parents` is the section's path. */
 function find(section: JsonObject, parents: readonly string[]): Found[] {
   return Object.entries(section).flatMap(([name, value]): Found[] => {
     if (value === null || value === undefined || Array.isArray(value) || NO_FORK.test(name)) return []
     if (typeof value === 'object')
       return parents.length < DEPTH_MAX ? find(value as JsonObject, [...parents, name]) : []
+
     const at = Number(value)
     if (!Number.isSafeInteger(at) || at < 0) return [] // some execution clients write 2^64 − 1 for never
+
     const path = [...parents, name].join('.')
     const key = FORK_KEY.test(path) ? path : path + suffixOf(name, value, parents[0])
     return FORK_KEY.test(key) ? [{ key, at, path }] : []
@@ -66,6 +72,8 @@ function find(section: JsonObject, parents: readonly string[]): Found[] {
 function suffixOf(name: string, value: unknown, section: string | undefined): string {
   if (/(Timestamp|_time|_timestamp)$/.test(name)) return 'Time'
   if (/(Height|Transition|_block)$/.test(name)) return 'Block'
+
+  // The name has no unit, so infer the unit from the value.
   if (typeof value !== 'number') return ''
   if (value >= TIMESTAMPS.from) return value < TIMESTAMPS.to ? 'Time' : ''
   if (section === undefined || PARAMETER_SECTIONS.has(section)) return ''

@@ -47,15 +47,18 @@ export function parseChainConfig(value: unknown): ChainConfig {
   const json = withForkSuffixes(normalizeConfig(value))
   const chainId = jsonBigint(json['chainId'], 'config.chainId')
   checkChainId(chainId)
+
   const noRules = typeof json['noRules'] === 'string' ? json['noRules'] : otherChain(json)
   if (noRules !== undefined) return withoutRuleSet(json, chainId, noRules)
+
   const family = familyOf(json)
   const trusted = trustedForksOf({ json })
   const forks = new Map([...forksIn(json), ...separateEip170(json)].map((fork) => [fork.key, fork]))
-  const open = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
-  const untestedForks = open.filter(({ key }) => family.untestedKeys?.includes(key))
+  const untrusted = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
+  const untestedForks = untrusted.filter(({ key }) => family.untestedKeys?.includes(key))
+
   return knownUntil(
-    open.filter((fork) => !isKnown(fork, json)),
+    untrusted.filter((fork) => !isKnown(fork, json)),
     { ...family.read(json), ...(untestedForks.length > 0 && { untestedForks }) },
   )
 }
@@ -65,7 +68,10 @@ export function configWithoutRules(chainId: bigint, reason: string): ChainConfig
   return parseChainConfig({ chainId: toJsonInteger(chainId), noRules: reason })
 }
 
-/** Returns the config in which these unknown forks change nothing, and these untested ones are enabled. */
+/**
+ * Returns the config with these forks marked as trusted. An unknown fork is then assumed to change nothing,
+ * and an untested one is enabled.
+ */
 export function withTrustedForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   if (forks.length === 0) return config
   const trustedForks = [...new Set([...trustedForksOf(config), ...forks.map(describeFork)])]
@@ -130,19 +136,24 @@ export function lacksRules({ key }: ScheduledFork, json: JsonObject): boolean {
  * Lists the chain-specific addresses that change at a block number, such as the entries of `bor.coinbase`.
  */
 export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
-  return ownEntries(json).flatMap(([path, values]) =>
-    Object.entries(typeof values === 'object' ? (values ?? {}) : {}).flatMap(([at, value]) =>
-      /^\d{1,15}$/.test(at) && typeof value === 'string'
-        ? { key: `${path}Block`, at: Number(at), value }
-        : [],
-    ),
-  )
+  const scheduled: ScheduledFork[] = []
+  for (const [path, values] of ownEntries(json)) {
+    if (typeof values !== 'object' || values === null) continue
+
+    for (const [at, value] of Object.entries(values)) {
+      const isBlockNumber = /^\d{1,15}$/.test(at)
+      if (isBlockNumber && typeof value === 'string')
+        scheduled.push({ key: `${path}Block`, at: Number(at), value })
+    }
+  }
+  return scheduled
 }
 
 /** Returns the config without the entries of the family's own section that replicas do not need. */
 export function configForReplicas(json: JsonObject): JsonObject {
   const section = familyKey(json)
   if (section === undefined) return json
+
   const isNeeded = ([key]: [string, unknown]) =>
     FORK_KEY.test(key) || familyOf(json).parameterKeys?.includes(key)
   const entries = Object.entries(jsonObject(json[section], `config.${section}`))
@@ -183,11 +194,15 @@ function familyOf(json: JsonObject): ChainFamily {
   return FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
 }
 
-/** Returns why no config can give this chain rules, or undefined if it is not known to need another rule set. */
+/**
+ * Returns a message for the operator if the config belongs to a chain for which Drover has no rule set, or
+ * otherwise undefined.
+ */
 export function otherChain(json: JsonObject): string | undefined {
   for (const [key, name] of Object.entries(OTHER_RULES)) {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
-    if (key === 'clique' && schedulesMerge(json)) continue // it only describes the chain's past
+    // Ignore `clique` on a chain with a Merge, because the key then describes only the chain's past.
+    if (key === 'clique' && schedulesMerge(json)) continue
     return `this release has no rule set for ${name} (config.${key})`
   }
   return undefined
@@ -201,12 +216,15 @@ function withoutRuleSet(json: JsonObject, chainId: bigint, noRules: string): Cha
   return { json, chainId, noRules, unknownForks: [], schedule, rulesAt: fail, simulatedRules: fail }
 }
 
+/** Wraps a config so that it throws Fault chain/unknown-fork for every block that has reached one of `forks`. */
 function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainConfig {
   if (forks.length === 0) return known
+
   const unknownForks = forks.toSorted((a, b) => a.at - b.at)
   const check = (block: { readonly number: number; readonly timestamp: number }): void => {
     const fork = unknownForks.find((one) => hasReached(block, one))
     if (fork === undefined) return
+
     throw new Fault(
       'chain/unknown-fork',
       fork.key === MISMATCH_KEY
@@ -215,6 +233,7 @@ function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainC
       { ...fork },
     )
   }
+
   return {
     ...known,
     unknownForks,

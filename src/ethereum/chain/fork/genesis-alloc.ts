@@ -30,11 +30,13 @@ export class GenesisAlloc {
   constructor(document: JsonDocument, alloc: Field | undefined) {
     this.#document = document
     this.#alloc = alloc
+
     let entries = 0
     for (const [key, at] of document.members(alloc, 'alloc')) {
       const path = `alloc.${key}`
       addressOf(key)
       checkCount(++entries)
+
       for (const [slot, valueAt] of document.members(this.#account(at, path).storage, `${path}.storage`)) {
         wordOf(slot, `the key ${path}.storage.${slot}`)
         this.#word(valueAt, `${path}.storage.${slot}`)
@@ -68,9 +70,11 @@ export class GenesisAlloc {
     }
   }
 
+  /** Computes the state root of block 0. */
   stateRoot(): Uint8Array {
     const accounts = new RootBuilder()
     const slots = new RootBuilder()
+
     for (const [hash, at] of this.#sorted(this.#alloc, (key) => hashOf(addressOf(key)))) {
       const { nonce, balance, code, storage } = this.#account(at)
       const root = this.#rootOf(storage, slots)
@@ -133,7 +137,7 @@ function addressOf(key: string): Hex {
   throw new Fault('chain/malformed', `the key alloc.${key.slice(0, 80)} must be 20 bytes of hex`)
 }
 
-/** Pads up to 32 bytes of hex, with or without 0x, on the left. */
+/** Parses up to 32 bytes of hex, with or without 0x, and pads them with zeros on the left. */
 function wordOf(value: unknown, what = 'a slot'): Hex {
   const digits = typeof value === 'string' ? value.toLowerCase().replace(/^0x/, '') : undefined
   if (digits !== undefined && /^[\da-f]{0,64}$/.test(digits)) return `0x${digits.padStart(64, '0')}`

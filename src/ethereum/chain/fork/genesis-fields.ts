@@ -32,6 +32,7 @@ export class GenesisFields {
   quantity(key: string, bits: 53 | 64 | 256): bigint | undefined {
     const value = this.value(key)
     if (value === undefined) return undefined
+
     const plain =
       typeof value === 'string' ? value.replace(/^(0x)?\+?0*(?=[\da-f])/i, '$1').toLowerCase() || 0 : value
     const quantity = jsonBigint(plain, this.#prefix + key)
@@ -43,6 +44,7 @@ export class GenesisFields {
   bytes(key: string, length?: number): Uint8Array | undefined {
     const value = this.value(key)
     if (value === undefined) return undefined
+
     const hex = typeof value === 'string' ? value.replace(/^0X|^$/, '0x') : value
     const what = this.#prefix + key
     return length === undefined ? jsonBytes(hex, what) : jsonFixed(hex, length, what)

@@ -83,6 +83,7 @@ export function parseConfigText(text: string): ChainConfig {
   return explained('chain config', () => parseChainConfig(JSON.parse(text, exactIntegers)))
 }
 
+/** Runs `parse`, and rethrows a syntax error or malformed value as Fault chain/genesis. */
 function explained<T>(what: string, parse: () => T): T {
   try {
     return parse()
@@ -98,21 +99,26 @@ function configIn(fields: GenesisFields): unknown {
   return typeof given === 'string' ? presetConfig(given) : given
 }
 
-/** The header in the result still lacks its state root. */
+/** Parses and validates a genesis file. The header in the result still lacks its state root. */
 function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields; alloc: GenesisAlloc } {
   return explained('genesis', () => {
     const document = new JsonDocument(file)
     const fields = new GenesisFields(document, document.root, '')
+
     const json = configIn(fields)
     checkForkOrder(json)
     const config = parseChainConfig(json)
+
     const alloc = new GenesisAlloc(document, fields.field('alloc'))
     const first = firstFields(fields, config)
     checkTrie(config, first.timestamp)
-    // Without rules, block 0 most likely has the fields of the known forks. A master compares it with its node's.
+
+    // Build the header with the nearest rules, because block 0 most likely has the fields of the known forks
+    // even if the chain has no rules. A master later compares this header with its node's.
     const nearest = config.noRules === undefined ? nearestConfig(config) : ethereumFamily.read(config.json)
     const rules = nearest.rulesAt(0, first.timestamp)
     checkLondon(config, rules)
+
     return { config, alloc, header: headerFromFields({ ...first, ...ownFields(fields, rules, alloc) }) }
   })
 }
@@ -121,8 +127,10 @@ function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields
 function firstFields(fields: GenesisFields, { json }: ChainConfig): HeaderFields {
   if ((fields.quantity('number', 64) ?? 0n) !== 0n)
     throw new Fault('chain/malformed', 'genesis block number must be 0')
+
   const mixHash = fields.bytes('mixHash', 32) ?? new Uint8Array(32)
   const isMined = json['ethash'] !== undefined && mixHash.every((byte) => byte === 0)
+
   return {
     parentHash: toBlockHash(fields.bytes('parentHash', 32) ?? new Uint8Array(32)),
     ommersHash: ommersHash([]),
@@ -157,10 +165,11 @@ function checkTrie({ json }: ChainConfig, timestamp: number): void {
 
 /** Rejects proof of stake under rules older than London's. geth allows it, but the EVM has no such fork. */
 function checkLondon({ json }: ChainConfig, rules: Rules): void {
-  // Files for anvil name only the newest forks.
+  // Assume London from genesis if Shanghai is scheduled, because files for anvil name only the newest forks.
   const isImplied = activationOf(json, 'shanghaiTime') !== undefined
   const london = activationOf(json, 'londonBlock') ?? (isImplied ? 0 : undefined)
   if (london === 0 || !isActive(rules, 'merge')) return
+
   throw new Fault(
     'chain/unsupported-rules',
     `config.londonBlock is ${london ?? 'missing'}, but this release needs it to be 0 on a chain that starts after the Merge`,
@@ -172,7 +181,8 @@ function checkLondon({ json }: ChainConfig, rules: Rules): void {
 function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Partial<HeaderFields> {
   const { requests, withdrawalsAccount } = rules.set
   const { requestsHash: hash, ...others } = laterFields(fields, rules)
-  // bor gives block 0 the other fields of Shanghai and Cancun, although no later header has them.
+  // Drop only `requestsHash` on a chain that lacks it. bor gives block 0 the fields of Shanghai and Cancun,
+  // although no later header has them.
   const kept = hash === undefined || requests === 'absent' ? others : { ...others, requestsHash: hash }
   if (withdrawalsAccount === undefined) return kept
   return { ...kept, withdrawalsRoot: alloc.storageRoot(withdrawalsAccount) ?? new Uint8Array(32) }
@@ -188,6 +198,7 @@ function laterFields(fields: GenesisFields, rules: Rules): Partial<HeaderFields>
   const excessBlobGas = fields.quantity('excessBlobGas', 64)
   if (excessBlobGas !== undefined && !isActive(rules, 'shanghai'))
     throw new Fault('chain/malformed', 'excessBlobGas is set before Shanghai, which gives an invalid header')
+
   return {
     ...(baseFeePerGas !== undefined && { baseFeePerGas }),
     ...(isActive(rules, 'shanghai') && { withdrawalsRoot: fromHex(EMPTY_TRIE_ROOT) }),

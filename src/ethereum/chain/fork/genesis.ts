@@ -3,7 +3,10 @@ import type { AccountChange, Code, SlotChange } from '#ethereum/chain/delta/delt
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { ChainConfig } from './rules.ts'
 
-/** The state can be iterated repeatedly. It may be large, so only code that writes it to a store should hold it. */
+/**
+ * A genesis with its state, which can be iterated repeatedly. The state may be large, so only code that
+ * writes it to a store should hold it.
+ */
 export interface Genesis extends GenesisBlock {
   readonly accounts: Iterable<AccountChange>
   readonly slots: Iterable<SlotChange>

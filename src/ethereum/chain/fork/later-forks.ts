@@ -26,7 +26,10 @@ import {
  */
 export const UNNAMED_FORK_KEYS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
 
-/** Returns whether a fork is unknown and has no name. All but the first have their time in the key. */
+/**
+ * Returns whether a fork is unknown and has no name. The first such fork has the key `unnamedTime`, and
+ * further ones have `unnamed<timestamp>Time`.
+ */
 export function isUnnamed({ key }: ScheduledFork): boolean {
   return /^unnamed\d*Time$/.test(key)
 }
@@ -46,6 +49,7 @@ export function forksAfter(
 ): ScheduledFork[] {
   const blobs = blobScheduleIn(json)
   const isHistory = (key: string): boolean => key.endsWith('Block') && ethereumFamily.forkKeys.includes(key)
+
   return [...forksIn(json), ...scheduledValuesIn(json)]
     .filter((fork) => !hasReached(block, fork) && !isHistory(fork.key))
     .map((fork) => {
@@ -55,20 +59,21 @@ export function forksAfter(
 }
 
 /**
- * Returns the config with `forks` added. If two forks have the same name, the later one in the list wins, but of
- * several mismatches the earliest. If the result would be malformed, the new forks are added as unknown forks. A
- * fork is trusted only if all its entries say so.
+ * Returns the config with the announced `entries` added. If two forks have the same name, the later one in
+ * the list wins, except that the earliest of several mismatch entries wins. If the result would be malformed,
+ * the new forks are added as unknown forks. A fork is trusted only if all its entries have `isTrusted`.
  */
 export function withForks(config: ChainConfig, entries: readonly ScheduledFork[]): ChainConfig {
   const forks = entries.filter(({ key }) => key !== CONFIG_KEY)
   const base = replacement(config, entries)
   if (forks.length === 0) return base
-  const doubted = new Set(forks.filter(({ isTrusted }) => !isTrusted).map(describeFork))
-  const trusted = forks.filter((fork) => !doubted.has(describeFork(fork)))
+
+  const untrusted = new Set(forks.filter(({ isTrusted }) => !isTrusted).map(describeFork))
+  const trusted = forks.filter((fork) => !untrusted.has(describeFork(fork)))
   return withTrustedForks(addForks(base, forks), trusted)
 }
 
-/** Returns the config that the last master has announced in place of `config`, or else that one. */
+/** Returns the last replacement config among `entries`, or `config` if there is none. */
 function replacement(config: ChainConfig, entries: readonly ScheduledFork[]): ChainConfig {
   const text = entries.findLast(({ key }) => key === CONFIG_KEY)?.value
   try {
@@ -86,10 +91,14 @@ function addForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainCo
     ...forks.filter((fork) => isUnnamed(fork) && fork.at !== NEVER).sort((a, b) => a.at - b.at),
   ]
   const named = [...forks.filter((fork) => !unnamed.includes(fork)), ...withKey(MISMATCH_KEY).slice(0, 1)]
+
   try {
     return parseChainConfig(unnamed.reduce(addUnnamed, named.reduce(add, config.json)))
   } catch (error) {
     if (faultCode(error) !== 'chain/malformed') throw error
+
+    // The forks do not fit the config. Add them under keys that no release knows, so that they count as
+    // unknown.
     const unusable = forks
       .filter(({ key, at }) => config.json[key] !== at && at !== NEVER)
       .map(({ key, at }) => [`${INCOMPLETE}${key}`, at])
@@ -97,6 +106,7 @@ function addForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainCo
   }
 }
 
+/** The prefix for the key of a fork that did not fit the config. */
 const INCOMPLETE = 'incomplete '
 
 /** Returns whether `withForks` had to add forks as unknown ones, because they did not fit the config. */
@@ -124,6 +134,7 @@ export function isSameBlob(one: BlobParameters | undefined, other: BlobParameter
   return (['target', 'max', 'baseFeeUpdateFraction'] as const).every((key) => one?.[key] === other?.[key])
 }
 
+/** Returns the config with a fork and its blob parameters added, or with the fork removed if it is cancelled. */
 function add(json: JsonObject, fork: ScheduledFork): JsonObject {
   const { key, at, blob, value = at } = fork
   if (at === NEVER) return withValue(json, key, undefined)
@@ -131,17 +142,21 @@ function add(json: JsonObject, fork: ScheduledFork): JsonObject {
   return blob === undefined ? added : withValue(added, `blobSchedule.${key.replace(/Time$/, '')}`, blob)
 }
 
+/** Returns the config with a fork added under a generated key, unless it already has a fork at that time. */
 function addUnnamed(json: JsonObject, fork: ScheduledFork): JsonObject {
   const times = forksIn(json).filter(({ key }) => key.endsWith('Time'))
   if (times.some(({ at }) => at === fork.at)) return json
+
   if (isUnnamed(fork)) {
     const key = UNNAMED_FORK_KEYS.unknown
     return { ...json, [json[key] === undefined ? key : `unnamed${fork.at}Time`]: fork.at }
   }
+
   const last = Math.max(0, ...times.map(({ key }) => Number(/^bpo(\d+)/.exec(key)?.[1] ?? 0)))
   return add(json, { ...fork, key: `bpo${last + 1}Time` })
 }
 
+/** Returns a fork's path in the config. A scheduled value lies in a table by block number, as in `bor.coinbase.100`. */
 function pathOf({ key, at, value }: ScheduledFork): string {
   return value === undefined ? key : key.replace(/Block$/, `.${at}`)
 }

@@ -4,7 +4,10 @@ import { presetOf } from './presets.ts'
 
 const SLOT_MS = 12_000
 
-/** By chain ID. Ethereum's networks are recognised by their genesis, because devnets often reuse their IDs. */
+/**
+ * Block times by chain ID. Ethereum's networks are not listed: they are recognised by their genesis hash,
+ * because devnets often reuse their IDs.
+ */
 const BLOCK_TIMES_MS: Readonly<Record<string, number>> = {
   10: 2_000, // OP Mainnet
   100: 5_000, // Gnosis

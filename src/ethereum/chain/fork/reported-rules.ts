@@ -52,8 +52,15 @@ const DEPOSITS = 'DEPOSIT_CONTRACT_ADDRESS'
  */
 export function parseReport(value: unknown): Report {
   const json = jsonObject(value, 'eth_config')
-  const [next, last] = ['next', 'last'].map((key) => (json[key] ? parseEntry(json[key], key) : undefined))
-  const upcoming = next === undefined ? [] : last !== undefined && last.at > next.at ? [next, last] : [next]
+  const next = json['next'] ? parseEntry(json['next'], 'next') : undefined
+  const last = json['last'] ? parseEntry(json['last'], 'last') : undefined
+
+  const upcoming: ReportEntry[] = []
+  if (next !== undefined) {
+    upcoming.push(next)
+    if (last !== undefined && last.at > next.at) upcoming.push(last)
+  }
+
   return { current: parseEntry(json['current'], 'current'), upcoming }
 }
 
@@ -61,14 +68,17 @@ function parseEntry(value: unknown, what: string): ReportEntry {
   const json = jsonObject(value, what)
   const address = (field: unknown): string => toHex(jsonFixed(field, 20, `an address in ${what}`))
   const { [DEPOSITS]: deposits, ...contracts } = jsonObject(json['systemContracts'] ?? {}, 'systemContracts')
-  // By address, because execution clients have spelled the names differently.
+
+  // Identify the fork by addresses and not by names, because nodes have spelled the names differently.
   const precompiles = jsonObject(json['precompiles'], 'precompiles')
   const reported = new Set([...Object.values(precompiles), ...Object.values(contracts)].map(address))
   const countReported = (fork: Fork): number => addressesAt(fork).filter((one) => reported.has(one)).length
   const countMax = Math.max(...TIME_FORKS.map(countReported))
   const closestFork = TIME_FORKS.find((fork) => countReported(fork) === countMax) as ReportedFork
   const isExact = reported.size === countMax && addressesAt(closestFork).length === countMax
-  const hasBlobs = closestFork !== 'shanghai' && json['blobSchedule'] // reth reports Cancun's for Shanghai
+
+  // Ignore blob parameters for Shanghai, for which reth reports those of Cancun.
+  const hasBlobs = closestFork !== 'shanghai' && json['blobSchedule']
   return {
     at: jsonNumber(json['activationTime'], 'activationTime'),
     chainId: jsonBigint(json['chainId'], 'chainId'),

@@ -26,10 +26,15 @@ export interface RuleSet {
    * it.
    */
   nextBaseFee(parent: Header): bigint | undefined
-  /** `withdrawalsRoot` is the storage root of this account, not the root of a list. */
+  /**
+   * Set on a chain where `withdrawalsRoot` is the storage root of this account, and not the root of a list.
+   */
   readonly withdrawalsAccount?: Address
 
-  /** `work` has rewards and ommers until the Merge. `authority` has neither, and keeps its difficulty. */
+  /**
+   * How blocks are sealed. A chain with `work` has rewards and ommers until the Merge. A chain with
+   * `authority` has neither, and its blocks always have a difficulty.
+   */
   readonly sealing: 'work' | 'authority'
   /** Returns the address that receives tips and that COINBASE reads. */
   feeRecipient(header: Header): Address
@@ -40,8 +45,8 @@ export interface RuleSet {
   /** The transaction types that a block may contain, provided that its fork supports them. */
   readonly transactionTypes: readonly number[]
   /**
-   * Called once per block. The returned function is called before each transaction, in order, for its
-   * options.
+   * Returns a function that gives each transaction's options. This method is called once per block, and the
+   * returned function before each transaction, in order.
    */
   transactionOptions?(header: Header, state: BlockState): (transaction: Transaction) => TransactionOptions
   /** Returns the steps that run before a block's transactions. */
@@ -50,7 +55,10 @@ export interface RuleSet {
    * Returns the steps that run after a block's transactions, or the reason why the block cannot be executed.
    */
   after?(block: Block): readonly ProtocolStep[] | { readonly reason: string }
-  /** The node returns transactions that no block contains, so older blocks cannot be backfilled from it. */
+  /**
+   * True if the node returns transactions that no block contains, so that older blocks cannot be backfilled
+   * from it.
+   */
   readonly hasUnprovenTransactions?: boolean
   /**
    * Execution requests from Prague on (EIP-7685). `empty`: the header hashes an empty list. `absent`: it has
@@ -72,7 +80,10 @@ export interface RuleSet {
   readonly forwarded: readonly ('eth_config' | 'eth_simulateV1' | 'block options')[]
 }
 
-/** The state between two transactions. A missing key reads as 0, and the transaction does not run. */
+/**
+ * Read access to the state between two transactions. A key that the local state lacks reads as 0, and the
+ * next transaction is then not run.
+ */
 export interface BlockState {
   nonce(address: Address): bigint
   slot(address: Address, slot: bigint): bigint

@@ -16,7 +16,7 @@ export const FORKS = [
 export type Fork = (typeof FORKS)[number]
 const FORK_INDEX = Object.fromEntries(FORKS.map((fork, i) => [fork, i])) as Record<Fork, number>
 
-/** EIP-4844, EIP-7840, EIP-7892. */
+/** The blob target and limit per block, and the fee parameter, of one fork (EIP-4844, EIP-7840, EIP-7892). */
 export interface BlobParameters {
   readonly target: number
   readonly max: number
@@ -33,7 +33,7 @@ export interface Rules {
   readonly blob?: BlobParameters
   /** True only for the block in which the DAO fork moves balances (EIP-779). */
   readonly isDaoFork?: boolean
-  /** EIP-6110. */
+  /** The address of the deposit contract (EIP-6110). */
   readonly depositContract?: Uint8Array
 }
 
@@ -41,17 +41,18 @@ export interface Rules {
 export interface Schedule {
   /** Block numbers at which rules change, ascending and distinct. */
   readonly blocks: readonly number[]
-  /** By time: named forks and blob-parameter forks, oldest first. */
+  /** The forks that activate by timestamp, both named and blob-parameter forks, oldest first. */
   readonly times: readonly TimeFork[]
 }
 
 export interface TimeFork {
-  /** Seconds. */
+  /** The activation time in seconds. */
   readonly at: number
   /** Present where the fork sets blob parameters. */
   readonly blob?: BlobParameters
 }
 
+/** Matches the config key of a fork. */
 export const FORK_KEY = /^.{1,100}(Time|Block)$/
 
 /**
@@ -77,8 +78,8 @@ export interface ScheduledFork {
   /** Present where the fork sets blob parameters. */
   readonly blob?: BlobParameters
   /**
-   * Present where a master announces a fork that is unknown to it or untested. True if it trusts the nearest
-   * rules all the same (`trust.ts`).
+   * Present where a master announces a fork that is unknown to it or untested. True if the master
+   * nevertheless trusts the nearest rules after that fork (`trust.ts`).
    */
   readonly isTrusted?: boolean
 }
@@ -90,15 +91,20 @@ export interface ChainFamily {
   /** Those of `forkKeys` whose rules have never run against a real node. The operator must enable them. */
   readonly untestedKeys?: readonly string[]
   /**
-   * Returns whether a fork of this config is known to bring rules that this release lacks. It is then unknown even
-   * if it is among `forkKeys`, and no evidence makes it harmless.
+   * Returns whether a fork of this config is known to bring rules that this release lacks. Such a fork counts
+   * as unknown even if it is among `forkKeys`, and masters never trust it, however many blocks execute
+   * correctly.
    */
   lacksRules?(key: string, config: JsonObject): boolean
   /** Returns whether, from this fork on, no release is meant to have the chain's rules. */
   endsRules?(key: string): boolean
   /** The keys of the family's own section that replicas need, other than forks. */
   readonly parameterKeys?: readonly string[]
-  /** @throws Fault chain/malformed */
+  /**
+   * Parses a config of this family.
+   *
+   * @throws Fault chain/malformed
+   */
   read(config: JsonObject): ChainConfig
 }
 
@@ -107,7 +113,10 @@ export interface ChainConfig {
   readonly json: JsonObject
   /** Scheduled forks that this release does not know, except for those that the config marks as trusted. */
   readonly unknownForks: readonly ScheduledFork[]
-  /** Scheduled forks whose rules have never run against a real node, with the same exception. */
+  /**
+   * Scheduled forks whose rules have never run against a real node, except for those that are marked as
+   * trusted.
+   */
   readonly untestedForks?: readonly ScheduledFork[] | undefined
   /** Why the chain has no rule set at all, if that is so. `rulesAt` then throws for every block. */
   readonly noRules?: string | undefined

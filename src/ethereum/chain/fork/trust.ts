@@ -1,35 +1,44 @@
 /**
- * Decides whether the rules of a block are trusted, so that replicas may run calls under them. Blocks are proven
- * against their headers with or without rules, but nothing verifies the result of a call.
+ * Decides whether the rules of a block are trusted, so that replicas may run calls under them. Blocks are
+ * proven against their headers with or without rules, but nothing verifies the result of a call.
  *
- * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real node, or
- * an earlier block failed execution although it was valid. An unknown fork is harmless by evidence if blocks after it
- * had been executed under trusted rules before it was first seen, or if a known fork has followed it. Matches after a
- * fork that was already known to be unknown are only counted: blocks need not use what the fork has changed. The
- * operator then decides (`--trust-rules-at`). That decision takes effect when the chain reaches its block, so a huge
- * value covers no fork that nobody has looked at, and the next failure withdraws it.
+ * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real node,
+ * or an earlier block failed execution although it was valid.
  *
- * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the feed,
- * so it outlives restarts and lost data directories.
+ * An unknown fork counts as harmless if blocks after it had been executed under trusted rules before the fork
+ * was first seen, or if a known fork has followed it. Blocks that execute correctly after a fork was seen are
+ * counted, but do not restore trust, because they need not use what the fork has changed. The operator must
+ * then trust the rules with `--trust-rules-at`. That option takes effect only when the chain reaches the
+ * block that it names, so a huge value cannot trust future forks in advance. The next failed block withdraws
+ * it.
+ *
+ * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the
+ * feed, so the evidence outlives restarts and lost data directories.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import { isEthereumConfig, knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
 
-/** Bounds the unknown forks in a record. The oldest are dropped. */
+/** Maximum number of unknown forks in a record. Beyond that, the oldest are dropped. */
 export const DOUBTED_FORKS_MAX = 64
 
+/** A block's number and timestamp, which together determine the forks that it has reached. */
 export interface ChainPoint {
   readonly number: number
   readonly timestamp: number
 }
 
 export interface ExecutedBlock extends ChainPoint {
-  /** Identifies the rules under which it was executed. The outcome says nothing about other rules. */
+  /**
+   * Identifies the rules under which the block was executed. Its outcome is no evidence about other rules.
+   */
   readonly rules: string
 }
 
-/** A block that failed execution or broke a header rule, although it was proven, or the node had long built on it. */
+/**
+ * A block that failed execution or broke a header rule, although it is valid: it was proven, or the node had
+ * long built on it.
+ */
 export interface FailedBlock extends ExecutedBlock {
   /** The value of `--trust-rules-at` that the failure has withdrawn. */
   readonly trustedAt?: number
@@ -40,9 +49,14 @@ export interface RulesRecord {
   /** The newest block that was executed and proven under trusted rules. */
   readonly proven?: ExecutedBlock
   readonly failed?: FailedBlock
-  /** The unknown forks that the chain has reached, and that `proven` is no evidence for. */
+  /**
+   * The unknown forks that the chain has reached, except for those that `proven` had passed before they were
+   * first seen.
+   */
   readonly doubted: readonly ScheduledFork[]
-  /** The number of blocks that untrusted rules have matched since the last fork or failure. */
+  /**
+   * The number of blocks that have executed correctly under untrusted rules since the last fork or failure.
+   */
   readonly matched: number
   /** Set if the master has no trusted rules for its node's head. It then lets other masters publish first. */
   readonly isUntrusted?: true
@@ -58,13 +72,24 @@ export interface FeedRecords {
 export class RulesTrust {
   readonly #trustedAt: number | undefined
   #hasReachedTrusted = false
-  /** By block number. They relate blocks to forks that activate by time. */
+
+  /**
+   * The timestamps of some blocks, by block number. They are needed to order these blocks and forks that
+   * activate by time.
+   */
   readonly #timestamps = new Map<number, number>()
+
   #proven: ExecutedBlock | undefined
   #failures: FailedBlock[] = []
-  /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
+  /**
+   * The unknown forks that are not known to be harmless, by `describeFork`. This includes upcoming forks,
+   * which `record` leaves out because they may still be cancelled.
+   */
   readonly #doubted = new Map<string, ScheduledFork & { isReached: boolean }>()
+
+  /** Caches `nearestConfig` for the last config. */
   #nearest: { readonly of: ChainConfig; readonly config: ChainConfig } | undefined
+  /** The count for `RulesRecord.matched`, with the number of unknown and untested forks that its blocks had reached. */
   #matched: { readonly count: number; readonly forks?: number } | undefined
 
   /** @param trustedAt the value of `--trust-rules-at` */
@@ -76,7 +101,8 @@ export class RulesTrust {
   merge(config: ChainConfig, { own, others }: FeedRecords): void {
     this.#matched ??= { count: own?.matched ?? 0 }
     for (const { proven, failed, doubted } of own ? [own, ...others] : others) {
-      // Another release may have proven that block because it knows a fork that this one does not.
+      // Adopt a newer proven block only if this master has the same rules for it, because another release may
+      // have proven it with a fork that this one does not know.
       const isNewer = proven !== undefined && proven.number > (this.#proven?.number ?? -1)
       if (isNewer && proven.rules === this.#nameOfRules(config, proven)) this.#proven = proven
       if (failed !== undefined) this.#addFailure(failed)
@@ -92,14 +118,19 @@ export class RulesTrust {
     )
   }
 
+  /** Records the timestamp of a block that `blocksToLocate` has listed. */
   locate(block: ChainPoint): void {
     this.#timestamps.set(block.number, block.timestamp)
   }
 
-  /** Notes a block of the node's chain, and the unknown forks that are known by now. */
+  /**
+   * Records that the node's chain has reached a block, and records the config's unknown forks that are not
+   * proven harmless.
+   */
   observe(config: ChainConfig, block: ChainPoint): void {
     this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
     if (block.number === this.#trustedAt) this.locate(block)
+
     for (const fork of config.unknownForks)
       if (lacksRules(fork, config.json) || !this.#isProvenHarmless(fork))
         this.#doubt(fork, { isReached: hasReached(block, fork) })
@@ -111,19 +142,27 @@ export class RulesTrust {
     const unknown = config.unknownForks.filter(isOpen)
     const untested = config.untestedForks?.findLast(isOpen)
     const failure = this.#openFailure(config)
-    // `--trust-rules-at` would cover them all, so the newest are named too.
+
+    // Name the first unknown fork and the newest three, because `--trust-rules-at` would cover them all.
     const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
     if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
+
     if (failure !== undefined && !this.#isBeforeCause(config, block, failure))
       return `block ${failure.number} failed execution, although the node has accepted it`
     if (untested === undefined) return undefined
     return `the rules of the fork ${describeFork(untested)} have never run against a real node`
   }
 
-  /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
+  /**
+   * Returns whether the rules are trusted despite an unknown or untested fork, at `block` or by default at
+   * the last proven block.
+   */
   trusts(config: ChainConfig, fork: ScheduledFork, block: ChainPoint | undefined = this.#proven): boolean {
+    // The operator's `--trust-rules-at` covers every fork up to its block, unless a failure has withdrawn it.
     const declared = this.#declared()
     if (declared && hasReached(declared, fork) && this.#openFailure(config) === undefined) return true
+
+    // Without the operator, only an unknown fork can be trusted, and only on evidence.
     if (lacksRules(fork, config.json) || !config.unknownForks.includes(fork)) return false
     return this.#isProvenHarmless(fork) || (block !== undefined && this.#isSuperseded(config, fork, block))
   }
@@ -136,11 +175,15 @@ export class RulesTrust {
         timestamp: block.timestamp,
         rules: this.#nameOfRules(config, block),
       }
+
     const forks = [...config.unknownForks, ...(config.untestedForks ?? [])].filter((fork) =>
       hasReached(block, fork),
     ).length
-    const { count = 0, forks: before = forks } = this.#matched ?? {}
-    this.#matched = { forks, count: wasTrusted ? 0 : before === forks ? count + 1 : 1 }
+    const { count = 0, forks: forksBefore = forks } = this.#matched ?? {}
+
+    // Count only blocks under untrusted rules, and start again at each new fork.
+    if (wasTrusted) this.#matched = { forks, count: 0 }
+    else this.#matched = { forks, count: forksBefore === forks ? count + 1 : 1 }
   }
 
   /** Records that a valid block has failed execution. */
@@ -156,6 +199,7 @@ export class RulesTrust {
     return [...this.#doubted.values()].flatMap(({ key, at, isReached }) => (isReached ? { key, at } : []))
   }
 
+  /** Returns the record that this master publishes in its heartbeats. */
   record(config: ChainConfig): RulesRecord {
     const failed = this.#openFailure(config) ?? this.#failuresUnder(config)[0]
     return {
@@ -178,6 +222,7 @@ export class RulesTrust {
     const activation = isTimeFork(fork)
       ? { number: Infinity, timestamp: Math.max(fork.at, this.#timestamps.get(0) ?? 0) }
       : { number: fork.at, timestamp: this.#timestamps.get(fork.at) ?? Infinity }
+
     return knownForksIn(config.json).some(
       (known) =>
         hasReached(block, known) &&
@@ -197,23 +242,30 @@ export class RulesTrust {
     )
   }
 
+  /** Returns whether a block after the fork had been proven under trusted rules before the fork was first seen. */
   #isProvenHarmless(fork: ScheduledFork): boolean {
     if (this.#proven === undefined || this.#doubted.has(describeFork(fork))) return false
     return hasReached(this.#proven, fork)
   }
 
+  /** Adds a fork to `#doubted`. A fork that has once been reached stays reached. */
   #doubt({ key, at }: ScheduledFork, { isReached }: { readonly isReached: boolean }): void {
     const name = describeFork({ key, at })
     if (this.#doubted.get(name)?.isReached) return
     this.#doubted.set(name, { key, at, isReached })
+
     if (this.#doubted.size > DOUBTED_FORKS_MAX)
       this.#doubted.delete(this.#doubted.keys().next().value as string)
   }
 
-  /** Keeps the newest failure for each combination of rules and setting, of which a cluster has only a few. */
+  /**
+   * Adds a failure. Only the newest is kept for each combination of rules and `--trust-rules-at`, of which a
+   * cluster has only a few.
+   */
   #addFailure(failure: FailedBlock): void {
     const isAlike = ({ rules, trustedAt }: FailedBlock) =>
       rules === failure.rules && trustedAt === failure.trustedAt
+
     if (this.#failures.some((one) => isAlike(one) && one.number >= failure.number)) return
     this.#failures = [failure, ...this.#failures.filter((one) => !isAlike(one))]
       .sort((a, b) => b.number - a.number)
@@ -225,11 +277,16 @@ export class RulesTrust {
     return nameOfRules(this.#nearest.config, block)
   }
 
+  /** Lists the failures that happened under the same rules as `config` gives their blocks, newest first. */
   #failuresUnder(config: ChainConfig): FailedBlock[] {
     return this.#failures.filter((failure) => failure.rules === this.#nameOfRules(config, failure))
   }
 
-  /** Returns the newest failure that the operator has not accepted. A value cannot accept one in advance. */
+  /**
+   * Returns the newest failure that the operator has not accepted. To accept one, the operator must set
+   * `--trust-rules-at` to its block or a later one, and to another value than it had at the time of the
+   * failure.
+   */
   #openFailure(config: ChainConfig): FailedBlock | undefined {
     return this.#failuresUnder(config).find(
       ({ number, trustedAt }) => number > (this.#declared()?.number ?? -1) || trustedAt === this.#trustedAt,
@@ -238,12 +295,17 @@ export class RulesTrust {
 }
 
 /**
- * Returns a text that changes when a release or a config gives the block other nearest rules. Ethereum's forks have
- * names, so it does not matter there whether a config has their whole history. Other chains share an EVM among forks.
+ * Returns a name for a block's nearest rules, which changes when a release or a config gives the block other
+ * rules.
+ *
+ * On Ethereum, the name consists of the fork and the blob parameters, so it does not matter whether a config
+ * has the whole fork history. On other chains, several forks share one EVM, so the name includes the last
+ * activation block and time.
  */
 function nameOfRules(config: ChainConfig, { number, timestamp }: ChainPoint): string {
   const lastBlock = config.schedule.blocks.findLast((at) => at <= number) ?? 0
   const lastTime = config.schedule.times.findLast(({ at }) => at <= timestamp)?.at ?? 0
+
   try {
     const { fork, blob } = config.rulesAt(number, timestamp)
     if (!isEthereumConfig(config.json)) return `${fork} ${lastBlock} ${lastTime}`

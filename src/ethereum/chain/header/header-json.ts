@@ -38,15 +38,20 @@ export function headerFromJson(value: unknown): Header {
   const header = headerFromRlp(encodeRlp(items))
   const claimed = jsonHash(json['hash'], 'hash')
   if (header.hash === claimed) return header
+
   const unknown = Object.keys(json).flatMap((name) => (KNOWN.has(name) ? [] : (rlpOfHex(json[name]) ?? [])))
   for (const appended of sequencesOf(unknown.slice(0, UNKNOWN_FIELDS_MAX))) {
     const longer = headerFromRlp(encodeRlp([...items, ...appended]))
     if (longer.hash === claimed) return longer
   }
+
   throw mismatch(json, header, claimed)
 }
 
-/** Four fields form 64 sequences. A master reads a header with more as RLP. */
+/**
+ * Maximum number of unknown fields whose orders are tried. Four fields form 64 sequences. If a header has
+ * more, a master fetches its RLP instead.
+ */
 const UNKNOWN_FIELDS_MAX = 4
 
 /** Yields every non-empty sequence of distinct items. */
@@ -58,7 +63,7 @@ function* sequencesOf<T>(items: readonly T[]): Generator<readonly T[]> {
 }
 
 /**
- * Decodes a header whatever its `hash` field says, as for a pending block, which has no hash.
+ * Decodes a header without checking its `hash` field, as is needed for a pending block, which has no hash.
  *
  * @throws Fault chain/malformed
  */
@@ -103,6 +108,7 @@ function mismatch(json: JsonObject, header: Header, claimed: string): Fault {
     strange.length === 0
       ? ''
       : `; it has non-Ethereum fields (${strange.join(', ')}), so the chain may use different rules`
+
   return new Fault(
     'chain/header-mismatch',
     `block ${header.number} hashes to ${header.hash}, but the node reports ${claimed}${hint}`,

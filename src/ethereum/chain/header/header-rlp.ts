@@ -19,12 +19,14 @@ import {
 
 export type HeaderFields = Omit<Header, 'hash' | 'rlp' | 'hasUnknownFields'>
 
+/** The number of fields that every Ethereum header has. */
 const FIXED_FIELDS = 15
-/** The fields up to `extraData`, which are in the same positions on every chain. */
+/** The number of fields up to `extraData`, which are in the same positions on every chain. */
 const FIELDS_MIN = 13
 /**
- * Ethereum's limit is 32 and geth's is 1,024 on some chains, but the genesis blocks of proof-of-authority
- * chains have more. Polygon lists validators and the dependencies of transactions there.
+ * Maximum length of `extraData`. Ethereum's limit is 32 and geth's is 1,024 on some chains, but the genesis
+ * blocks of proof-of-authority chains have more. Polygon lists validators and the dependencies of
+ * transactions there.
  */
 const EXTRA_BYTES_MAX = 102_400
 
@@ -39,6 +41,8 @@ export function headerFromRlp(rlp: Uint8Array): Header {
   if (list instanceof Uint8Array) throw new Fault('chain/malformed', 'header must be an RLP list')
   if (list.length < FIELDS_MIN)
     throw new Fault('chain/malformed', `header must have at least ${FIELDS_MIN} fields, got ${list.length}`)
+
+  // Decode the fixed fields, and then the optional ones up to the first that has an unknown shape.
   const header: Record<string, unknown> & Header = fixedFields(list, rlp)
   let read = FIXED_FIELDS
   for (; read < list.length; read++) {
@@ -47,6 +51,9 @@ export function headerFromRlp(rlp: Uint8Array): Header {
     if (later === undefined || value === undefined) break
     header[later.name as string] = value
   }
+
+  // The layout is known if every item was decoded, and `fixedFields` did not replace the bloom, mix hash or
+  // nonce with zeros.
   const isKnown =
     read === list.length &&
     header.logsBloom === list[6] &&
@@ -84,6 +91,7 @@ export function withHash(fields: HeaderFields): Header {
   return { ...fields, hash: toBlockHash(keccak256(rlp)), rlp }
 }
 
+/** Lists a header's RLP items, and throws if an optional field is present although an earlier one is absent. */
 function gaplessItemsOf(fields: HeaderFields): RlpItem {
   const items = headerItems(fields)
   for (let i = FIXED_FIELDS; i < items.length; i++)
@@ -124,6 +132,7 @@ const TIMESTAMP_FIELD = 11
 export function timestampIn(rlp: Uint8Array): number {
   let at = payloadFrom(rlp, 0)
   for (let field = 0; field < TIMESTAMP_FIELD; field++) at = payloadTo(rlp, at)
+
   const to = payloadTo(rlp, at)
   let seconds = 0
   for (let i = payloadFrom(rlp, at); i < to; i++) seconds = seconds * 256 + (rlp[i] as number)
@@ -134,6 +143,7 @@ function fixedFields(list: readonly RlpItem[], rlp: Uint8Array) {
   const extraData = rlpBytes(list[12], 'extraData')
   if (extraData.length > EXTRA_BYTES_MAX)
     throw new Fault('chain/malformed', `extraData is over ${EXTRA_BYTES_MAX} bytes`)
+
   return {
     hash: toBlockHash(keccak256(rlp)),
     rlp,

@@ -61,6 +61,7 @@ function fieldDifference(header: Header, rules: Rules): Difference | undefined {
       if (isPresent) return compareField(field, 'absent on this chain', 'present')
       continue
     }
+
     if (isPresent === isActive(rules, fork)) continue
     return compareField(
       field,
@@ -71,7 +72,7 @@ function fieldDifference(header: Header, rules: Rules): Difference | undefined {
   return undefined
 }
 
-/** EIP-3675. */
+/** Checks the fields that have constant values after the Merge (EIP-3675). */
 function mergedDifference({ difficulty, nonce, ommersHash: ommers }: Header): Difference | undefined {
   return (
     compareField('difficulty', 0n, difficulty) ??

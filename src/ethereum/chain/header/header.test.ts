@@ -50,14 +50,11 @@ const LATER = {
 /** In the form of eth_getBlockByHash. */
 function asJson(fields: HeaderFields, hash: string): Record<string, unknown> {
   const names: Record<string, string> = { ommersHash: 'sha3Uncles', beneficiary: 'miner' }
-  const entries = Object.entries(fields).map(([name, value]) => [
-    names[name] ?? name,
-    value instanceof Uint8Array
-      ? toHex(value)
-      : typeof value === 'string'
-        ? value
-        : `0x${value.toString(16)}`,
-  ])
+  const hexOf = (value: Uint8Array | string | number | bigint): string => {
+    if (value instanceof Uint8Array) return toHex(value)
+    return typeof value === 'string' ? value : `0x${value.toString(16)}`
+  }
+  const entries = Object.entries(fields).map(([name, value]) => [names[name] ?? name, hexOf(value)])
   return { ...Object.fromEntries(entries), hash, size: '0x21c', transactions: [], uncles: [] }
 }
 

@@ -41,8 +41,8 @@ export interface Header {
   /** EIP-7843 (Amsterdam). */
   readonly slotNumber?: bigint
   /**
-   * `rlp` has more fields than those above, or fields of another shape. A bloom, mix hash or nonce of another shape
-   * reads as zeros, and the optional fields end before the first that does not fit.
+   * Set if `rlp` has more fields than those above, or fields of another shape. A bloom, mix hash or nonce of
+   * another shape then reads as zeros, and the optional fields end before the first one of another shape.
    */
   readonly hasUnknownFields?: true
 }

@@ -1,8 +1,14 @@
 /** Estimates a chain's block time, and decides whether an estimate from header timestamps can be trusted. */
 
-/** Timestamps advance at least one second per block, so on faster chains they run ahead of the wall clock. */
+/**
+ * The shortest plausible block interval. Timestamps advance at least one second per block, so on faster
+ * chains they run ahead of the wall clock.
+ */
 const STAMPED_MS_MIN = 1_500
-/** A longer interval indicates that the clock was adjusted, as happens on test chains. */
+/**
+ * The longest plausible block interval. A longer one indicates that the clock was adjusted, as happens on
+ * test chains.
+ */
 const STAMPED_MS_MAX = 60_000
 
 /**

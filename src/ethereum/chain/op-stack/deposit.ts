@@ -48,8 +48,8 @@ export const DEPOSIT: SystemType = {
         (sum, { type, raw }) => (type === TYPE ? sum : sum + footprint(raw, scalar)),
         0n,
       ),
-      // Isthmus added the requests hash and made `withdrawalsRoot` a storage root, which cannot be verified
-      // without the state.
+      // Accept the header's own `withdrawalsRoot` from Isthmus on, which the requests hash indicates. The
+      // field is then a storage root, which cannot be verified without the state.
       ...(requestsHash && withdrawalsRoot && withdrawals?.length === 0 && { withdrawalsRoot }),
     }
   },
@@ -64,6 +64,7 @@ export function decodeDeposit(raw: Uint8Array) {
   const list = rlpList(decodeRlp(raw.subarray(1)), 'a deposit')
   if (list.length !== FIELDS)
     throw new Fault('chain/malformed', `deposit must have ${FIELDS} fields, got ${list.length}`)
+
   const [sourceHash, from, to, mint, value, gas, isSystemTx, data] = list
   return {
     sourceHash: rlpFixed(sourceHash, 32, 'sourceHash'),

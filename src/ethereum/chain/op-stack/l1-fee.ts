@@ -36,6 +36,7 @@ export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: U
   const operatorPerMillionGas =
     BigInt.asUintN(32, operator >> 64n) * (isAtLeast(fork, 'jovian') ? 100n * MILLION : 1n)
   const operatorConstant = BigInt.asUintN(64, operator)
+
   return (raw) => {
     const { l1Fee } = l1Cost(raw, prices, fork)
     return {
@@ -52,10 +53,13 @@ function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   if (isAtLeast(fork, 'ecotone')) {
     const scalars = BigInt.asUintN(64, slot(SLOT.scalars) >> 64n)
     const blobBaseFee = slot(SLOT.blobBaseFee)
-    // op-geth takes zeros for the first block of Ecotone, in any fork. op-reth, which alone has Karst, does not.
+    // Fall back to the Bedrock prices if the Ecotone ones are zero. op-geth takes zeros to mean the first
+    // block of Ecotone, in any fork. From Karst on there is no fallback, because only op-reth implements
+    // Karst, and it has none.
     if (scalars !== 0n || blobBaseFee !== 0n || isAtLeast(fork, 'karst'))
       return { baseFee, scalar: scalars >> 32n, blobBaseFee, blobScalar: BigInt.asUintN(32, scalars) }
   }
+
   return { baseFee, scalar: slot(SLOT.scalar), overhead: slot(SLOT.overhead) }
 }
 
@@ -65,6 +69,7 @@ function l1Cost(raw: Uint8Array, prices: Prices, fork: OpFork): { l1GasUsed: big
     const gas = calldataGas(raw) + prices.overhead + (isAtLeast(fork, 'regolith') ? 0n : 68n * BYTE_GAS)
     return { l1GasUsed: gas, l1Fee: (gas * prices.baseFee * prices.scalar) / MILLION }
   }
+
   const perMillionBytes = BYTE_GAS * prices.baseFee * prices.scalar + prices.blobBaseFee * prices.blobScalar
   const size = isAtLeast(fork, 'fjord') ? estimatedSize(raw) : (calldataGas(raw) * MILLION) / BYTE_GAS
   return { l1GasUsed: (size * BYTE_GAS) / MILLION, l1Fee: (size * perMillionBytes) / MILLION ** 2n }
@@ -81,11 +86,15 @@ function calldataGas(raw: Uint8Array): bigint {
  */
 export function feeFields(fork: OpFork, attributes: Uint8Array): (raw: Uint8Array) => RpcFields {
   const at = (from: number, bytes: number): bigint => bigintFrom(attributes.subarray(from, from + bytes))
+
+  // Decode the Bedrock layout, which is ABI-encoded and longer than the packed layout of Ecotone and later
+  // forks.
   if (attributes.length >= ATTRIBUTES_BYTES.bedrock) {
     const prices = { baseFee: at(68, 32), overhead: at(196, 32), scalar: at(228, 32) }
     const shared = { l1GasPrice: prices.baseFee, l1FeeScalar: floatText(Number(prices.scalar) / 1e6) }
     return (raw) => ({ ...shared, ...l1Cost(raw, prices, fork) })
   }
+
   const prices = { scalar: at(4, 4), blobScalar: at(8, 4), baseFee: at(36, 32), blobBaseFee: at(68, 32) }
   const shared = {
     l1GasPrice: prices.baseFee,
@@ -95,6 +104,7 @@ export function feeFields(fork: OpFork, attributes: Uint8Array): (raw: Uint8Arra
     ...(at(164, 12) !== 0n && { operatorFeeScalar: at(164, 4), operatorFeeConstant: at(168, 8) }),
   }
   const daFootprintGasScalar = footprintScalar(attributes)
+
   return (raw) => ({
     ...shared,
     ...l1Cost(raw, prices, fork),
@@ -110,6 +120,7 @@ export function footprintScalar(attributes: Uint8Array): bigint {
   return attributes.length === ATTRIBUTES_BYTES.jovian ? bigintFrom(attributes.subarray(-2)) : 0n
 }
 
+/** Computes a transaction's data availability footprint in gas (Jovian). */
 export function footprint(raw: Uint8Array, scalar: bigint): bigint {
   return scalar === 0n ? 0n : (estimatedSize(raw) / MILLION) * scalar
 }

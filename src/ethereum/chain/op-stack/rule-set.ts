@@ -46,9 +46,8 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
       const fieldsOf = first[0] === DEPOSIT.type ? feeFields(fork, DEPOSIT.decode(first).data) : undefined
       return (raw) => {
         if (raw[0] !== DEPOSIT.type) return fieldsOf?.(raw)
-        return inDialect(dialect, 'ordinaryDeposits') && fieldsOf
-          ? { ...fieldsOf(raw), l1Fee: 0n }
-          : undefined
+        if (!inDialect(dialect, 'ordinaryDeposits') || !fieldsOf) return undefined
+        return { ...fieldsOf(raw), l1Fee: 0n }
       }
     },
     tips: { by: 'capacity', min: 1_000_000n },
@@ -69,6 +68,7 @@ function transactionOptionsOf(
       surchargeOf ??= surcharges(fork, (key) => state.slot(L1_BLOCK, key))
       return { payment: surchargeOf(raw) }
     }
+
     const { mint, isSystemTx, message } = decodeDeposit(raw)
     const payment = { kind: 'deposit', mint, isInvalid: isSystemTx && isAtLeast(fork, 'regolith') } as const
     const nonce = state.nonce(message.from)
@@ -89,8 +89,10 @@ interface FeeMarket {
  */
 const EXTRA_BYTES = [9, 17]
 
+/** Decodes the fee parameters in a header's `extraData`, or returns undefined if they are absent or invalid. */
 function marketOf(extraData: Uint8Array): FeeMarket | undefined {
   if (extraData.length !== EXTRA_BYTES[extraData[0] ?? 0]) return undefined
+
   const denominator = bigintFrom(extraData.subarray(1, 5))
   const elasticity = bigintFrom(extraData.subarray(5, 9))
   if (denominator === 0n || elasticity === 0n) return undefined
@@ -105,7 +107,8 @@ function extraDifference(extraData: Uint8Array, fork: OpFork): Difference | unde
 }
 
 /**
- * From Jovian on, `blobGasUsed` holds the block's DA footprint, which replaces the gas used if it is larger.
+ * Computes the base fee of the child of `parent`. From Jovian on, `blobGasUsed` holds the block's data
+ * availability footprint, which replaces the gas used if it is larger.
  */
 function baseFeeAfter(parent: Header, { baseFeeMin = 0n, ...market }: FeeMarket): bigint {
   const { gasUsed, blobGasUsed = 0n } = parent

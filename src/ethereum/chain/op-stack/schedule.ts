@@ -7,7 +7,10 @@ import { Fault } from '#base/lib/fault.ts'
 import { EVM_OF, isAtLeast, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 
-/** Each timestamp-based Ethereum fork activates together with an OP stack fork. op-reth needs only the latter's key. */
+/**
+ * The OP stack fork with which each timestamp-based Ethereum fork activates. op-reth needs only the OP stack
+ * fork's key.
+ */
 const PAIRED_FORKS: Readonly<Record<string, string>> = {
   shanghaiTime: 'canyonTime',
   cancunTime: 'ecotoneTime',
@@ -15,11 +18,15 @@ const PAIRED_FORKS: Readonly<Record<string, string>> = {
   osakaTime: 'karstTime',
 }
 /**
- * Lagoon, first called Interop, refunds gas after execution. Base's forks add precompiles with state. Many of their
- * blocks execute under the earlier rules all the same.
+ * Matches the forks whose rules this release lacks. Lagoon, first called Interop, refunds gas after
+ * execution, and Base's forks add precompiles with state. They must be listed, because many of their blocks
+ * still execute correctly under the earlier rules.
  */
 const WITHOUT_RULE_SET = /^(lagoonTime$|interopTime$|base\.)/
-/** Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE returns 1. */
+/**
+ * The blob parameters from Ecotone on. Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE
+ * returns 1.
+ */
 const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
 
 export const opStackFamily: ChainFamily = {
@@ -33,13 +40,14 @@ export const opStackFamily: ChainFamily = {
   untestedKeys: ['karstTime'],
   parameterKeys: ['eip1559Elasticity', 'eip1559Denominator', 'eip1559DenominatorCanyon'],
   lacksRules(key, json) {
-    const own = PAIRED_FORKS[key]
-    // Base has Osaka without Karst, and on its built-in chains reth names no OP stack fork after Regolith.
-    return own === undefined
-      ? WITHOUT_RULE_SET.test(key)
-      : activationOf(json, key) !== activationOf(json, own)
+    const paired = PAIRED_FORKS[key]
+    if (paired === undefined) return WITHOUT_RULE_SET.test(key)
+
+    // An Ethereum fork has no rules unless it activates together with its OP stack fork. Base has Osaka without Karst,
+    // and on its built-in chains reth names no OP stack fork after Regolith.
+    return activationOf(json, key) !== activationOf(json, paired)
   },
-  // A rule set for Base would be a second implementation of its token standard.
+  // No release is meant to support Base's own forks, because that would take a second implementation of its token standard.
   endsRules: (key) => key.startsWith('base.'),
   read,
 }
@@ -47,22 +55,23 @@ export const opStackFamily: ChainFamily = {
 function read(json: JsonObject): ChainConfig {
   const chainId = jsonBigint(json['chainId'], 'config.chainId')
   const bedrock = activationOf(json, 'bedrockBlock') ?? 0
-  const forks = OP_FORKS.flatMap((fork) => {
+
+  const forks: { readonly at: number; readonly rules: Rules }[] = []
+  for (const fork of OP_FORKS) {
     const at = fork === 'bedrock' ? 0 : activationOf(json, `${fork}Time`)
-    if (at === undefined) return []
+    if (at === undefined) continue
+
     const set = opRuleSet(fork, parametersAt(fork, json))
-    return [
-      {
-        at,
-        rules: { chainId, fork: EVM_OF[fork], set, ...(isAtLeast(fork, 'ecotone') && { blob: NO_BLOBS }) },
-      },
-    ]
-  })
+    const rules = { chainId, fork: EVM_OF[fork], set, ...(isAtLeast(fork, 'ecotone') && { blob: NO_BLOBS }) }
+    forks.push({ at, rules })
+  }
+
   const rulesAt = (number: number, timestamp: number): Rules => {
     const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)
     if (found !== undefined) return found.rules
     throw new Fault('chain/unknown-fork', `blocks before bedrockBlock ${bedrock} are not supported`)
   }
+
   const blocks = opStackFamily.forkKeys.flatMap((key) =>
     key.endsWith('Block') ? (activationOf(json, key) ?? []) : [],
   )
@@ -83,7 +92,8 @@ function parametersAt(fork: OpFork, json: JsonObject): OpParameters {
     if (value === 0n) throw new Fault('chain/malformed', `config.optimism.${key} must not be 0`)
     return value
   }
-  // op-reth keeps the first denominator if there is no second.
+
+  // Keep the original denominator after Canyon if the config has none for Canyon, as op-reth does.
   const hasCanyonDenominator = isAtLeast(fork, 'canyon') && own['eip1559DenominatorCanyon'] != null
   return {
     elasticity: positive('eip1559Elasticity'),

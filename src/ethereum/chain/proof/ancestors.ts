@@ -27,10 +27,12 @@ export function ancestorsOf(
     const rlp = given.get(fromHex(hash))
     return rlp && headerFromRlp(rlp)
   }
+
   const parent = read(block.parentHash)
   /** Ancestor hashes, starting with the parent's. */
   const hashes = [block.parentHash]
   let oldest = parent
+
   return {
     parent,
     hashAt(number) {

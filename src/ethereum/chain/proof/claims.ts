@@ -1,6 +1,6 @@
 /**
- * Claimed state changes: what a node says that a block has written. Claims may include writes that
- * change nothing, and they do not say what was there before. Comparing them with the parent's state yields the
+ * Claimed state changes: the writes that a node reports for a block. Claims may include writes that change
+ * nothing, and they do not contain the previous values. Comparing them with the parent's state yields the
  * block's delta, which is still unproven until it reproduces the state root.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
@@ -20,11 +20,11 @@ export interface AccountClaim {
   readonly nonce?: bigint | undefined
   readonly balance?: bigint | undefined
   readonly codeHash?: Hash32 | undefined
-  /** Needed only if the code hash changes. */
+  /** The account's code. It is needed only if the code hash changes. */
   readonly code?: Uint8Array | undefined
   /** Values of at most 32 bytes, by 32-byte key in lower case. */
   readonly slots: ReadonlyMap<Hex, Uint8Array>
-  /** The account's earlier storage was removed before `slots` were written. */
+  /** True if the account's earlier storage was removed before `slots` were written. */
   readonly isWiped?: boolean
 }
 
@@ -50,6 +50,9 @@ export function diffOfClaim(claim: AccountClaim, parent: ParentState): AccountDi
   const before = parent.account(hash)
   const after = accountAfter(claim, before)
   if (after === undefined) return { hash, address, before, after, slots: [] }
+
+  // If the storage was wiped, set all earlier slots to zero first. The claimed slots then overwrite these
+  // entries.
   const slots = new Map<string, SlotDiff>()
   for (const old of claim.isWiped ? parent.slotHashes(hash) : [])
     slots.set(wordKey(old), { hash: old, before: parent.slot(hash, old), after: ZERO })
@@ -58,6 +61,7 @@ export function diffOfClaim(claim: AccountClaim, parent: ParentState): AccountDi
     const slotHash = keccak256(key)
     slots.set(wordKey(slotHash), { hash: slotHash, key, before: parent.slot(hash, slotHash), after: value })
   }
+
   return { hash, address, before, after, code, slots: [...slots.values()] }
 }
 
@@ -76,6 +80,7 @@ function accountAfter(claim: AccountClaim, before: AccountLeaf | undefined): Acc
   const nonce = bytesOf(claim.nonce) ?? before?.nonce ?? ZERO
   const balance = bytesOf(claim.balance) ?? before?.balance ?? ZERO
   const codeHash = claim.codeHash ?? before?.codeHash ?? NO_CODE_HASH
+
   const isEmpty = nonce.length === 0 && balance.length === 0 && equalBytes(codeHash, NO_CODE_HASH)
   return (claim.exists ?? !isEmpty) ? { nonce, balance, codeHash } : undefined
 }

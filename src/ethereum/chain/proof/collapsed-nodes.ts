@@ -23,9 +23,12 @@ export function nodesBeforeCollapse(rlp: Uint8Array): Uint8Array[] {
   if (node instanceof Uint8Array || node.length !== 2) return []
   const [prefix, rest] = node
   if (!(prefix instanceof Uint8Array) || prefix.length === 0 || rest === undefined) return []
+
   const flags = (prefix[0] as number) >> 4
   const isLeaf = (flags & LEAF) !== 0
   const path = nibblesOf(prefix, flags & ODD ? 1 : 2)
+
+  // Cut off one or more leading nibbles. A leaf's path may become empty, but an extension's may not.
   const cuts = isLeaf ? path.length : path.length - 1
   return Array.from({ length: cuts }, (_, i) => encodeRlp([hexPrefix(path.subarray(i + 1), isLeaf), rest]))
 }

@@ -20,19 +20,25 @@ const LEAF = 2
 export function decodeNode(rlp: Uint8Array, reference: NodeRef, key: Uint8Array, depth: number): Node {
   const pathAt = payloadFrom(rlp, 0)
   const valueAt = payloadTo(rlp, pathAt)
+
+  // A node with more than two items is a branch.
   if (payloadTo(rlp, valueAt) !== rlp.length) {
     if (itemsOf(rlp) !== BRANCH_ITEMS) throw malformed('has neither 2 nor 17 items')
     if (depth >= KEY_NIBBLES) throw malformed('is a branch below the end of a key')
     return new Branch(rlp, reference)
   }
+
   const prefix = rlp.subarray(payloadFrom(rlp, pathAt), valueAt)
   if (prefix.length === 0) throw malformed('has no path')
   const flags = (prefix[0] as number) >> 4
   const path = nibblesOf(prefix, flags & ODD ? 1 : 2)
   const isLeaf = (flags & LEAF) !== 0
+
+  // A leaf's path must complete the key. An extension's path must be non-empty and leave room for a branch.
   const end = depth + path.length
-  if (isLeaf ? end !== KEY_NIBBLES : path.length === 0 || end >= KEY_NIBBLES)
-    throw malformed('has an invalid path length')
+  const isValidPath = isLeaf ? end === KEY_NIBBLES : path.length > 0 && end < KEY_NIBBLES
+  if (!isValidPath) throw malformed('has an invalid path length')
+
   if (isLeaf)
     return new Leaf(keyOf(key, depth, path), depth, rlp.subarray(payloadFrom(rlp, valueAt)), reference)
   const child = childRefAt(rlp, valueAt)
@@ -40,6 +46,7 @@ export function decodeNode(rlp: Uint8Array, reference: NodeRef, key: Uint8Array,
   return new Extension(path, child, reference)
 }
 
+/** Counts the items of a node. Returns 0 if they do not end with the node, or if there are far too many. */
 function itemsOf(rlp: Uint8Array): number {
   let items = 0
   let at = payloadFrom(rlp, 0)
@@ -47,14 +54,17 @@ function itemsOf(rlp: Uint8Array): number {
   return at === rlp.length ? items : 0
 }
 
-/** The first `depth` nibbles of `key`, then `path`. */
+/** Returns a key that consists of the first `depth` nibbles of `key`, followed by `path`. */
 function keyOf(key: Uint8Array, depth: number, path: Uint8Array): Uint8Array {
   const whole = key.slice()
   for (let i = 0; i < path.length; i++) setNibble(whole, depth + i, path[i] as number)
   return whole
 }
 
-/** The node's hash is committed to by a state root, so if it is malformed, the chain itself is broken. */
+/**
+ * Builds the fault for a malformed node. A state root commits to the node's hash, so the chain itself is
+ * broken.
+ */
 function malformed(reason: string): Fault {
   return new Fault('chain/malformed', `trie node ${reason}`)
 }

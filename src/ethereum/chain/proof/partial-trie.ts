@@ -17,6 +17,7 @@ const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** Reports that a trie operation needs a node that was not supplied. */
 export class MissingNode extends Error {
   readonly hash: Hex
+
   constructor(hash: Hex) {
     super(`trie node ${hash} was not supplied`)
     this.hash = hash
@@ -53,9 +54,15 @@ export class PartialTrie {
     for (;;) {
       if (node === undefined) return undefined
       if (node instanceof Leaf) return equalBytes(node.key, key) ? node.value : undefined
-      if (node instanceof Branch) node = this.#resolveChild(node, key, depth++)
-      else if (followed(node.path, key, depth) < node.path.length) return undefined
-      else node = this.#resolveExtension(node, key, (depth += node.path.length))
+
+      if (node instanceof Branch) {
+        node = this.#resolveChild(node, key, depth)
+        depth++
+      } else {
+        if (followed(node.path, key, depth) < node.path.length) return undefined
+        depth += node.path.length
+        node = this.#resolveExtension(node, key, depth)
+      }
     }
   }
 
@@ -109,6 +116,7 @@ export class PartialTrie {
     return this.#assumed
   }
 
+  /** Writes a value below `node`, which is at `depth`, and returns the node that replaces it. */
   #put(node: Node | undefined, key: Uint8Array, depth: number, value: Uint8Array): Node {
     if (node === undefined) return new Leaf(key, depth, value)
     if (node instanceof Branch) {
@@ -116,36 +124,45 @@ export class PartialTrie {
       node.change(nibbleAt(key, depth), this.#put(child, key, depth + 1, value))
       return node
     }
+
     if (node instanceof Leaf) {
       if (equalBytes(node.key, key)) return new Leaf(key, depth, value)
+      // Split at the first nibble in which the two keys differ.
       const at = sharedNibbles(node.key, key, depth)
       const branch = new Branch()
       branch.change(nibbleAt(node.key, at), new Leaf(node.key, at + 1, node.value))
       branch.change(nibbleAt(key, at), new Leaf(key, at + 1, value))
       return extended(nibblesOf(key, depth, at), branch)
     }
+
+    // The node is an extension. Descend if the key follows its whole path, and otherwise split it.
     const { path } = node
     const shared = followed(path, key, depth)
     const at = depth + shared
     if (shared === path.length)
       return new Extension(path, this.#put(this.#resolveExtension(node, key, at), key, at, value))
+
     const branch = new Branch()
     branch.change(path[shared] as number, extended(path.subarray(shared + 1), node.child))
     branch.change(nibbleAt(key, at), new Leaf(key, at + 1, value))
     return extended(path.subarray(0, shared), branch)
   }
 
+  /** Removes a key below `node`, and returns the node that replaces it, or undefined if nothing is left. */
   #remove(node: Node | undefined, key: Uint8Array, depth: number): Node | undefined {
     if (node === undefined) return undefined
     if (node instanceof Leaf) return equalBytes(node.key, key) ? undefined : node
+
     if (node instanceof Branch) {
       const was = this.#resolveChild(node, key, depth)
       const child = this.#remove(was, key, depth + 1)
       node.change(nibbleAt(key, depth), child)
+
       const only = child === undefined ? node.onlyNibble() : undefined
       if (only === undefined) return node
       return this.#collapse(Uint8Array.of(only), node.child(only) as Child, key, depth)
     }
+
     const { path } = node
     if (followed(path, key, depth) < path.length) return node
     const at = depth + path.length
@@ -171,6 +188,7 @@ export class PartialTrie {
       this.#assumed.set(wordKey(key), toHex(child))
       return child
     }
+
     const whole = key.slice()
     path.forEach((nibble, i) => setNibble(whole, depth + i, nibble))
     return this.#resolve(child, whole, depth + path.length)
@@ -205,13 +223,14 @@ export class PartialTrie {
   }
 }
 
-/** The number of nibbles of `path` that the key follows from `depth`. */
+/** Returns how many leading nibbles of `path` equal those of the key from `depth` on. */
 function followed(path: Uint8Array, key: Uint8Array, depth: number): number {
   let i = 0
   while (i < path.length && path[i] === nibbleAt(key, depth + i)) i++
   return i
 }
 
+/** Puts an extension with `path` above a child, unless the path is empty. */
 function extended<T extends Child>(path: Uint8Array, child: T): T | Extension {
   return path.length === 0 ? child : new Extension(path, child)
 }

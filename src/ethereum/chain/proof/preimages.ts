@@ -34,7 +34,7 @@ export class Preimages {
   }
 }
 
-/** The first 30 bits. */
+/** Returns the first 30 bits of a hash, which fit in a V8 small integer. */
 function prefixOf(hash: Uint8Array): number {
   const [a = 0, b = 0, c = 0, d = 0] = hash
   return (a << 22) | (b << 14) | (c << 6) | (d >> 2)

@@ -15,7 +15,10 @@ import { compareBytes, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { accountLeaf } from './account-leaf.ts'
 import { type AccountClaim, diffOfClaim, hasDuplicates, lacksCode, type ParentState } from './claims.ts'
 
-/** `rows` are the trie rows that the block changes. `tooLarge` means that it wipes too many slots to list them. */
+/**
+ * The result of proving claims. `rows` are the trie rows that the block changes. `tooLarge` means that the
+ * block wipes too many slots to list them.
+ */
 export type RowsVerdict =
   | {
       readonly kind: 'proven'
@@ -40,7 +43,8 @@ export function proveClaimsOnRows(
 ): RowsVerdict {
   if (hasDuplicates(claims)) return { kind: 'wrong', reason: 'an account is listed twice' }
 
-  // Load all paths side by side, because reading the leaves would wait for one page after another.
+  // Prefetch all paths concurrently, because reading the leaves would otherwise wait for one page after
+  // another.
   if (trie.pageCache !== undefined) prefetchPaths(trie, hashedKeysOf(claims))
 
   let wipedSlots = 0

@@ -19,6 +19,7 @@ import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
 import type { Preimages } from './preimages.ts'
 import { KeySet } from './state-keys.ts'
 
+/** The result of proving claims: the delta with the values that it replaces, or the reason why it is not proven. */
 export type ClaimsVerdict =
   | { readonly kind: 'proven'; readonly delta: Delta; readonly before: ValuesBefore }
   | UnprovenClaims
@@ -30,7 +31,7 @@ export type UnprovenClaims =
   | { readonly kind: 'missingSiblings'; readonly keys: KeySet; readonly reason: string }
   | { readonly kind: 'wrong'; readonly reason: string }
 
-/** Leaves that are written to a trie between two yields. */
+/** The number of leaves that are written to a trie between two yields. */
 const LEAVES_PER_STEP = 256
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 
@@ -46,11 +47,14 @@ export function* proveClaims(
   nodes: Preimages,
 ): Generator<void, ClaimsVerdict> {
   if (hasDuplicates(claims)) return { kind: 'wrong', reason: 'an account is listed twice' }
+
+  // Compare each claim with the parent's state, and collect the keys whose trie nodes are missing.
   const state = new PartialState(roots.before, nodes)
   const diffs: AccountDiff[] = []
   const missing = new KeySet()
   const addMissing = ({ address, slots }: AccountClaim) => missing.add(toHex(address), slots.keys())
-  // Before any node has been fetched, every lookup would hash its key and then throw.
+
+  // If not even the root node has been fetched, skip the lookups, because each would only hash its key and then throw.
   const lacksRoot = nodes.get(roots.before) === undefined && !equalBytes(roots.before, EMPTY_ROOT)
   if (lacksRoot) claims.forEach(addMissing)
   for (const claim of lacksRoot ? [] : claims) {
@@ -65,13 +69,17 @@ export function* proveClaims(
     }
     yield
   }
+
   const [first] = missing.keys()
   if (first !== undefined)
     return { kind: 'missingPaths', keys: missing, reason: `trie nodes of account ${first} are missing` }
+
+  // Apply the delta, and compare the resulting root with the block's.
   const { delta, before } = deltaFromDiffs(diffs)
   yield
   const root = yield* state.rootAfter(delta)
   if (equalBytes(root, roots.after)) return { kind: 'proven', delta, before }
+
   const reason = `the changes lead to state root ${toHex(root)}, but the header has ${toHex(roots.after)}`
   const keys = state.withUnknownSibling(diffs)
   return keys.size > 0 ? { kind: 'missingSiblings', keys, reason } : { kind: 'wrong', reason }
@@ -150,9 +158,13 @@ class PartialState implements ParentState {
   }
 }
 
-/** Like `PartialTrie.change`, this deletes last. It hashes after each step, so that no step hashes the whole trie. */
+/**
+ * Applies changes to a trie in batches, and yields after each. Like `PartialTrie.change`, it applies
+ * deletions last. It hashes after each batch, so that no single step has to hash the whole trie.
+ */
 function* changeInSteps(trie: PartialTrie, changes: readonly LeafChange[]): Generator<void, void> {
   if (changes.length <= LEAVES_PER_STEP) return trie.change(changes)
+
   const ordered = [...changes.filter(({ value }) => value), ...changes.filter(({ value }) => !value)]
   for (let from = 0; from < ordered.length; from += LEAVES_PER_STEP) {
     trie.change(ordered.slice(from, from + LEAVES_PER_STEP))

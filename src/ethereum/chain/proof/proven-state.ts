@@ -81,7 +81,10 @@ export class ProvenState implements StateView {
       orMissing(() => writeSlot(slotIn(this.#accountByHash(account).storage, hash), out)),
   }
 
-  /** Call it only for an account that has been read. */
+  /**
+   * Returns whether the account has storage. Call it only for an account that has been read, because it
+   * throws if the witness lacks the account.
+   */
   hasStorage(address: Address): boolean {
     return !equalBytes(this.#account(address).leaf?.storageRoot ?? EMPTY_ROOT, EMPTY_ROOT)
   }
@@ -115,12 +118,14 @@ export class ProvenState implements StateView {
   rootAfter(delta: Delta): Uint8Array {
     const changes = groupByAccount(delta).map(({ key, account: record, slots }): LeafChange => {
       if (record === 'deleted') return { key, value: undefined }
+
       const { leaf, storage } = this.#accountByHash(key)
       storage.change(slots)
       if (record !== 'unchanged') return { key, value: accountRlp(record, storage.root()) }
       assert(leaf !== undefined, 'account with a changed slot must exist')
       return { key, value: encodeRlp([leaf.nonce, leaf.balance, storage.root(), leaf.codeHash]) }
     })
+
     this.#trie.change(changes)
     return this.#trie.root()
   }
@@ -135,15 +140,17 @@ export class ProvenState implements StateView {
   }
 
   /**
-   * Unknown nodes that {@link rootAfter} assumed to be branches. If an assumption is false, the root is
-   * wrong.
+   * Lists the unknown nodes that {@link rootAfter} assumed to be branches. If an assumption is false, the
+   * root is wrong.
    */
   assumed(): readonly AssumedNode[] {
     const all: AssumedNode[] = []
     for (const [address, { hashedAddress, storage, slots }] of this.#accounts) {
       const hash = this.#trie.assumed.get(wordKey(hashedAddress))
       if (hash !== undefined) all.push({ hash, address })
-      for (const slot of storage.assumed.size === 0 ? [] : slots.keys()) {
+      if (storage.assumed.size === 0) continue
+
+      for (const slot of slots.keys()) {
         const siblingHash = storage.assumed.get(wordKey(keccak256(fromHex(slot))))
         if (siblingHash !== undefined) all.push({ hash: siblingHash, address, slot })
       }
@@ -154,7 +161,10 @@ export class ProvenState implements StateView {
   #account(address: Address): Account {
     const text = toHex(address)
     let account = this.#accounts.get(text)
-    if (account === undefined) this.#accounts.set(text, (account = this.#accountByHash(keccak256(address))))
+    if (account === undefined) {
+      account = this.#accountByHash(keccak256(address))
+      this.#accounts.set(text, account)
+    }
     return account
   }
 
@@ -174,7 +184,10 @@ export class ProvenState implements StateView {
   #slot({ storage, slots }: Account, key: Hash32): Slot {
     const text = toHex(key)
     let slot = slots.get(text)
-    if (slot === undefined) slots.set(text, (slot = slotIn(storage, keccak256(key))))
+    if (slot === undefined) {
+      slot = slotIn(storage, keccak256(key))
+      slots.set(text, slot)
+    }
     return slot
   }
 }

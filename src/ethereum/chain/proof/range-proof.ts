@@ -49,18 +49,22 @@ export function proveRange(
   builder = new RootBuilder(),
 ): boolean {
   checkOrder(origin, leaves)
+
+  // Collect the leaves and subtrees that lie before (side -1) and behind (side 1) the range, in ascending order.
   const nodes = new Map(proof.map((node) => [toHex(keccak256(node)), node]))
-  const outside = (key: Uint8Array | undefined, side: -1 | 1): Outside[] =>
-    key === undefined || nodes.size === 0
-      ? []
-      : [...siblingsAlong(key, root, nodes)]
-          .filter(({ path }) => side * compareBytes(path, key) > 0)
-          .sort((a, b) => compareBytes(a.path, b.path))
+  const outside = (key: Uint8Array | undefined, side: -1 | 1): Outside[] => {
+    if (key === undefined || nodes.size === 0) return []
+    return [...siblingsAlong(key, root, nodes)]
+      .filter(({ path }) => side * compareBytes(path, key) > 0)
+      .sort((a, b) => compareBytes(a.path, b.path))
+  }
   const before = outside(origin, -1)
   const behind = outside(leaves.at(-1)?.key, 1)
+
   for (const item of before) item.add(builder)
   for (const { key, value } of leaves) builder.leaf(key, value)
   for (const item of behind) item.add(builder)
+
   if (!equalBytes(builder.root(), root)) throw unproven('root mismatch')
   return behind.length > 0
 }
@@ -70,13 +74,14 @@ function checkOrder(origin: Uint8Array, leaves: readonly TrieEntry[]): void {
   for (const { key, value } of leaves) {
     if (2 * key.length !== KEY_NIBBLES) throw unproven('key is not 32 bytes')
     if (value.length === 0 || value.length > LEAF_BYTES_MAX) throw unproven('leaf size is out of range')
-    if (last === undefined ? compareBytes(key, origin) < 0 : compareBytes(key, last) <= 0)
-      throw unproven('keys are not in ascending order from the origin')
+
+    const isInOrder = last === undefined ? compareBytes(key, origin) >= 0 : compareBytes(key, last) > 0
+    if (!isInOrder) throw unproven('keys are not in ascending order from the origin')
     last = key
   }
 }
 
-/** Everything that branches off the path from the root to `key`, on both sides. */
+/** Yields every leaf and subtree that branches off the path from the root to `key`, on both sides. */
 function* siblingsAlong(
   key: Uint8Array,
   root: Uint8Array,
@@ -85,6 +90,8 @@ function* siblingsAlong(
   let next: RlpItem | undefined = root
   for (let depth = 0; next !== undefined && next.length > 0; ) {
     const node: readonly RlpItem[] = resolve(next, nodes)
+
+    // At a branch, yield all children except the one on the key's path.
     if (node.length !== 2) {
       const own = nibbleAt(key, depth)
       for (const [nibble, child] of node.slice(0, 16).entries())
@@ -93,6 +100,8 @@ function* siblingsAlong(
       depth++
       continue
     }
+
+    // The path ends at a leaf, or at an extension that the key does not follow.
     const prefix = rlpBytes(node[0], 'the path of a node')
     const flags = prefix[0] as number
     const nibbles = nibblesOf(prefix, flags & ODD ? 1 : 2)
@@ -111,7 +120,7 @@ function resolve(reference: RlpItem, nodes: ReadonlyMap<Hex, Uint8Array>): reado
   return rlpList(decodeRlp(node), 'a trie node')
 }
 
-/** `key` with other nibbles from `depth` on. */
+/** Returns a copy of `key` in which `nibbles` replace those from `depth` on. */
 function pathOf(key: Uint8Array, depth: number, nibbles: ArrayLike<number>): Uint8Array {
   const path = Uint8Array.from(key)
   for (let i = 0; i < nibbles.length; i++) setNibble(path, depth + i, nibbles[i] as number)

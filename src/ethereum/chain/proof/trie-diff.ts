@@ -12,7 +12,10 @@ import { decodeNode } from './decode-node.ts'
 import { Branch, type Child, Extension, Leaf, type Node, referenceOf } from './trie-node.ts'
 
 const HASH_BYTES = 32
-/** Completes a path to a key. It is not zero, because snap/1 peers omit the proof of a range that starts there. */
+/**
+ * The byte that pads a path to a full key. It is not zero, because snap/1 peers omit the proof of a range
+ * that starts at the zero key.
+ */
 const PADDING = 0x88
 
 /** Two subtrees that differ, at the same path of two tries. One of them may be empty. */
@@ -63,20 +66,26 @@ export function descend(
 ): (SubtreePair | LeafDifference)[] {
   const a = ours && nodeOf(ours, ourNode, { path, depth })
   const b = theirs && nodeOf(theirs, theirNode, { path, depth })
+
   if ((a === undefined || a instanceof Leaf) && (b === undefined || b instanceof Leaf)) {
     if (a && b && equalBytes(a.key, b.key)) return [{ key: a.key, ours: a.value, theirs: b.value }]
-    return [
-      ...(a ? [{ key: a.key, ours: a.value, theirs: undefined }] : []),
-      ...(b ? [{ key: b.key, ours: undefined, theirs: b.value }] : []),
-    ]
+
+    const differences: LeafDifference[] = []
+    if (a) differences.push({ key: a.key, ours: a.value, theirs: undefined })
+    if (b) differences.push({ key: b.key, ours: undefined, theirs: b.value })
+    return differences
   }
+
+  // At least one side is a branch or an extension, so compare the children at each nibble.
   const pairs: SubtreePair[] = []
   const same = a instanceof Branch && b instanceof Branch ? a.sameChildren(b) : 0
   for (let nibble = 0; nibble < 16; nibble++) {
     if (same & (1 << nibble)) continue
     const left = a && childOf(a, depth, nibble)
     const right = b && childOf(b, depth, nibble)
-    if (left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right) continue
+    const isEqual = left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right
+    if (isEqual) continue
+
     const below = path.slice()
     setNibble(below, depth, nibble)
     pairs.push({ path: below, depth: depth + 1, ours: left, theirs: right })

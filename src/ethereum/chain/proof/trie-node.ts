@@ -18,7 +18,7 @@ const EMPTY_ITEM = 0x80
 /** The RLP of a branch without children. */
 const NO_CHILDREN = Uint8Array.of(0xd1, ...new Uint8Array(17).fill(EMPTY_ITEM))
 const BRANCH_HEAD_BYTES_MAX = 3
-/** The list prefix, 16 children and the value, which is always empty. */
+/** Maximum length of a branch's RLP: the list prefix, 16 children and the value, which is always empty. */
 const BRANCH_BYTES_MAX = BRANCH_HEAD_BYTES_MAX + 16 * (1 + HASH_BYTES) + 1
 
 export class Leaf {
@@ -37,7 +37,8 @@ export class Leaf {
   }
 
   reference(): NodeRef {
-    return (this.#reference ??= embed(leafRlp(this.key, this.#depth, this.value)))
+    this.#reference ??= embed(leafRlp(this.key, this.#depth, this.value))
+    return this.#reference
   }
 }
 
@@ -98,23 +99,31 @@ export class Branch {
     this.#reference = undefined
   }
 
-  /** Returns a bit for each nibble at which both branches have the same unresolved child, or none. */
+  /**
+   * Returns a bitmap of the nibbles at which both branches have the same unresolved child, or both have no
+   * child.
+   */
   sameChildren(other: Branch): number {
     const ours = this.#rlp
     const theirs = other.#rlp
     let same = 0
-    for (let nibble = 0, at = payloadFrom(ours, 0), otherAt = payloadFrom(theirs, 0); nibble < 16; nibble++) {
+    let at = payloadFrom(ours, 0)
+    let otherAt = payloadFrom(theirs, 0)
+
+    for (let nibble = 0; nibble < 16; nibble++) {
       const end = payloadTo(ours, at)
-      // An item begins with its length, so equal bytes are equal items.
+      // Compare only up to the end of our item. An item begins with its length, so equal bytes mean equal
+      // items.
       for (let i = otherAt; at < end && ours[at] === theirs[i]; i++) at++
       if (at === end) same |= 1 << nibble
       at = end
       otherAt = payloadTo(theirs, otherAt)
     }
+
     return same & ~(this.#decodedMask | other.#decodedMask)
   }
 
-  /** The nibble of the only child; undefined where there are more. */
+  /** Returns the nibble of the only child, or undefined unless there is exactly one. */
   onlyNibble(): number | undefined {
     let only: number | undefined
     for (let nibble = 0; nibble < 16; nibble++) {
@@ -127,6 +136,8 @@ export class Branch {
 
   reference(): NodeRef {
     if (this.#reference !== undefined) return this.#reference
+
+    // Encode the branch again. Children that were never decoded are copied from the original RLP.
     const out = new Uint8Array(BRANCH_BYTES_MAX)
     let end = BRANCH_HEAD_BYTES_MAX
     let from = payloadFrom(this.#rlp, 0)
@@ -136,6 +147,7 @@ export class Branch {
       else for (let i = from; i < to; i++) out[end++] = this.#rlp[i] as number
       from = to
     }
+
     out[end++] = EMPTY_ITEM
     this.#reference = embed(out.subarray(writeHead(out, end - BRANCH_HEAD_BYTES_MAX), end))
     return this.#reference
@@ -146,13 +158,15 @@ export function referenceOf(child: Child): NodeRef {
   return child instanceof Uint8Array ? child : child.reference()
 }
 
-/** keccak-256 of the RLP of a root. */
+/** Returns the root hash for a trie's top node, which is hashed even if its RLP is shorter than 32 bytes. */
 export function rootOf(node: Child): Uint8Array {
   const reference = referenceOf(node)
   return reference.length === HASH_BYTES ? reference : keccak256(reference)
 }
 
-/** The child at `at` in the RLP of its parent; undefined where there is none. */
+/**
+ * Returns the reference to the child at offset `at` in its parent's RLP, or undefined if there is no child.
+ */
 export function childRefAt(rlp: Uint8Array, at: number): NodeRef | undefined {
   const prefix = rlp[at]
   if (prefix === EMPTY_ITEM) return undefined
@@ -164,6 +178,7 @@ function writeChild(out: Uint8Array, at: number, child: Child | undefined): numb
     out[at] = EMPTY_ITEM
     return at + 1
   }
+
   const reference = referenceOf(child)
   if (reference.length === HASH_BYTES) out[at++] = HASH_PREFIX
   for (let i = 0; i < reference.length; i++) out[at++] = reference[i] as number
@@ -172,12 +187,19 @@ function writeChild(out: Uint8Array, at: number, child: Child | undefined): numb
 
 /** Writes the list prefix directly before the payload, and returns the offset at which it starts. */
 function writeHead(out: Uint8Array, payloadBytes: number): number {
-  const from = payloadBytes < 56 ? 2 : payloadBytes < 0x100 ? 1 : 0
-  if (from === 2) out[2] = 0xc0 + payloadBytes
-  else {
-    out[from] = 0xf7 + 2 - from
-    out[2] = payloadBytes
-    if (from === 0) out[1] = payloadBytes >> 8
+  if (payloadBytes < 56) {
+    out[2] = 0xc0 + payloadBytes
+    return 2
   }
-  return from
+
+  if (payloadBytes < 0x100) {
+    out[1] = 0xf8
+    out[2] = payloadBytes
+    return 1
+  }
+
+  out[0] = 0xf9
+  out[1] = payloadBytes >> 8
+  out[2] = payloadBytes
+  return 0
 }

@@ -19,7 +19,7 @@ const common = {
   r: uint(256),
   s: uint(256),
 }
-/** With a prototype, because decoded objects have one. */
+/** Generates objects that have a prototype, as decoded objects do. */
 const record = <T>(fields: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
   fc.record(fields, { noNullPrototype: true }) as fc.Arbitrary<T>
 const optionalTo = fc.option(record({ to: bytes(20) }), { nil: {} })

@@ -44,11 +44,15 @@ export function bloomMayContain(bloom: Uint8Array, value: Uint8Array): boolean {
   return true
 }
 
-/** Each pair of hash bytes selects one bit of the bloom with its low 11 bits. */
+/**
+ * Returns the index of the bloom's byte for the pair of hash bytes at `at`. The pair's low 11 bits select one
+ * bit of the bloom.
+ */
 function byteOf(hash: Uint8Array, at: number): number {
   return BLOOM_BYTES - 1 - ((((hash[at] as number) & 7) << 5) | ((hash[at + 1] as number) >> 3))
 }
 
+/** Returns the mask of the selected bit within that byte. */
 function bitOf(hash: Uint8Array, at: number): number {
   return 1 << ((hash[at + 1] as number) & 7)
 }
@@ -56,7 +60,10 @@ function bitOf(hash: Uint8Array, at: number): number {
 /** A bloom uses only this many bytes of a hash. */
 const HASH_BYTES = 6
 const VALUE_BYTES_MAX = 32
-/** An entry is hash 6 ‖ length of the value plus one (0 if empty) 1 ‖ value. */
+/**
+ * The offset of the value in a cache entry. An entry is `hash (6 bytes) ‖ length of the value plus one, or 0
+ * if unused (1 byte) ‖ value`.
+ */
 const VALUE_AT = HASH_BYTES + 1
 const ENTRY_BYTES = VALUE_AT + VALUE_BYTES_MAX
 const ENTRIES = 4_096
@@ -66,11 +73,15 @@ const cache = new Uint8Array(ENTRIES * ENTRY_BYTES)
 /** Returns the offset in `cache` of the first bytes of a value's hash, which are valid until the next call. */
 function cachedHashAt(value: Uint8Array): number {
   const { length } = value
-  // The last two bytes vary most in addresses, padded addresses and hashes.
+  // Index the cache by the last two bytes, because they vary most in addresses, padded addresses and hashes.
   const at = ((((value[length - 2] ?? 0) << 8) | (value[length - 1] ?? 0)) % ENTRIES) * ENTRY_BYTES
+
   let same = 0
   while (same < length && cache[at + VALUE_AT + same] === value[same]) same++
   if (same === length && cache[at + HASH_BYTES] === length + 1) return at
+
+  // On a miss, replace the entry. If the value is too long to store, the entry holds its hash but is marked
+  // as unused.
   const hash = transientKeccak256(value)
   for (let i = 0; i < HASH_BYTES; i++) cache[at + i] = hash[i] as number
   const fits = length <= VALUE_BYTES_MAX

@@ -11,9 +11,12 @@ import { decodeRlp, type RlpItem, typedRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
 import { systemTypeOf } from './system-types.ts'
 
-/** LOG4. */
+/** Maximum number of topics in a log, as LOG4 emits. */
 const TOPICS_MAX = 4
-/** The store counts a log's topics in one byte. */
+/**
+ * Maximum number of topics in a log of a receipt with an unknown layout, because the store counts them in one
+ * byte.
+ */
 const OPAQUE_TOPICS_MAX = 255
 
 /** Encodes a receipt in its consensus form, computing its bloom from the logs. */
@@ -21,9 +24,10 @@ export function encodeReceipt(receipt: Receipt): Uint8Array {
   return shortLivedReceipt(receipt, logsBloom(receipt.logs)).slice()
 }
 
-/** Encodes a receipt whose bloom is already known. See {@link shortLived}. */
+/** Encodes a receipt whose bloom is already known, into a {@link shortLived} array. */
 export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Array {
   if (receipt.raw !== undefined) return receipt.raw
+
   const { outcome, logs } = receipt
   const fields: RlpItem[] = [
     'status' in outcome ? rlpOf(outcome.status) : outcome.stateRoot,
@@ -44,10 +48,12 @@ export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Arr
 export function decodeReceipt(bytes: Uint8Array): Receipt {
   const { type, payload } = splitEnvelope(bytes, 'a receipt')
   const list = rlpList(decodeRlp(payload), 'a receipt')
+
   const fieldsMax = 4 + (systemTypeOf(type)?.receiptExtra.length ?? 0)
   if (list.length < 4 || list.length > fieldsMax)
     throw new Fault('chain/malformed', `receipt must have ${fieldsMax} fields, got ${list.length}`)
   rlpFixed(list[2], BLOOM_BYTES, 'logsBloom')
+
   const receipt = {
     type,
     outcome: decodeOutcome(rlpBytes(list[0], 'status')),
@@ -65,6 +71,7 @@ export function decodeReceipt(bytes: Uint8Array): Receipt {
 export function decodeAnyReceipt(raw: Uint8Array): Receipt {
   const known = unlessFault(() => decodeReceipt(raw))
   if (known !== undefined) return equalBytes(encodeReceipt(known), raw) ? known : { ...known, raw }
+
   const fields = fieldsIn(raw)
   const leading = leadingFields(fields)
   return {
@@ -88,6 +95,7 @@ function fieldsIn(raw: Uint8Array): readonly RlpItem[] {
   return unlessFault(() => rlpList(decodeRlp(isUntyped(raw) ? raw : raw.subarray(1)), 'a receipt')) ?? []
 }
 
+/** Decodes a receipt's outcome, gas and bloom, or returns undefined unless it begins with Ethereum's four fields. */
 function leadingFields([outcome, gas, bloom, logs]: readonly RlpItem[]) {
   if (!Array.isArray(logs) || !logs.every((log) => asLog(log) !== undefined)) return undefined
   return unlessFault(() => ({
@@ -102,10 +110,14 @@ function logsIn(item: RlpItem): Log[] {
   return item.flatMap((inner) => asLog(inner) ?? logsIn(inner))
 }
 
-/** Reads a list that begins with an address, topics and data. */
+/**
+ * Decodes a list that begins with an address, topics and data as a log, or returns undefined for any other
+ * item.
+ */
 function asLog(item: RlpItem): Log | undefined {
   if (item instanceof Uint8Array) return undefined
   const [address, topics, data] = item
+
   const isFixed = (field: RlpItem | undefined, length: number): field is Uint8Array =>
     field instanceof Uint8Array && field.length === length
   if (!isFixed(address, 20) || !(data instanceof Uint8Array) || !Array.isArray(topics)) return undefined
@@ -113,7 +125,7 @@ function asLog(item: RlpItem): Log | undefined {
   return areTopics ? { address, topics, data } : undefined
 }
 
-/** A status (EIP-658), or a state root before Byzantium. */
+/** Decodes a receipt's first field: a status (EIP-658), or a state root before Byzantium. */
 function decodeOutcome(bytes: Uint8Array): Receipt['outcome'] {
   if (bytes.length === 32) return { stateRoot: bytes }
   const status = rlpBigint(bytes, 'status', 1)
@@ -126,6 +138,7 @@ function decodeLog(item: RlpItem): Log {
   const words = rlpList(topics, 'topics')
   if (rest.length > 0 || words.length > TOPICS_MAX)
     throw new Fault('chain/malformed', `log must have 3 fields and at most ${TOPICS_MAX} topics`)
+
   return {
     address: rlpFixed(address, 20, 'address'),
     topics: words.map((topic) => rlpFixed(topic, 32, 'a topic')),

@@ -18,8 +18,8 @@ export interface Receipt {
   /** Chain-specific 64-bit integers after the logs, named by `SystemType.receiptExtra`. Never empty. */
   readonly extra?: readonly bigint[]
   /**
-   * The consensus bytes of a receipt of unknown layout, which the other fields do not reproduce. Those are then read
-   * as far as they can be recognised.
+   * The consensus bytes of a receipt of unknown layout, which cannot be rebuilt from the other fields. If
+   * this is set, the other fields contain only what could be recognised.
    */
   readonly raw?: Uint8Array
 }

@@ -46,6 +46,7 @@ export function recoverAuthority({
   const signed = encodeRlp([rlpOf(chainId), address, rlpOf(nonce)])
   return recoverAddress(keccak256(concatBytes(Uint8Array.of(AUTHORIZATION), signed)), yParity, r, s)
 }
+
 /** The first byte of a signed authorization, so that it cannot be mistaken for a transaction. */
 const AUTHORIZATION = 0x05
 

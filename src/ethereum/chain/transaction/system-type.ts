@@ -25,17 +25,20 @@ export interface SystemType {
    * @throws Fault chain/malformed
    */
   fromJson?(json: JsonObject): Uint8Array
-  /** The JSON-RPC fields that Ethereum's transactions lack. */
+  /** Returns the JSON-RPC fields that Ethereum's transactions lack. */
   rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
   /** Set for a type whose JSON and traces depend on a node's traits for deposits (dialect.ts). */
   readonly isDeposit?: true
-  /** The transaction cannot be traced, because it represents several calls. */
+  /** Set if a transaction of this type cannot be traced, because it represents several calls. */
   readonly isUntraced?: true
-  /** Lists the calls that an untraced transaction makes, as JSON. Tracing them hints at the keys that it writes. */
+  /**
+   * Lists the calls that an untraced transaction makes, as JSON. Tracing these calls indicates which keys the
+   * transaction writes.
+   */
   innerCalls?(raw: Uint8Array): Readonly<Record<'from' | 'to' | 'data', string>>[]
   /** JSON-RPC names of the integers that its receipt may have after the logs, in their order. */
   readonly receiptExtra: readonly string[]
-  /** Returns whether the receipts root covers those integers. */
+  /** Returns whether the receipts root covers a receipt's `receiptExtra` integers. */
   isInRoot?(extra: readonly bigint[]): boolean
   /** Returns the nonce that the transaction ran with, if its receipt records it. */
   nonceIn?(extra: readonly bigint[]): bigint | undefined

@@ -11,12 +11,15 @@ import { isSystem, type Transaction } from './transaction.ts'
  * @param type a type number, or the first byte of an encoded transaction
  */
 export function systemTypeOf(type: number): SystemType | undefined {
-  return type === DEPOSIT.type ? DEPOSIT : type === STATE_SYNC.type ? STATE_SYNC : undefined
+  if (type === DEPOSIT.type) return DEPOSIT
+  if (type === STATE_SYNC.type) return STATE_SYNC
+  return undefined
 }
 
 /**
- * Returns whether Drover can read a recipient, value and input from a transaction's bytes. If so, the hash of those
- * bytes is its name. How a chain names any other transaction is one of its rules.
+ * Returns whether Drover can read a recipient, value and input from a transaction's bytes. If so, the
+ * transaction's hash is the hash of those bytes. For any other transaction, the chain's rules define the
+ * hash.
  */
 export function hasMessage(transaction: Transaction): boolean {
   return !isSystem(transaction) || systemTypeOf(transaction.type)?.fromJson !== undefined

@@ -33,9 +33,11 @@ export function transactionFromJson(value: unknown, raw?: Uint8Array): Transacti
   const json = jsonObject(value, 'a transaction')
   const type = json['type'] === undefined ? 0 : jsonNumber(json['type'], 'type')
   const transaction = decodeTransaction(raw ?? bytesOf(type, json))
+
   const computed = toHex(transaction.hash)
   const claimed = jsonHash(json['hash'], 'hash')
-  // anvil assigns its own hash to a transaction from an impersonated account.
+  // Skip the hash check for an unsigned transaction, because anvil assigns its own hash to one from an
+  // impersonated account.
   const isUnsigned = !isSystem(transaction) && transaction.r === 0n && transaction.s === 0n
   if (computed !== claimed && !isUnsigned) {
     throw new Fault(
@@ -47,6 +49,7 @@ export function transactionFromJson(value: unknown, raw?: Uint8Array): Transacti
   return transaction
 }
 
+/** Rebuilds a transaction's canonical bytes from its JSON. */
 function bytesOf(type: number, json: JsonObject): Uint8Array {
   const own = systemTypeOf(type)?.fromJson?.(json)
   if (own !== undefined) return own
@@ -57,12 +60,14 @@ function bytesOf(type: number, json: JsonObject): Uint8Array {
 function fieldsOf(type: number, json: JsonObject): object {
   const bigint = (name: string): bigint => jsonBigint(json[name], name)
   const to = json['to'] === null || json['to'] === undefined ? undefined : jsonFixed(json['to'], 20, 'to')
+
   const reportedV = type === 0 || json['v'] !== undefined ? bigint('v') : bigint('yParity')
   // hardhat returns 27 or 28 for an impersonated sender. The hash check verifies the conversion to a parity.
   const v = type > 0 && reportedV >= 27n ? reportedV - 27n : reportedV
-  const chainId = type === 0 ? (v >= 35n ? (v - 35n) / 2n : undefined) : bigint('chainId')
+  const chainId = type === 0 ? legacyChainId(v) : bigint('chainId')
+
   return {
-    ...(chainId === undefined ? {} : { chainId }),
+    ...(chainId !== undefined && { chainId }),
     nonce: bigint('nonce'),
     ...(type < 2
       ? { gasPrice: bigint('gasPrice') }
@@ -71,19 +76,26 @@ function fieldsOf(type: number, json: JsonObject): object {
     ...(to && { to }),
     value: bigint('value'),
     data: jsonBytes(json['input'] ?? json['data'], 'input'),
-    ...(type === 0 ? {} : { accessList: accessListFromJson(json['accessList'] ?? []) }),
-    ...(type === 3
-      ? {
-          maxFeePerBlobGas: bigint('maxFeePerBlobGas'),
-          blobVersionedHashes: jsonList(json['blobVersionedHashes'], 'blobVersionedHashes').map((hash) =>
-            jsonFixed(hash, 32, 'a blob versioned hash'),
-          ),
-        }
-      : {}),
-    ...(type === 4 ? { authorizationList: authorizationsFromJson(json['authorizationList']) } : {}),
+    ...(type !== 0 && { accessList: accessListFromJson(json['accessList'] ?? []) }),
+    ...(type === 3 && blobFieldsOf(json)),
+    ...(type === 4 && { authorizationList: authorizationsFromJson(json['authorizationList']) }),
     v,
     r: bigint('r'),
     s: bigint('s'),
+  }
+}
+
+/** Returns the chain ID in a legacy transaction's `v` (EIP-155), or undefined if it is not replay-protected. */
+function legacyChainId(v: bigint): bigint | undefined {
+  return v >= 35n ? (v - 35n) / 2n : undefined
+}
+
+function blobFieldsOf(json: JsonObject): object {
+  return {
+    maxFeePerBlobGas: jsonBigint(json['maxFeePerBlobGas'], 'maxFeePerBlobGas'),
+    blobVersionedHashes: jsonList(json['blobVersionedHashes'], 'blobVersionedHashes').map((hash) =>
+      jsonFixed(hash, 32, 'a blob versioned hash'),
+    ),
   }
 }
 

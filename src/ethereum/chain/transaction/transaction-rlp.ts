@@ -47,6 +47,7 @@ export function decodeKnownTransaction(raw: Uint8Array, hash: Uint8Array): Trans
   const { type, payload } = splitEnvelope(raw, 'a transaction')
   const system = systemTypeOf(type)
   if (system !== undefined) return { raw, hash, type: system.type, ...UNSIGNED, ...system.decode(raw) }
+
   assertKnownType(type)
   const list = rlpList(decodeRlp(payload), 'a transaction')
   if (type === 3 && list[0] !== undefined && !(list[0] instanceof Uint8Array)) {
@@ -55,12 +56,14 @@ export function decodeKnownTransaction(raw: Uint8Array, hash: Uint8Array): Trans
       'a blob transaction in its network form, with a sidecar (EIP-4844, EIP-7594), cannot be part of a block',
     )
   }
+
   if (list.length !== FIELDS[type]) {
     throw new Fault(
       'chain/malformed',
       `transaction of type ${type} must have ${FIELDS[type]} fields, got ${list.length}`,
     )
   }
+
   return withFields({ raw, hash, type }, type, list) as Transaction
 }
 
@@ -91,6 +94,8 @@ export function encodeTransaction(
   fields.push(rlpOf(transaction.v), rlpOf(transaction.r), rlpOf(transaction.s))
   return typedRlp(transaction.type, fields, allocate)
 }
+
+/** A signed transaction without its encoding and hash. */
 export type TransactionFields = SignedTransaction extends infer T
   ? T extends Transaction
     ? Omit<T, 'raw' | 'hash'>
@@ -113,7 +118,10 @@ export function yParityOf(transaction: TransactionFields): number {
   return Number((transaction.v - 35n) % 2n)
 }
 
-/** Assigns the fields one by one, because spreading optional ones takes longer than decoding them. */
+/**
+ * Decodes the RLP items of a signed transaction into fields of `t`, and returns `t`. The fields are assigned
+ * one by one, because spreading optional ones takes longer than decoding them.
+ */
 function withFields(
   t: Record<string, unknown>,
   type: SignedTransaction['type'],
@@ -121,6 +129,7 @@ function withFields(
 ): object {
   let i = 0
   const bigint = (what: string, bytesMax = 32): bigint => rlpBigint(list[i++], what, bytesMax)
+
   if (type !== 0) t['chainId'] = bigint('chainId')
   t['nonce'] = bigint('nonce', 8)
   if (type < 2) t['gasPrice'] = bigint('gasPrice')
@@ -129,17 +138,20 @@ function withFields(
     t['maxFeePerGas'] = bigint('maxFeePerGas')
   }
   t['gasLimit'] = bigint('gasLimit', 8)
+
   const to = addressOrNone(list[i++])
   if (to !== undefined) t['to'] = to
   else if (type > 2) throw new Fault('chain/malformed', `a transaction of type ${type} must have a recipient`)
   t['value'] = bigint('value')
   t['data'] = rlpBytes(list[i++], 'data')
+
   if (type !== 0) t['accessList'] = decodeAccessList(list[i++])
   if (type === 3) {
     t['maxFeePerBlobGas'] = bigint('maxFeePerBlobGas')
     t['blobVersionedHashes'] = hashes(list[i++])
   }
   if (type === 4) t['authorizationList'] = decodeAuthorizations(list[i++])
+
   const v = checkedV(type, bigint('v'))
   t['v'] = v
   t['r'] = bigint('r')
@@ -148,7 +160,10 @@ function withFields(
   return t
 }
 
-/** Other values of v have no y parity. For example, 29 is not valid on any chain (EIP-155). */
+/**
+ * Returns `v` if it encodes a y parity for this transaction type, and throws otherwise. For example, 29 is
+ * not valid on any chain (EIP-155).
+ */
 function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
   const isParity = type === 0 ? v === 27n || v === 28n || v >= 35n : v <= 1n
   if (!isParity)
@@ -156,11 +171,13 @@ function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
   return v
 }
 
+/** Lists the RLP items of a transaction that come before its signature. */
 function signedFields(t: TransactionFields): RlpItem[] {
   const fields: RlpItem[] = t.type === 0 ? [rlpOf(t.nonce)] : [rlpOf(t.chainId), rlpOf(t.nonce)]
   if (t.type === 0 || t.type === 1) fields.push(rlpOf(t.gasPrice))
   else fields.push(rlpOf(t.maxPriorityFeePerGas), rlpOf(t.maxFeePerGas))
   fields.push(rlpOf(t.gasLimit), t.to ?? new Uint8Array(0), rlpOf(t.value), t.data)
+
   if (t.type !== 0) fields.push(encodeAccessList(t.accessList))
   if (t.type === 3) fields.push(rlpOf(t.maxFeePerBlobGas), t.blobVersionedHashes)
   if (t.type === 4) fields.push(encodeAuthorizations(t.authorizationList))

@@ -9,7 +9,7 @@ export interface AccessListItem {
   readonly storageKeys: readonly Hash32[]
 }
 
-/** EIP-7702. */
+/** A signed authorization to set an account's code (EIP-7702). */
 export interface Authorization {
   readonly chainId: bigint
   readonly address: Address
@@ -29,7 +29,7 @@ interface Common {
   readonly hash: Hash32
   readonly nonce: bigint
   readonly gasLimit: bigint
-  /** Absent: contract creation. */
+  /** The recipient. It is absent if the transaction creates a contract. */
   readonly to?: Address
   readonly value: bigint
   readonly data: Uint8Array
@@ -45,32 +45,38 @@ export interface LegacyTransaction extends Common {
   /** EIP-155; absent for a signature that is not replay-protected. */
   readonly chainId?: bigint
 }
+
 export interface AccessListTransaction extends Common {
   readonly type: 1
   readonly chainId: bigint
   readonly gasPrice: bigint
   readonly accessList: readonly AccessListItem[]
 }
+
 interface DynamicFee extends Common {
   readonly chainId: bigint
   readonly maxPriorityFeePerGas: bigint
   readonly maxFeePerGas: bigint
   readonly accessList: readonly AccessListItem[]
 }
+
 export interface DynamicFeeTransaction extends DynamicFee {
   readonly type: 2
 }
+
 export interface BlobTransaction extends DynamicFee {
   readonly type: 3
   readonly to: Address
   readonly maxFeePerBlobGas: bigint
   readonly blobVersionedHashes: readonly Hash32[]
 }
+
 export interface SetCodeTransaction extends DynamicFee {
   readonly type: 4
   readonly to: Address
   readonly authorizationList: readonly Authorization[]
 }
+
 export type SignedTransaction =
   | LegacyTransaction
   | AccessListTransaction
@@ -89,7 +95,10 @@ export interface SystemTransaction extends Common {
   readonly chainId?: never
 }
 
-/** Stands for the type of an opaque transaction, whose own may be a known number. No envelope has it (EIP-2718). */
+/**
+ * The `type` of every opaque transaction. Its real type cannot be used, because that may be a known number.
+ * No envelope has this type (EIP-2718).
+ */
 export const OPAQUE_TYPE = 0xff
 
 /**
@@ -99,6 +108,7 @@ export const OPAQUE_TYPE = 0xff
 export interface OpaqueTransaction extends Omit<SystemTransaction, 'type'> {
   readonly type: typeof OPAQUE_TYPE
 }
+
 export type Transaction = SignedTransaction | SystemTransaction | OpaqueTransaction
 
 /** Returns whether the type or layout of a transaction is unknown. */

@@ -7,7 +7,15 @@
  */
 import { assertStored } from '#base/lib/assert.ts'
 import { shortLived } from '#base/lib/bytes.ts'
-import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceIn } from './reference.ts'
+import {
+  type Branch,
+  branchRlp,
+  emptyBranch,
+  isLeaf,
+  listPrefixBytesFor,
+  type Reference,
+  referenceIn,
+} from './reference.ts'
 
 const HEAD_BYTES = 4
 const HASH_BYTES = 32
@@ -24,8 +32,8 @@ const LONG_LIST = 0xf8
 const LONGER_LIST = 0xf9
 
 /**
- * Indexes of the sections after the row header: the RLP prefix, sixteen items, the empty value and sixteen
- * reference rests.
+ * Indexes of the sections after the row header: the RLP prefix, sixteen items, the empty value, and for each
+ * of the sixteen children the rest of its reference (`reference.ts`).
  */
 const PREFIX = 0
 const ITEMS = 1
@@ -38,7 +46,7 @@ const NO_STARTS: readonly number[] = Array.from({ length: END + 1 }, () => HEAD_
 /** A branch row that is changed in place. */
 export class BranchRow {
   readonly #bytes: Uint8Array
-  /** The position of each part, and of the row's end. */
+  /** The offset of each section, and of the row's end. */
   readonly #starts: number[] = NO_STARTS.slice()
 
   constructor(capacity = ROW_BYTES_MAX) {
@@ -50,8 +58,10 @@ export class BranchRow {
     const bytes = this.#bytes
     const starts = this.#starts
     bytes.set(row)
+
+    // Locate the sections of the RLP, and then the rests of the references that follow it.
     const first = bytes[HEAD_BYTES] as number
-    let at = HEAD_BYTES + (first === LONGER_LIST ? 3 : first === LONG_LIST ? 2 : 1)
+    let at = HEAD_BYTES + listPrefixBytes(first)
     for (let i = 0; i < 16; i++) {
       starts[ITEMS + i] = at
       at += itemBytes(bytes[at] as number)
@@ -59,6 +69,7 @@ export class BranchRow {
     starts[VALUE] = at
     const rlpEnd = HEAD_BYTES + (((bytes[0] as number) << 8) | (bytes[1] as number))
     assertStored(at + 1 === rlpEnd && bytes[at] === EMPTY, 'branch row must start with its RLP')
+
     at = rlpEnd
     for (let i = 0; i < 16; i++) {
       starts[RESTS + i] = at
@@ -86,22 +97,30 @@ export class BranchRow {
     })
   }
 
+  /** Replaces the reference to a child. Undefined removes the child. */
   set(nibble: number, reference: Reference | undefined): void {
     const bytes = this.#bytes
-    const embedding = reference === undefined ? 0 : (reference[0] as number) & 0x7f
-    const hasPrefix = embedding === 0 || embedding === HASH_BYTES
+    const embeddingBytes = reference === undefined ? 0 : (reference[0] as number) & 0x7f
+    // An empty item and a hash are RLP strings and need a prefix. An embedded node already has its own.
+    const hasPrefix = embeddingBytes === 0 || embeddingBytes === HASH_BYTES
+
+    // Resize the child's two sections.
     this.#resize(RESTS + nibble, reference === undefined ? 0 : 1 + (reference[1] as number))
-    if (this.#resize(ITEMS + nibble, embedding + (hasPrefix ? 1 : 0))) this.#writeLengths()
+    if (this.#resize(ITEMS + nibble, embeddingBytes + (hasPrefix ? 1 : 0))) this.#writeLengths()
+
+    // Update the bitmap of leaf children.
     const bitmapOffset = nibble < 8 ? 3 : 2
     const bit = 1 << (nibble & 7)
     bytes[bitmapOffset] =
       ((bytes[bitmapOffset] as number) & ~bit) | (reference !== undefined && isLeaf(reference) ? bit : 0)
+
     let at = this.#start(ITEMS + nibble)
-    if (hasPrefix) bytes[at++] = EMPTY + embedding
+    if (hasPrefix) bytes[at++] = EMPTY + embeddingBytes
     if (reference === undefined) return
+
+    // Copy the embedding and the rest in loops, because creating a view costs more than copying these few bytes.
     let from = 2
-    // Loops, because creating a view costs more than copying these few bytes.
-    while (from < 2 + embedding) bytes[at++] = reference[from++] as number
+    while (from < 2 + embeddingBytes) bytes[at++] = reference[from++] as number
     at = this.#start(RESTS + nibble)
     bytes[at++] = reference[1] as number
     while (from < reference.length) bytes[at++] = reference[from++] as number
@@ -146,21 +165,40 @@ export class BranchRow {
     return true
   }
 
+  /** Rewrites the RLP length in the row header and the RLP's list prefix, after an item has changed its length. */
   #writeLengths(): void {
     const bytes = this.#bytes
     const payload = this.#start(RESTS) - this.#start(ITEMS)
-    const prefix = payload < 56 ? 1 : payload < 0x100 ? 2 : 3
+    const prefix = listPrefixBytesFor(payload)
     this.#resize(PREFIX, prefix)
+
     bytes[0] = (prefix + payload) >> 8
     bytes[1] = prefix + payload
-    bytes[HEAD_BYTES] = prefix === 1 ? LIST + payload : prefix === 2 ? LONG_LIST : LONGER_LIST
-    if (prefix === 3) bytes[HEAD_BYTES + 1] = payload >> 8
-    if (prefix > 1) bytes[HEAD_BYTES + prefix - 1] = payload
+
+    if (prefix === 1) {
+      bytes[HEAD_BYTES] = LIST + payload
+    } else if (prefix === 2) {
+      bytes[HEAD_BYTES] = LONG_LIST
+      bytes[HEAD_BYTES + 1] = payload
+    } else {
+      bytes[HEAD_BYTES] = LONGER_LIST
+      bytes[HEAD_BYTES + 1] = payload >> 8
+      bytes[HEAD_BYTES + 2] = payload
+    }
   }
 }
 
+/** Returns the length of the RLP list prefix that begins with this byte. */
+function listPrefixBytes(first: number): number {
+  if (first === LONGER_LIST) return 3
+  return first === LONG_LIST ? 2 : 1
+}
+
+/** Returns the length of the branch item that begins with this byte: an empty string, a hash or an embedded node. */
 function itemBytes(prefix: number): number {
-  return prefix === EMPTY ? 1 : prefix === HASH ? 1 + HASH_BYTES : prefix - LIST + 1
+  if (prefix === EMPTY) return 1
+  if (prefix === HASH) return 1 + HASH_BYTES
+  return prefix - LIST + 1
 }
 
 /** Encodes a branch as a stored row, into a short-lived array. */
@@ -174,12 +212,14 @@ export function encodeBranch(branch: Branch): Uint8Array {
     length += 1 + (child[1] as number)
     if (isLeaf(child)) leaves |= 1 << i
   }
+
   const out = shortLived(length)
   out[0] = rlp.length >> 8
   out[1] = rlp.length
   out[2] = leaves >> 8
   out[3] = leaves
   out.set(rlp, HEAD_BYTES)
+
   let at = HEAD_BYTES + rlp.length
   for (const child of branch) {
     if (child === undefined) continue

@@ -1,6 +1,6 @@
 /**
- * Reads accounts and slots from the leaves of a stored trie. The state root covers these values, whereas it says
- * nothing about a flat copy of the state.
+ * Reads accounts and slots from the leaves of a stored trie. The state root proves these values, but not
+ * those in a flat copy of the state.
  */
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
 import { readAccount } from '#ethereum/chain/delta/delta-builder.ts'
@@ -14,7 +14,10 @@ import { leafValueOf } from './reference.ts'
 import { ACCOUNTS, rootKey, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { accountRlp, groupByAccount, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
 
-/** Returns the state in a trie. It is several times slower than the flat state, which must supply the rest. */
+/**
+ * Returns a view of the state in a trie, which is several times slower than the flat state. Code and block
+ * hashes are not in the trie, so they are read from `rest`.
+ */
 export function leafState(
   rows: TrieReader,
   rest: Pick<StateView, 'code' | 'blockHash'>,
@@ -23,9 +26,11 @@ export function leafState(
     account(hash, out) {
       const leaf = leafValue(rows, ACCOUNTS, hash)
       if (leaf === undefined) return Lookup.absent
+
       const fields = rlpList(decodeRlp(leaf), 'an account')
       const nonce = rlpBytes(fields[0], 'nonce')
       const balance = rlpBytes(fields[1], 'balance')
+
       out.fill(0, 0, 40)
       out.set(nonce, 8 - nonce.length)
       out.set(balance, 40 - balance.length)
@@ -41,6 +46,7 @@ export function leafState(
       return Lookup.found
     },
   }
+
   return {
     byHash,
     account: (address, out) => byHash.account(keccak256(address), out),
@@ -56,18 +62,23 @@ export function leafState(
 }
 
 /**
- * Updates the tries like `updateStateTrie`, and compares `before` with the leaves that the delta replaces. The new
- * root does not prove those, because a block may overwrite a value without depending on it.
+ * Updates the tries like `updateStateTrie`, and compares `before` with the leaves that the delta replaces.
+ * The new root does not prove the previous values, because a block may overwrite a value without depending on
+ * it.
  */
 export function replaceLeaves(
   rows: TrieRows,
   delta: Delta,
   before: ValuesBefore,
 ): { readonly root: Uint8Array; readonly isBeforeRight: boolean } {
+  // Collect the replaced leaves during the update. The map is keyed by the identity of the arrays in `keys`.
   const keys = { accounts: [] as Uint8Array[], slots: [] as Uint8Array[] }
   const leaves = new Map<Uint8Array, Uint8Array>()
-  const replaced: TrieRows['replaced'] = (key, leaf) => void leaves.set(key, leafValueOf(leaf))
+  const replaced: TrieRows['replaced'] = (key, leaf) => {
+    leaves.set(key, leafValueOf(leaf))
+  }
   const root = updateHashedState({ ...rows, replaced }, groupByAccount(delta, keys))
+
   const accounts = { ...delta.accounts, ...before }
   const record = new Uint8Array(ACCOUNT_BYTES)
   const isAccountRight = (key: Uint8Array, i: number): boolean => {
@@ -80,5 +91,6 @@ export function replaceLeaves(
     const claimed = slotLeaf(before.slotValues, 32 * i)
     return leaf && claimed ? equalBytes(leaf, claimed) : leaf === claimed
   }
+
   return { root, isBeforeRight: keys.accounts.every(isAccountRight) && keys.slots.every(isSlotRight) }
 }

@@ -9,6 +9,7 @@ import { type Leaf, readBranch } from './update.ts'
 /** Yields the leaves whose keys are at or after the 32-byte key `from`. The trie must not change meanwhile. */
 export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): Generator<Leaf, undefined> {
   const path = new Uint8Array(from.length)
+
   /** @param isAfter whether the first `depth` nibbles of `path` already sort after those of `from` */
   function* below(reference: Reference, depth: number, isAfter: boolean): Generator<Leaf> {
     if (isLeaf(reference)) {
@@ -16,6 +17,8 @@ export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): G
       if (isAfter || compareBytes(key, from) >= 0) yield { key, value: leafValueOf(reference) }
       return
     }
+
+    // Follow the extension. `order` is the sign of the comparison between the path so far and `from`.
     let at = depth
     let order = isAfter ? 1 : 0
     for (const nibble of extensionOf(reference)) {
@@ -23,6 +26,7 @@ export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): G
       setNibble(path, at++, nibble)
     }
     if (order < 0) return
+
     const branch = readBranch(rows, owner, path, at)
     const first = order > 0 ? -1 : nibbleAt(from, at)
     for (const [nibble, child] of branch.entries()) {
@@ -31,6 +35,7 @@ export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): G
       yield* below(child, at + 1, nibble > first)
     }
   }
+
   const root = rows.get(rootKey(owner))?.slice()
   if (root !== undefined) yield* below(root, 0, false)
 }
@@ -40,8 +45,9 @@ export function leafValue(rows: TrieReader, owner: Owner, key: Uint8Array): Uint
   let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
   for (let depth = 0; reference !== undefined; depth++) {
     if (isLeaf(reference)) return equalBytes(leafKeyOf(reference), key) ? leafValueOf(reference) : undefined
+
     depth += extensionOf(reference).length
-    // There is no row if the key leaves the extension.
+    // The extension's nibbles need no comparison: if the key deviates from them, there is no row at its path.
     const row = rows.get(branchKey(owner, key, depth))
     reference = row && new BranchRow(row.length).load(row).child(nibbleAt(key, depth))
   }

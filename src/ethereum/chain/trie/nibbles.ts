@@ -22,7 +22,10 @@ export function nibblesOf(key: Uint8Array, from = 0, to = 2 * key.length): Uint8
   return out
 }
 
-/** The number of leading nibbles that two keys share. The first `from` nibbles are known to be equal. */
+/**
+ * Returns the number of leading nibbles that two keys share. The first `from` nibbles must be known to be
+ * equal.
+ */
 export function sharedNibbles(a: Uint8Array, b: Uint8Array, from: number): number {
   let i = from >> 1
   while (i < a.length && a[i] === b[i]) i++
@@ -39,6 +42,7 @@ export function hexPrefix(nibbles: Uint8Array, isLeaf: boolean, from = 0): Uint8
   const odd = (nibbles.length - from) % 2
   const out = new Uint8Array(1 + ((nibbles.length - from) >> 1))
   out[0] = ((isLeaf ? 2 : 0) + odd) * 16 + (odd === 1 ? (nibbles[from] as number) : 0)
+
   for (let i = from + odd, at = 1; i < nibbles.length; i += 2) {
     out[at++] = (nibbles[i] as number) * 16 + (nibbles[i + 1] as number)
   }

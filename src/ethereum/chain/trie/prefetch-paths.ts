@@ -1,8 +1,10 @@
 /**
- * Loads the rows that an update of the state trie will read. Rows are keyed by path, so each changed key can start
- * where it parts from the previous one, and all of them descend side by side.
+ * Prefetches the rows that an update of the state trie will read. Rows are keyed by path, so the descent for
+ * each changed key can start at the depth where it diverges from the previous key, and all descents can run
+ * concurrently.
  *
- * A branch that is reached only by splitting or joining an extension may be left out. It is usually on a neighbour's page.
+ * A branch that the update reaches only by splitting or joining an extension may not be prefetched. It is
+ * usually on the same page as a row that is.
  */
 import { BranchRow } from './branch-row.ts'
 import { nibbleAt, sharedNibbles } from './nibbles.ts'
@@ -19,9 +21,11 @@ interface Keyed {
 interface Descent {
   /** The owner of the storage trie, or undefined for the account trie. */
   readonly account: Uint8Array | undefined
-  /** Undefined if only the root is needed. */
+  /** The hashed key whose path is loaded, or undefined if only the root is needed. */
   readonly key: Uint8Array | undefined
-  /** The next row to read, so that a descent resumes where it has missed a page. */
+  /**
+   * The depth of the next row to read, so that a descent can resume after it has missed a page in the cache.
+   */
   depth: number
 }
 
@@ -31,6 +35,7 @@ export function prefetchPaths(
   accounts: readonly (Keyed & { readonly slots: readonly Keyed[] })[],
 ): void {
   if (rows.pageCache === undefined) return
+
   const descents: Descent[] = []
   const add = (account: Uint8Array | undefined, leaves: readonly Keyed[]): void => {
     descents.push({ account, key: leaves[0]?.key, depth: ROOT })
@@ -41,14 +46,20 @@ export function prefetchPaths(
   }
   for (const { key, slots } of accounts) add(key, slots)
   add(undefined, accounts)
+
   const branch = new BranchRow()
   rows.pageCache.prefetch(descents, (descent) => descend(rows, descent, branch))
 }
 
+/** Reads the rows on one key's path, from the descent's current depth to the leaf. */
 function descend(rows: TrieReader, descent: Descent, branch: BranchRow): void {
   const { account, key } = descent
   const owner = account ? storageOwner(account) : ACCOUNTS
-  if (key === undefined) return void rows.get(rootKey(owner))
+  if (key === undefined) {
+    rows.get(rootKey(owner))
+    return
+  }
+
   while (descent.depth < 2 * key.length) {
     const { depth } = descent
     const row = rows.get(depth === ROOT ? rootKey(owner) : branchKey(owner, key, depth))

@@ -29,20 +29,24 @@ export function prove(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Arr
   const add = (rlp: Uint8Array): void => {
     if (nodes.length === 0 || rlp.length >= 32) nodes.push(rlp)
   }
+
   let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
   for (let depth = 0; reference !== undefined; ) {
     if (isLeaf(reference)) {
       add(leafRlp(leafKeyOf(reference), depth, leafValueOf(reference)))
       return nodes
     }
+
     const extension = extensionOf(reference)
     const at = depth + extension.length
     const follows = extension.every((nibble, i) => nibbleAt(key, depth + i) === nibble)
     const branch = readBranch(rows, owner, pathWith(key, depth, extension), at)
     const rlp = branchRlp(branch)
+
     if (extension.length > 0) add(extensionRlp(extension, embed(rlp)))
     if (!follows) return nodes
     add(rlp)
+
     assert(at < 2 * key.length, 'branch depth must be less than the key length')
     reference = branch[nibbleAt(key, at)]
     depth = at + 1

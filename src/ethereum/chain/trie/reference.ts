@@ -15,9 +15,10 @@ import { concatBytes, copyOf, fromHex, shortLived } from '#base/lib/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 
-/** A reference as bytes. */
+/** A reference to a child, in the layout that is described above. */
 export type Reference = Uint8Array
 
+/** The masks for a reference's first byte, which holds the leaf flag and the length of the embedding. */
 const LEAF = 0x80
 const LENGTH = 0x7f
 const HEAD_BYTES = 2
@@ -44,8 +45,8 @@ export function isLeaf(reference: Reference): boolean {
 }
 
 /**
- * The node as its parent's RLP contains it: its hash, or the node itself if its RLP is shorter than 32 bytes.
- * A copy, because a view of a short array costs more.
+ * Returns the node as its parent's RLP contains it: its hash, or the node itself if its RLP is shorter than
+ * 32 bytes. The result is a copy, because creating a view of a short array costs more.
  */
 export function embeddingOf(reference: Reference): Uint8Array {
   return reference.slice(HEAD_BYTES, HEAD_BYTES + ((reference[0] as number) & LENGTH))
@@ -61,6 +62,7 @@ export function leafValueOf(reference: Reference): Uint8Array {
   const from = restAt(reference) + VALUE_AT
   const length = reference.length - from
   const hasTail = reference[from - 1] === 1
+
   const value = shortLived(length + (hasTail ? EMPTY_TAIL.length : 0))
   for (let i = 0; i < length; i++) value[i] = reference[from + i] as number
   if (hasTail) value.set(EMPTY_TAIL, length)
@@ -83,6 +85,7 @@ export function leafReference(key: Uint8Array, depth: number, value: Uint8Array)
   const embedding = transientEmbedding(leafRlp(key, depth, value))
   const kept = hasEmptyTail(value) ? value.length - EMPTY_TAIL.length : value.length
   const at = HEAD_BYTES + embedding.length
+
   const out = shortLived(at + VALUE_AT + kept)
   out[0] = LEAF | embedding.length
   out[1] = VALUE_AT + kept
@@ -161,23 +164,27 @@ export function transientEmbedding(rlp: Uint8Array): Uint8Array {
  */
 export function leafRlp(key: Uint8Array, depth: number, value: Uint8Array): Uint8Array {
   if (value.length > SMALL_VALUE_BYTES_MAX) return encodeRlp([hexPrefix(nibblesOf(key, depth), true), value])
-  // The key is already packed, so its rest is copied without splitting it into nibbles.
+
+  // The key is already packed, so its remaining bytes are copied without splitting them into nibbles.
   const from = (depth + 1) >> 1
   const pathBytes = 1 + key.length - from
   const pathHead = pathBytes === 1 ? 0 : 1
-  const valueHead = value.length === 1 && (value[0] as number) < EMPTY ? 0 : value.length < 56 ? 1 : 2
+  const valueHead = stringPrefixBytesFor(value)
   const length = pathHead + pathBytes + valueHead + value.length
   const head = length < 56 ? 1 : 2
+
   const out = shortLived(head + length)
   if (head === 1) out[0] = 0xc0 + length
   else {
     out[0] = 0xf8
     out[1] = length
   }
+
   let at = head
   if (pathHead === 1) out[at++] = EMPTY + pathBytes
   out[at++] = depth & 1 ? ODD_LEAF | ((key[depth >> 1] as number) & 15) : EVEN_LEAF
   for (let i = from; i < key.length; i++) out[at++] = key[i] as number
+
   if (valueHead === 1) out[at++] = EMPTY + value.length
   else if (valueHead === 2) {
     out[at++] = 0xb8
@@ -187,15 +194,32 @@ export function leafRlp(key: Uint8Array, depth: number, value: Uint8Array): Uint
   return out
 }
 
+/** Returns the length of the RLP prefix for a byte string of fewer than 256 bytes. */
+function stringPrefixBytesFor(value: Uint8Array): number {
+  if (value.length === 1 && (value[0] as number) < EMPTY) return 0
+  return value.length < 56 ? 1 : 2
+}
+
+/** Returns the length of the RLP prefix for a trie node whose payload has this many bytes. */
+export function listPrefixBytesFor(payloadBytes: number): number {
+  if (payloadBytes < 56) return 1
+  return payloadBytes < 0x100 ? 2 : 3
+}
+
+/** Encodes an extension node as RLP. `branch` is the embedding of the branch below it. */
 export function extensionRlp(nibbles: Uint8Array, branch: Uint8Array): Uint8Array {
   if (branch.length === HASH_BYTES) return encodeRlp([hexPrefix(nibbles, false), branch])
+
   const path = encodeRlp(hexPrefix(nibbles, false))
   const length = path.length + branch.length
   const head = length < 56 ? Uint8Array.of(0xc0 + length) : Uint8Array.of(0xf8, length)
   return concatBytes(head, path, branch)
 }
 
-/** Sixteen children. A branch has no value, because all keys have the same length. */
+/**
+ * The references to a branch's sixteen children. A branch has no value, because all keys have the same
+ * length.
+ */
 export type Branch = (Reference | undefined)[]
 
 const NO_CHILDREN: Readonly<Branch> = Array.from({ length: 16 }, () => undefined)
@@ -212,7 +236,8 @@ export function branchRlp(branch: Branch): Uint8Array {
     const bytes = child === undefined ? 0 : (child[0] as number) & LENGTH
     length += bytes === HASH_BYTES ? bytes + 1 : Math.max(bytes, 1)
   }
-  const head = length < 56 ? 1 : length < 0x100 ? 2 : 3
+
+  const head = listPrefixBytesFor(length)
   const out = shortLived(head + length)
   if (head === 1) out[0] = 0xc0 + length
   else {
@@ -220,17 +245,20 @@ export function branchRlp(branch: Branch): Uint8Array {
     if (head === 3) out[1] = length >> 8
     out[head - 1] = length
   }
+
   let at = head
   for (const child of branch) {
     if (child === undefined) {
       out[at++] = EMPTY
       continue
     }
+
     const end = HEAD_BYTES + ((child[0] as number) & LENGTH)
     if (end === HEAD_BYTES + HASH_BYTES) out[at++] = HASH_PREFIX
-    // A loop, because creating a view costs more than copying these few bytes.
+    // Copy in a loop, because creating a view costs more than copying these few bytes.
     for (let i = HEAD_BYTES; i < end; i++) out[at++] = child[i] as number
   }
+
   out[at] = EMPTY
   return out
 }

@@ -7,10 +7,11 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { nibbleAt, sharedNibbles } from './nibbles.ts'
+import { listPrefixBytesFor } from './reference.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 
 export const KEY_NIBBLES = 64
-/** Larger than any account leaf. */
+/** Maximum length of a leaf's value, which exceeds that of any account. */
 export const LEAF_BYTES_MAX = 128
 
 const HASH_BYTES = 32
@@ -33,8 +34,12 @@ type SavedNode = readonly [depth: number, items: number, bytes: Hex]
 export class RootBuilder {
   /** The unfinished branches above the last item, from the root down. */
   readonly #open: Node[] = []
+  /** One reusable buffer for the branch at each depth. */
   readonly #byDepth: Node[] = []
+  /** The buffer for leaves and extensions. */
   readonly #short = new Node(0)
+
+  // The item that was added last. It is encoded only when the next one shows at which depth its node begins.
   #key: Uint8Array | undefined
   #nibbles = 0
   #content: Uint8Array = new Uint8Array(0)
@@ -74,6 +79,7 @@ export class RootBuilder {
       assert(nibbleAt(last, fork) < nibbleAt(path, fork), 'trie items must be added in ascending order')
       this.#finishBelow(last, fork)
     }
+
     this.#key = path
     this.#nibbles = nibbles
     this.#content = reference
@@ -93,9 +99,15 @@ export class RootBuilder {
     let content = this.#content
     let depth = this.#nibbles
     let isLeaf = this.#isLeaf
+
     for (;;) {
-      if (fork > (this.#open.at(-1)?.depth ?? ABOVE_ROOT))
-        this.#open.push((this.#byDepth[fork] ??= new Node(fork)))
+      // Open a branch at the depth where the next key diverges, unless there already is one.
+      if (fork > (this.#open.at(-1)?.depth ?? ABOVE_ROOT)) {
+        this.#byDepth[fork] ??= new Node(fork)
+        this.#open.push(this.#byDepth[fork])
+      }
+
+      // Wrap the content in a leaf or extension for the nibbles between it and its parent.
       const parent = this.#open.at(-1)
       const from = (parent?.depth ?? ABOVE_ROOT) + 1
       if (isLeaf || from < depth) {
@@ -105,6 +117,9 @@ export class RootBuilder {
         content = this.#short.finish()
       }
       if (parent === undefined) return content
+
+      // Add the result to the parent. Unless the next key also belongs there, finish the parent and continue
+      // with it.
       parent.fillTo(nibbleAt(key, parent.depth))
       parent.reference(content)
       if (parent.depth === fork) return content
@@ -139,7 +154,7 @@ class Node {
     return [this.depth, this.#items, toHex(this.#bytes.subarray(LIST_PREFIX_BYTES, this.#end))]
   }
 
-  /** Hex-prefix encoding (Yellow Paper appendix C). */
+  /** Adds the nibbles of `key` between `from` and `to` in hex-prefix encoding (Yellow Paper appendix C). */
   path(key: Uint8Array, from: number, to: number, isLeaf: boolean): void {
     const odd = (to - from) & 1
     const length = 1 + ((to - from) >> 1)
@@ -148,6 +163,7 @@ class Node {
     for (let i = from + odd; i < to; i += 2) this.#byte((nibbleAt(key, i) << 4) | nibbleAt(key, i + 1))
   }
 
+  /** Adds a byte string. */
   text(value: Uint8Array): void {
     if (value.length > 55) {
       this.#byte(0xb8)
@@ -170,10 +186,13 @@ class Node {
   finish(): Uint8Array {
     const bytes = this.#bytes
     const length = this.#end - LIST_PREFIX_BYTES
-    const from = length < 56 ? 2 : length < 256 ? 1 : 0
+
+    // Write the list prefix directly before the payload. It takes the last one to three of the reserved bytes.
+    const from = LIST_PREFIX_BYTES - listPrefixBytesFor(length)
     bytes[1] = length >> 8
     bytes[2] = length
     bytes[from] = length < 56 ? 0xc0 + length : 0xf9 - from
+
     const rlp = bytes.subarray(from, this.#end)
     this.#end = LIST_PREFIX_BYTES
     this.#items = 0

@@ -18,12 +18,12 @@ import type { Reference } from './reference.ts'
 export interface TrieReader {
   /** Returns a row, which is valid until the next call. */
   get(key: Uint8Array): Uint8Array | undefined
-  /** If set, an update of the state loads its cold rows side by side before it begins. */
+  /** If set, an update of the state first prefetches the uncached rows that it needs, concurrently. */
   readonly pageCache?: Prefetcher | undefined
 }
 
 export interface TrieRows extends TrieReader {
-  /** The row is valid during the call only. */
+  /** Writes a row. The `row` array is valid only during the call. */
   put(key: Uint8Array, row: Uint8Array): void
   remove(key: Uint8Array): void
   /** Removes an entire trie, if the store can do so without visiting its rows. */
@@ -34,7 +34,10 @@ export interface TrieRows extends TrieReader {
    * previous references by ascending nibble, undefined where there was none.
    */
   changed?(key: Uint8Array, nibbles: number, before: readonly (Reference | undefined)[]): void
-  /** Called for each change that meets an existing leaf, with the change's own `key` array and the leaf's reference. */
+  /**
+   * Called for each change whose key already has a leaf, with the change's own `key` array and the old leaf's
+   * reference.
+   */
   replaced?(key: Uint8Array, leaf: Reference): void
 }
 
@@ -47,7 +50,7 @@ export type Owner = Uint8Array
 export const ACCOUNTS: Owner = Uint8Array.of(2)
 const STORAGE = 1
 const STORAGE_OWNER_BYTES = 33
-/** The last byte of a key. */
+/** The kinds of row, which are the last byte of a key. */
 const BRANCH = 0x10
 const ROOT = 0x11
 
@@ -79,9 +82,11 @@ const NUMBERED_NIBBLES_MAX = 7
  */
 export function pathOf(key: Uint8Array): number | string {
   if (isRootKey(key)) return 0
+
   const end = key.length - 1
   const from = key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length
   if (end - from > NUMBERED_NIBBLES_MAX) return toHex(key, from, end)
+
   let path = 1
   for (let i = from; i < end; i++) path = (path << 4) | (key[i] as number)
   return path
@@ -104,7 +109,7 @@ export function isRootKey(key: Uint8Array): boolean {
 export function branchKey(owner: Owner, path: Uint8Array, nibbles: number): Uint8Array {
   const from = owner.length
   const key = new Uint8Array(from + nibbles + 1)
-  // Loops, because `set` costs more for short keys.
+  // Copy in loops, because `set` costs more for short keys.
   for (let i = 0; i < from; i++) key[i] = owner[i] as number
   for (let i = 0; i < nibbles; i++) key[from + i] = nibbleAt(path, i)
   key[from + nibbles] = BRANCH

@@ -20,11 +20,14 @@ const STORAGE_ROOT_FROM_END = 65
 export interface HashedChanges {
   /** The hash of the address. */
   readonly key: Uint8Array
-  /** The new `ACCOUNT_BYTES`. Deleting an account does not touch its storage. */
+  /**
+   * The account's new record of `ACCOUNT_BYTES`. `deleted` does not remove the storage, for which `isCleared`
+   * must be set.
+   */
   account: Uint8Array | 'unchanged' | 'deleted'
   /** If true, the storage is removed before `slots` are applied. */
   isCleared: boolean
-  /** By strictly ascending hashed key. */
+  /** The changed slots, by strictly ascending hashed key. An undefined value removes the slot. */
   slots: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[]
 }
 
@@ -47,6 +50,7 @@ export function updateHashedState(
 ): Uint8Array {
   prefetchPaths(rows, accounts)
   const tries = { rows, branches }
+
   const changes = accounts.map(({ key, account, isCleared, slots }): LeafChange => {
     const owner = storageOwner(key)
     if (isCleared) removeTrie(rows, owner)
@@ -54,6 +58,7 @@ export function updateHashedState(
     if (account === 'unchanged') return { key, value: (current) => withStorageRoot(current, root) }
     return { key, value: account === 'deleted' ? undefined : accountRlp(account, root) }
   })
+
   return updateTrie(ACCOUNTS, changes, tries)
 }
 
@@ -67,15 +72,20 @@ export function groupByAccount(
   keys?: { readonly accounts: Uint8Array[]; readonly slots: Uint8Array[] },
 ): HashedChanges[] {
   const grouped: HashedChanges[] = []
+
+  // Merge the two sorted lists, with `a` as the index of the next account and `s` of the next slot. An
+  // account whose storage alone has changed is not listed in `accounts`.
   for (let a = 0, s = 0; a < accounts.count || s < slots.count; ) {
     const isListed =
       s === slots.count || (a < accounts.count && compareAt(accounts.hashes, a, slots.accountHashes, s) <= 0)
     const changes = noChanges(isListed ? row(accounts.hashes, a, 32) : row(slots.accountHashes, s, 32))
+
     for (; s < slots.count && compareAt(changes.key, 0, slots.accountHashes, s) === 0; s++) {
       const key = row(slots.hashes, s, 32)
       changes.slots.push({ key, value: slotLeaf(slots.values, 32 * s) })
       keys?.slots.push(key)
     }
+
     if (isListed) {
       keys?.accounts.push(changes.key)
       const record = shortLived(ACCOUNT_BYTES)
@@ -93,12 +103,17 @@ export function hashChanges({ accounts, slots, cleared }: StateChanges): HashedC
   for (const { address, key, value } of slots)
     hashed.of(address).slots.push({ key: keccak256(key), value: slotLeaf(value) })
   for (const { address, after } of accounts) setAccount(hashed.of(address), after && accountRecord(after))
+
   return hashed.sorted()
 }
 
 function setAccount(changes: HashedChanges, record: Uint8Array | undefined): void {
   if (record !== undefined) changes.account = record
-  else Object.assign(changes, { account: 'deleted', isCleared: true, slots: [] })
+  else {
+    changes.account = 'deleted'
+    changes.isCleared = true
+    changes.slots = []
+  }
 }
 
 /** Collects changes by address in any order, and hashes each address once. */
@@ -109,7 +124,10 @@ class HashedChangesBuilder {
   of(address: Address): HashedChanges {
     const text = addressKey(address)
     let changes = this.#byAddress.get(text)
-    if (changes === undefined) this.#byAddress.set(text, (changes = noChanges(keccak256(address))))
+    if (changes === undefined) {
+      changes = noChanges(keccak256(address))
+      this.#byAddress.set(text, changes)
+    }
     return changes
   }
 
@@ -148,9 +166,14 @@ export function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Ar
   const out = shortLived(2 + length)
   out[0] = 0xf8
   out[1] = length
-  const at = writeQuantity(record, 8, 40, out, writeQuantity(record, 0, 8, out, 2))
-  out[at] = out[at + 33] = 0xa0
+
+  const balanceAt = writeQuantity(record, 0, 8, out, 2)
+  const at = writeQuantity(record, 8, 40, out, balanceAt)
+
+  // Write the storage root and the code hash, each after the prefix of a 32-byte string.
+  out[at] = 0xa0
   out.set(storageRoot, at + 1)
+  out[at + 33] = 0xa0
   for (let i = 0; i < 32; i++) out[at + 34 + i] = record[40 + i] as number
   return out
 }
@@ -165,16 +188,23 @@ export function slotLeaf(bytes: Uint8Array, at = 0): Uint8Array | undefined {
   return out[0] === 0x80 ? undefined : out
 }
 
-/** The length of the RLP of a big-endian integer of at most 32 bytes. */
+/**
+ * Returns the length of the RLP of the big-endian integer between `from` and `to`, which has at most 32
+ * bytes.
+ */
 function quantityBytes(bytes: Uint8Array, from: number, to: number): number {
   let first = from
   while (first < to && bytes[first] === 0) first++
   return first === to - 1 && (bytes[first] as number) < 0x80 ? 1 : 1 + to - first
 }
 
-/** Writes that RLP, and returns the position after it. */
+/**
+ * Writes the RLP of the big-endian integer between `from` and `to` to `out` at offset `at`, and returns the
+ * offset after it.
+ */
 function writeQuantity(bytes: Uint8Array, from: number, to: number, out: Uint8Array, at: number): number {
   const digits = quantityBytes(bytes, from, to) - 1
+  // Without further digits, the RLP is a single byte: the value itself, or 0x80 for zero.
   out[at] = digits === 0 ? (bytes[to - 1] as number) || 0x80 : 0x80 + digits
   for (let i = 0; i < digits; i++) out[at + 1 + i] = bytes[to - digits + i] as number
   return at + 1 + digits
@@ -193,7 +223,7 @@ function byKey(a: { readonly key: Uint8Array }, b: { readonly key: Uint8Array })
   return compareBytes(a.key, b.key)
 }
 
-/** By `ownerKey`. */
+/** The staged changes to each trie, by `ownerKey`. */
 export type StagedTries = ReadonlyMap<string, StagedTrie>
 
 /**
@@ -211,30 +241,45 @@ export function stagedRows(
   const rowsOf = (key: Uint8Array): StagedTrie['rows'] => {
     const owner = ownerKey(key)
     let trie = tries.get(owner)
-    if (trie === undefined) tries.set(owner, (trie = { rows: new Map(), isDropped: false }))
+    if (trie === undefined) {
+      trie = { rows: new Map(), isDropped: false }
+      tries.set(owner, trie)
+    }
     return trie.rows
   }
+
   return {
     tries,
     pageCache: base.pageCache,
     get(key) {
       const owner = ownerKey(key)
       const path = pathOf(key)
+
+      // Look in this layer, then in the earlier one, then in the base.
       const own = tries.get(owner)
       const row = own?.rows.get(path)
       if (row !== undefined || own?.isDropped) return row ?? undefined
+
       const before = earlier?.get(owner)
       const older = before?.rows.get(path)
-      return older !== undefined || before?.isDropped ? (older ?? undefined) : base.get(key)
+      if (older !== undefined || before?.isDropped) return older ?? undefined
+
+      return base.get(key)
     },
-    put: (key, row) => void rowsOf(key).set(pathOf(key), shortLivedCopy(row)),
-    remove: (key) => void rowsOf(key).set(pathOf(key), null),
-    drop: (owner) => void tries.set(ownerKey(owner), { rows: new Map(), isDropped: true }),
+    put(key, row) {
+      rowsOf(key).set(pathOf(key), shortLivedCopy(row))
+    },
+    remove(key) {
+      rowsOf(key).set(pathOf(key), null)
+    },
+    drop(owner) {
+      tries.set(ownerKey(owner), { rows: new Map(), isDropped: true })
+    },
   }
 }
 
 interface StagedTrie {
-  /** By `pathOf`. Null: removed. */
+  /** The changed rows by `pathOf`. Null marks a removed row. */
   readonly rows: Map<number | string, Uint8Array | null>
   /** If true, the trie's rows in earlier layers and in the base are ignored. */
   readonly isDropped: boolean

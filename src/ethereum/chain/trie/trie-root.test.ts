@@ -91,8 +91,10 @@ test('trieRoot matches the Yellow Paper definition for entries in any order', ()
 test('orderedTrieRoot equals the root of a trie keyed by index', () => {
   for (const length of [0, 1, 2, 16, 127, 128, 129, 300]) {
     const items = Array.from({ length }, (_, i) => utf8(`item ${i} ${'x'.repeat(i % 60)}`))
-    const index = (i: number): Uint8Array =>
-      i === 0 ? new Uint8Array(0) : i < 256 ? Uint8Array.of(i) : Uint8Array.of(i >> 8, i & 255)
+    const index = (i: number): Uint8Array => {
+      if (i === 0) return new Uint8Array(0)
+      return i < 256 ? Uint8Array.of(i) : Uint8Array.of(i >> 8, i & 255)
+    }
     const entries = new Map(items.map((item, i) => [toHex(encodeRlp(index(i))), item]))
     assert.equal(toHex(orderedTrieRoot(items)), slowRoot(entries), `${length} items`)
   }

@@ -15,7 +15,7 @@ export interface TrieEntry {
   readonly value: Uint8Array
 }
 
-/** keccak-256 of the RLP of no bytes. */
+/** The root of an empty trie: keccak-256 of the RLP of an empty byte string. */
 export const EMPTY_TRIE_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
 
 const NOTHING = new Uint8Array(0)
@@ -38,10 +38,11 @@ interface Leaf {
   readonly value: Uint8Array
 }
 
-/** The node above the leaves from..to, which share their first `depth` nibbles. */
+/** Builds the node above the leaves from index `from` up to `to`, which share their first `depth` nibbles. */
 function node(leaves: readonly Leaf[], from: number, to: number, depth: number): RlpItem {
   const { nibbles, value } = leaves[from] as Leaf
   if (to - from === 1) return [hexPrefix(nibbles, true, depth), value]
+
   const last = (leaves[to - 1] as Leaf).nibbles
   let shared = depth
   while (shared < nibbles.length && nibbles[shared] === last[shared]) shared++
@@ -54,17 +55,22 @@ function branch(leaves: readonly Leaf[], from: number, to: number, depth: number
   const endsHere = first.nibbles.length === depth
   const items: RlpItem[] = []
   let next = endsHere ? from + 1 : from
+
   for (let nibble = 0; nibble < 16; nibble++) {
     const begin = next
     while (next < to && (leaves[next] as Leaf).nibbles[depth] === nibble) next++
     items.push(begin === next ? NOTHING : reference(node(leaves, begin, next, depth + 1)))
   }
   assert(next === to, 'trie keys must be distinct')
+
   items.push(endsHere ? first.value : NOTHING)
   return items
 }
 
-/** A node as its parent contains it: the node itself if its RLP is shorter than a hash, else its hash. */
+/**
+ * Returns a node as its parent contains it: the node itself if its RLP is shorter than a hash, otherwise its
+ * hash.
+ */
 function reference(item: RlpItem): RlpItem {
   const rlp = shortLivedRlp(item)
   return rlp.length < 32 ? item : keccak256(rlp)

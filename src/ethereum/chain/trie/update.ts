@@ -73,14 +73,17 @@ export function rootHash(reference: Reference | undefined): Uint8Array {
 /** Removes a whole trie. */
 export function removeTrie(rows: TrieRows, owner: Owner): void {
   if (rows.drop !== undefined) return rows.drop(owner)
+
   const key = rootKey(owner)
   const root = rows.get(key)?.slice()
   if (root === undefined) return
+
   removeBelow(rows, owner, new Uint8Array(HASH_BYTES), 0, root)
   rows.changed?.(key, 1, [root])
   rows.remove(key)
 }
 
+/** Removes the rows of all branches below a reference at `depth`. It overwrites `path` from that depth on. */
 function removeBelow(
   rows: TrieRows,
   owner: Owner,
@@ -89,15 +92,18 @@ function removeBelow(
   reference: Reference,
 ): void {
   if (isLeaf(reference)) return
+
   const extension = extensionOf(reference)
   extension.forEach((nibble, i) => setNibble(path, depth + i, nibble))
   const at = depth + extension.length
+
   const branch = readBranch(rows, owner, path, at)
   branch.forEach((child, nibble) => {
     if (child === undefined) return
     setNibble(path, at, nibble)
     removeBelow(rows, owner, path, at + 1, child)
   })
+
   const key = branchKey(owner, path, at)
   reportChanges(rows, key, branch, undefined)
   rows.remove(key)
@@ -110,7 +116,10 @@ export function readBranch(rows: TrieReader, owner: Owner, path: Uint8Array, dep
   return decodeBranch(row)
 }
 
-/** Reports the changed references of a branch. */
+/**
+ * Calls `rows.changed` with the references that differ between two versions of a branch. Undefined is a
+ * version without children.
+ */
 function reportChanges(
   rows: TrieRows,
   key: Uint8Array,
@@ -118,6 +127,7 @@ function reportChanges(
   is: Branch | undefined,
 ): void {
   if (rows.changed === undefined) return
+
   const before: (Reference | undefined)[] = []
   let nibbles = 0
   for (let nibble = 0; nibble < 16; nibble++) {
@@ -133,10 +143,12 @@ export class BranchRows {
   readonly #rows: BranchRow[] = []
 
   at(depth: number): BranchRow {
-    return (this.#rows[depth] ??= new BranchRow())
+    this.#rows[depth] ??= new BranchRow()
+    return this.#rows[depth]
   }
 }
 
+/** One traversal of a trie. In its methods, `from` and `to` delimit a range of the sorted changes. */
 class Update {
   readonly #rows: TrieRows
   readonly #owner: Owner
@@ -170,9 +182,13 @@ class Update {
     if (from === to) return reference
     if (reference === undefined) return this.#build(depth, this.#writtenLeaves(from, to))
     if (isLeaf(reference)) return this.#changeAtLeaf(depth, reference, from, to)
+
     const extension = extensionOf(reference)
     const followed = this.#followed(depth, extension, from, to)
     if (followed === extension.length) return this.#changeBranch(depth, depth + followed, reference, from, to)
+
+    // Some changes diverge from the extension, so split it with a new branch at the first nibble where one
+    // does.
     const path = this.#keyOf(from)
     const at = depth + followed
     const branch = emptyBranch()
@@ -183,7 +199,10 @@ class Update {
     return this.#writeNewBranch(depth, at, path, branch)
   }
 
-  /** Changes, in its row, the branch at depth `at` to which `reference` leads from `depth`. */
+  /**
+   * Applies changes to the branch at depth `at`, to which `reference` leads from `depth`, and returns the new
+   * reference. The branch's row is edited in place.
+   */
   #changeBranch(
     depth: number,
     at: number,
@@ -196,6 +215,8 @@ class Update {
     const row = this.#rows.get(key)
     assertStored(row !== undefined, 'referenced branch must have a row')
     const branch = this.#branches.at(at).load(row)
+
+    // Apply the changes child by child, and record the previous references of the children that have changed.
     let nibbles = 0
     const before: (Reference | undefined)[] = []
     for (let begin = from; begin < to; ) {
@@ -209,6 +230,7 @@ class Update {
       before.push(was)
       branch.set(nibble, is)
     }
+
     if (nibbles === 0) return reference
     if (branch.hasSeveralChildren()) {
       this.#rows.changed?.(key, nibbles, before)
@@ -226,15 +248,19 @@ class Update {
     { branch, nibbles, before }: { branch: Branch; nibbles: number; before: (Reference | undefined)[] },
   ): Reference | undefined {
     const key = branchKey(this.#owner, path, at)
+
+    // Restore the branch as it was stored, to report the removal of all its references.
     const was = branch.slice()
     let next = 0
     for (let nibble = 0; nibble < 16; nibble++) if (nibbles & (1 << nibble)) was[nibble] = before[next++]
+
     reportChanges(this.#rows, key, was, undefined)
     this.#rows.remove(key)
     const only = branch.findIndex((child) => child !== undefined)
     return only < 0 ? undefined : this.#promoteChild(depth, at, path, only, branch[only] as Reference)
   }
 
+  /** Calls `each` for every run of changes whose keys have the same nibble at `depth`. */
   #eachNibble(
     depth: number,
     from: number,
@@ -253,7 +279,7 @@ class Update {
     return (this.#changes[index] as LeafChange).key
   }
 
-  /** The end of the changes that have this nibble at `depth`. */
+  /** Returns the index after the run of changes that starts at `from` and has this nibble at `depth`. */
   #endOf(nibble: number, depth: number, from: number, to: number): number {
     let end = from + 1
     while (end < to && nibbleAt(this.#keyOf(end), depth) === nibble) end++
@@ -261,8 +287,8 @@ class Update {
   }
 
   /**
-   * The number of the extension's nibbles that all changes share. Changes are sorted, so comparing the first
-   * and the last is enough.
+   * Returns the number of the extension's nibbles that all changes share. Changes are sorted, so comparing
+   * the first and the last is enough.
    */
   #followed(depth: number, extension: Uint8Array, from: number, to: number): number {
     const first = this.#keyOf(from)
@@ -277,6 +303,7 @@ class Update {
     return i
   }
 
+  /** Lists the changes that set a value, leaving out removals and functions of the current value. */
   #writtenLeaves(from: number, to: number): Leaf[] {
     const leaves: Leaf[] = []
     for (let i = from; i < to; i++) {
@@ -286,14 +313,19 @@ class Update {
     return leaves
   }
 
+  /** Applies changes at the position of an existing leaf, by rebuilding the subtree from the resulting leaves. */
   #changeAtLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
     const key = leafKeyOf(reference)
     const leaves = this.#writtenLeaves(from, to)
+
+    // Find the change to the existing leaf, if there is one. A new value or a removal replaces that leaf.
     let own: LeafChange | undefined
     for (let i = from; i < to; i++) if (equalBytes(this.#keyOf(i), key)) own = this.#changes[i]
     if (own !== undefined) this.#rows.replaced?.(own.key, reference)
     if (own !== undefined && typeof own.value !== 'function') return this.#build(depth, leaves)
     if (own === undefined && leaves.length === 0) return reference
+
+    // The existing leaf remains, so insert it among the new leaves in key order.
     const current = leafValueOf(reference)
     const value = typeof own?.value === 'function' ? own.value(current) : current
     const index = leaves.findIndex((leaf) => isBefore(key, leaf.key))
@@ -306,8 +338,10 @@ class Update {
     if (from === to) return undefined
     const first = leaves[from] as Leaf
     if (to - from === 1) return leafReference(first.key, depth, first.value)
+
     const at = sharedNibbles(first.key, (leaves[to - 1] as Leaf).key, depth)
     assert(at < 2 * HASH_BYTES, 'trie keys must be distinct')
+
     const branch = emptyBranch()
     for (let begin = from; begin < to; ) {
       const nibble = nibbleAt((leaves[begin] as Leaf).key, at)
@@ -316,6 +350,7 @@ class Update {
       branch[nibble] = this.#build(at + 1, leaves, begin, end)
       begin = end
     }
+
     return this.#writeNewBranch(depth, at, first.key, branch)
   }
 
@@ -332,6 +367,7 @@ class Update {
       this.#rows.put(key, row)
       return branchReference(transientEmbedding(rlpInRow(row)), nibblesOf(path, depth, at))
     }
+
     if (only.nibble < 0) return undefined
     return this.#promoteChild(depth, at, path, only.nibble, branch[only.nibble] as Reference)
   }
@@ -339,11 +375,13 @@ class Update {
   /** Returns the reference from `depth` to the only remaining child of the collapsed branch at depth `at`. */
   #promoteChild(depth: number, at: number, path: Uint8Array, nibble: number, child: Reference): Reference {
     if (isLeaf(child)) return leafReference(leafKeyOf(child), depth, leafValueOf(child))
+
     const below = extensionOf(child)
     const whole = new Uint8Array(HASH_BYTES)
     whole.set(path.subarray(0, (at + 1) >> 1))
     setNibble(whole, at, nibble)
     below.forEach((next, i) => setNibble(whole, at + 1 + i, next))
+
     const to = at + 1 + below.length
     const branch =
       below.length === 0
@@ -353,7 +391,8 @@ class Update {
   }
 
   /**
-   * The reference to the branch at the end of an extension, without the extension's first `skipped` nibbles.
+   * Returns the reference to the branch at the end of an extension, without the extension's first `skipped`
+   * nibbles.
    */
   #shortened(path: Uint8Array, depth: number, extension: Uint8Array, skipped: number): Reference {
     const whole = new Uint8Array(HASH_BYTES)
@@ -364,7 +403,10 @@ class Update {
   }
 }
 
-/** The only child (−1: no child). Undefined where there are two or more. */
+/**
+ * Returns the nibble of a branch's only child, which is −1 if it has none, or undefined if it has two or more
+ * children.
+ */
 function onlyChild(branch: Branch): { nibble: number } | undefined {
   let nibble = -1
   for (let i = 0; i < 16; i++) {

@@ -6,11 +6,11 @@ import { type NodeAtPath, trieNodes } from './trie-nodes.ts'
 
 export interface ServedTrie {
   readonly root: Uint8Array
-  /** Ascending. */
+  /** The leaves in ascending order of their keys. */
   readonly leaves: readonly TrieEntry[]
-  /** The nodes on the paths to these keys. */
+  /** Returns the nodes on the paths to these keys. */
   proof(...keys: readonly Uint8Array[]): Uint8Array[]
-  /** The node at a path of one nibble per byte, unless it is embedded in its parent. */
+  /** Returns the node at a path of one nibble per byte, unless it is embedded in its parent. */
   nodeAt(path: Uint8Array): Uint8Array | undefined
   range(origin: Uint8Array, count: number): { origin: Uint8Array; leaves: TrieEntry[]; proof: Uint8Array[] }
 }
@@ -18,14 +18,20 @@ export interface ServedTrie {
 /** Builds a trie from the entries that can serve ranges and proofs. */
 export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
   const all = entries.toSorted((a, b) => compareBytes(a.key, b.key))
+
   let nodes: readonly NodeAtPath[] | undefined
+  const allNodes = (): readonly NodeAtPath[] => {
+    nodes ??= trieNodes(all)
+    return nodes
+  }
   const proof: ServedTrie['proof'] = (...keys) =>
-    (nodes ??= trieNodes(all))
+    allNodes()
       .filter(({ path }) => keys.some((key) => path.every((nibble, i) => nibbleAt(key, i) === nibble)))
       .map(({ rlp }) => rlp)
+
   return {
     proof,
-    nodeAt: (path) => (nodes ??= trieNodes(all)).find((node) => equalBytes(node.path, path))?.rlp,
+    nodeAt: (path) => allNodes().find((node) => equalBytes(node.path, path))?.rlp,
     leaves: all,
     root: trieRoot(all),
     range(origin, count) {

@@ -27,17 +27,21 @@ export function trieNodes(entries: readonly TrieEntry[]): NodeAtPath[] {
     if (rlp.length >= 32 || path.length === 0) nodes.push({ path, rlp })
     return rlp.length < 32 ? item : keccak256(rlp)
   }
+
   const build = ([first, ...others]: readonly Leaf[], depth: number): RlpItem => {
     if (first === undefined) return new Uint8Array(0)
+
     const { nibbles, value } = first
     const path = nibbles.subarray(0, depth)
     const last = others.at(-1)
     if (last === undefined) return addNode(path, [hexPrefix(nibbles.subarray(depth), true), value])
+
     const leaves = [first, ...others]
     let shared = depth
     while (nibbles[shared] === last.nibbles[shared]) shared++
     if (shared > depth)
       return addNode(path, [hexPrefix(nibbles.subarray(depth, shared), false), build(leaves, shared)])
+
     const children = Array.from({ length: 16 }, (_, nibble) =>
       build(
         leaves.filter((leaf) => leaf.nibbles[depth] === nibble),
@@ -46,6 +50,7 @@ export function trieNodes(entries: readonly TrieEntry[]): NodeAtPath[] {
     )
     return addNode(path, [...children, new Uint8Array(0)])
   }
+
   const leaves = entries.map(({ key, value }) => ({ nibbles: nibblesOf(key), value }))
   build(
     leaves.toSorted((a, b) => compareBytes(a.nibbles, b.nibbles)),

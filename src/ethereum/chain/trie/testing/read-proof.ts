@@ -14,6 +14,7 @@ export function readLeaf(
   proof: readonly Uint8Array[],
 ): Uint8Array | undefined {
   const nibbles = [...key].flatMap((byte) => [byte >> 4, byte & 15])
+
   let next = 0
   const resolve = (reference: RlpItem): RlpItem => {
     if (!(reference instanceof Uint8Array)) return reference
@@ -22,6 +23,7 @@ export function readLeaf(
     assert(equalBytes(keccak256(node), reference), 'node must match the hash in its parent')
     return decodeRlp(node)
   }
+
   let node = resolve(root)
   for (let depth = 0; ; ) {
     assert(!(node instanceof Uint8Array), 'node must be an RLP list')
@@ -31,6 +33,7 @@ export function readLeaf(
       node = resolve(child)
       continue
     }
+
     const [path, content] = node as [Uint8Array, RlpItem]
     const flag = (path[0] as number) >> 4
     const part = [...path].flatMap((byte) => [byte >> 4, byte & 15]).slice(flag & 1 ? 1 : 2)
