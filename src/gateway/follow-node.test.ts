@@ -8,6 +8,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { parseMaxLag } from './group/freshness.ts'
 import { chainAt } from './testing/client-chain.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from './testing/harness.ts'
@@ -74,7 +75,7 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     /** Moves the node without a status. */
     slip: (number: number) => void (chain = { ...chain, number }),
     read,
-    has: (code: string) => stage.gateway.status().conditions.includes(code),
+    has: (code: ConditionCode) => stage.gateway.status().conditions.includes(code),
   }
 }
 

@@ -14,6 +14,7 @@ import type { Phase } from '#cluster/feed/records/records.ts'
 import { aborted, orAborted } from '#base/lib/abort.ts'
 import { assert } from '#base/lib/assert.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { createBlockTime } from './block-time.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
@@ -59,7 +60,7 @@ export interface Master {
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
   /** Returns the codes of the active conditions, also before this master has joined its feed. */
-  conditions(): readonly string[]
+  conditions(): readonly ConditionCode[]
   /** Returns why this master has no connection to its node, if that is known. */
   disconnectReason(): string | undefined
   readonly maintenance: Maintenance

@@ -13,7 +13,8 @@
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
-import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { faultCode, hasFaultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { withView } from '#store/store.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import type { ForkTracker } from './sync/commit/fork-schedule.ts'
@@ -108,9 +109,10 @@ export async function runApplier(
       if (applier.wasReset()) applier = undefined // start over, as after a process restart
     } catch (error) {
       if (signal.aborted) break
-      const [code = '', reason] = [faultCode(error), messageOf(error)]
+      const code = faultCode(error)
+      const reason = messageOf(error)
       const isDamaged = code === 'feed/damaged'
-      if (options.isOnDemand && START_OVER_CODES.includes(code)) {
+      if (options.isOnDemand && hasFaultCode(error, START_OVER_CODES)) {
         deps.log.info('the store cannot continue on the feed: starting over', { code })
         conditions.set('replica/catching-up', true)
         applier?.close()
@@ -119,7 +121,7 @@ export async function runApplier(
       } else if (isDamaged) conditions.set('feed/damaged', true, { reason })
       else if (isSnapshotUnreadable(error)) waitFor('snapshot/unreadable', reason)
       else if (code === 'state-sync/no-source') waitFor('replica/no-join-point', reason)
-      else if (FEED_CODES.includes(code)) waitFor('feed/unreachable', reason)
+      else if (hasFaultCode(error, FEED_CODES)) waitFor('feed/unreachable', reason)
       else throw markIfUnusable(error, options, deps)
       await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
@@ -134,8 +136,12 @@ export async function runApplier(
 const OBSTACLES = ['feed/unreachable', 'snapshot/unreadable', 'replica/no-join-point'] as const
 
 /** The faults of the feed that are retried. */
-const FEED_CODES: readonly string[] = [
-  ...['feed/lost', 'net/unreachable', 'net/timeout'],
+const FEED_CODES: readonly FaultCode[] = [
+  'feed/lost',
+  'net/unreachable',
+  'net/timeout',
   // Faults of brokers and topics, which an operator can fix.
-  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings'],
+  'feed/rejected',
+  'feed/topic-missing',
+  'feed/topic-settings',
 ]

@@ -3,7 +3,8 @@
  * process stays up even if it cannot open them, so that the cluster's status can name the cause.
  */
 import { resolve } from 'node:path'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, hasFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { pauseAfterPass } from '#service/repair/scrub-schedule.ts'
@@ -93,6 +94,8 @@ export class DamageMonitor {
   }
 }
 
-function isDamage(error: unknown): error is Fault & { readonly code: 'feed/damaged' | 'control/damaged' } {
-  return faultCode(error) === 'feed/damaged' || faultCode(error) === 'control/damaged'
+const DAMAGE_CODES = ['feed/damaged', 'control/damaged'] as const satisfies readonly FaultCode[]
+
+function isDamage(error: unknown): error is Fault & { readonly code: (typeof DAMAGE_CODES)[number] } {
+  return hasFaultCode(error, DAMAGE_CODES)
 }

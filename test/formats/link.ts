@@ -8,6 +8,7 @@ import { silent } from '#base/io/logger.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { Fault, faultCode, toFaultCode } from '#base/lib/fault.ts'
+import { toConditionCode } from '#base/telemetry/condition-table.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openExchange, serveExchange } from '#cluster/net/exchange.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
@@ -143,7 +144,7 @@ const TO_CALLER = messages<ToCaller>(
     ...each('status', LINK_PHASES, (phase) => ({ ...status, phase })),
     'status.full': {
       ...status, phase: 'ready', announcedNumber: 5, verifiedNumber: 6, feedFirst: 7, feedCoverSeconds: 8, feedSilentSeconds: 9,
-      conditions: ['a/b', 'c/d'], passed: [HEAD], headAgeMs: 10, stalls: 11, hasPartialState: true, backfilledFrom: 12, joinFrom: 13,
+      conditions: ['a/b', 'c/d'].map(toConditionCode), passed: [HEAD], headAgeMs: 10, stalls: 11, hasPartialState: true, backfilledFrom: 12, joinFrom: 13,
       syncProgress: [{ what: 'state', permille: 14, secondsLeft: 15 }], settings: 'gasCap=1',
       rollbacks: { head: 16, safe: 17, headFrom: 18, safeFrom: 19 },
     }, // biome-ignore format: fields
@@ -172,7 +173,7 @@ const TO_CALLER = messages<ToCaller>(
     'masterStatus.disproved': { ...master, client: { ...client, chain: { ...chain, isDisproved: true } } },
     ...each('masterStatus.traceFormat', TRACE_FORMATS, (traceFormat) => ({ ...master, traceFormat })),
     'masterStatus.full': {
-      ...master, head: HEAD, passed: [HEAD], leader: 'm1', conditions: ['a/b'], mismatch: 'm1 and m2 differ',
+      ...master, head: HEAD, passed: [HEAD], leader: 'm1', conditions: [toConditionCode('a/b')], mismatch: 'm1 and m2 differ',
       stopped: { block: 6, text: 'stopped' }, rules: { reason: 'a fork', matched: 7, remedy: 'upgrade' },
       portable: { state: 'suspended', samples: 8, problem: 'refused', difference: 'a call' },
     }, // biome-ignore format: fields

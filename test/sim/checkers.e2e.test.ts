@@ -13,6 +13,7 @@ import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#cluster/feed/codec/record.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import { bigintTo, toHex, utf8 } from '#base/lib/bytes.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { createAtomicChecker } from '#sim/checker/atomic.ts'
 import { AvailabilityChecker } from '#sim/checker/availability.ts'
 import { createBoundedChecker } from '#sim/checker/bounded.ts'
@@ -443,7 +444,7 @@ function withStatus(deps: CheckerDeps, fields: Partial<ReturnType<Gateway['statu
 /** Lets the checker of suspect state read from a gateway whose only member has these conditions, and ends the run. */
 async function readForgedAccount(
   deps: CheckerDeps,
-  { balance, conditions }: { readonly balance: string; readonly conditions: readonly string[] },
+  { balance, conditions }: { readonly balance: string; readonly conditions: readonly ConditionCode[] },
 ): Promise<void> {
   const gateway = deps.cluster.runningGateway() as Gateway
   const replicas = gateway.status().replicas.map((member) => ({ ...member, conditions }))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { Channel, type ChannelMailbox, type ChannelMessage, unlessClosed } from './channel.ts'
 import { mailboxPair } from './testing/mailbox-pair.ts'
 
@@ -23,6 +23,15 @@ function connect() {
   const [near, far] = mailboxPair<ChannelMessage>()
   return { near: open(near), far: open(far) }
 }
+
+test('a misspelt fault code does not compile, but an unknown code from a peer passes through', async () => {
+  // @ts-expect-error: the code is 'state-sync/no-source'
+  assert.ok(new Fault('state-sync/no-sources', 'misspelt'))
+
+  const { near, far } = connect()
+  far.serve({ echo: () => Promise.reject(new Fault(toFaultCode('newer/release'), 'not in this table')) })
+  await assert.rejects(near.request('echo', 1), { name: 'Fault', code: 'newer/release' })
+})
 
 test('Channel gives each call its own reply, in both directions and in any order', () =>
   fc.assert(

@@ -33,6 +33,11 @@ export function faultCode(error: unknown): FaultCode | undefined {
   return error instanceof Fault ? error.code : undefined
 }
 
+/** Returns true if `error` is a Fault with one of the given codes. */
+export function hasFaultCode(error: unknown, codes: readonly FaultCode[]): boolean {
+  return error instanceof Fault && codes.includes(error.code)
+}
+
 /**
  * Converts a code that another process has sent. A code that is not in the table passes through unchanged, because the
  * sender may run a newer release.

@@ -24,7 +24,12 @@ test('every condition that threads may share has a bit of its own in a 64-bit wo
 })
 
 test('a replica whose data may be wrong is not ready, but its masters are', () => {
-  for (const code of ['trie/mismatch', 'replica/wrong-state', 'replica/no-join-point', 'feed/masters-differ'])
+  for (const code of [
+    'trie/mismatch',
+    'replica/wrong-state',
+    'replica/no-join-point',
+    'feed/masters-differ',
+  ] as const)
     assert.notEqual(notReadyReason([code]), undefined, code)
   assert.equal(notReadyReason(['feed/masters-differ'], 'master'), undefined)
 })

@@ -516,6 +516,14 @@ export const CONDITIONS = {
 
 export type ConditionCode = keyof typeof CONDITIONS
 
+/**
+ * Converts a condition that another process has sent. A code that is not in the table passes through unchanged, because
+ * the sender may run a newer release. Look such a code up with {@link conditionOf}, not in `CONDITIONS`.
+ */
+export function toConditionCode(received: string): ConditionCode {
+  return received as ConditionCode
+}
+
 /** The codes that have a bit. Only a replica's threads share conditions, so a gateway's need none. */
 const CODES = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !code.startsWith('gateway/'))
 
@@ -537,13 +545,13 @@ export const HALTING_CONDITIONS: readonly ConditionCode[] = [
 ]
 
 /** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
-export function conditionOf(code: string): Condition | undefined {
-  return Object.hasOwn(CONDITIONS, code) ? CONDITIONS[code as ConditionCode] : undefined
+export function conditionOf(code: ConditionCode): Condition | undefined {
+  return Object.hasOwn(CONDITIONS, code) ? CONDITIONS[code] : undefined
 }
 
 /** Formats a condition for an operator: its message, code and remedy. An unknown code is returned as is. */
 export function conditionText(code: string): string {
-  const found = conditionOf(code)
+  const found = conditionOf(toConditionCode(code))
   return found === undefined ? code : `${found.message} (${code}): ${found.remedy}`
 }
 
@@ -569,10 +577,10 @@ export function conditionsIn(bits: bigint): readonly ConditionCode[] {
  * a wrong secret never catches up because it cannot reach the feed.
  */
 export function notReadyReason(
-  codes: readonly string[],
+  codes: readonly ConditionCode[],
   role: 'replica' | 'master' = 'replica',
 ): string | undefined {
-  const isUnready = (code: string): boolean => {
+  const isUnready = (code: ConditionCode): boolean => {
     const ready = conditionOf(code)?.ready
     return ready === 'unready' || (ready === 'replicaUnready' && role === 'replica')
   }
@@ -590,7 +598,7 @@ export function createPublicCondition() {
   let shown: ConditionCode | undefined
   return {
     now: () => shown,
-    update(member: string, codes: readonly string[] = []): void {
+    update(member: string, codes: readonly ConditionCode[] = []): void {
       const own = PUBLIC_CONDITIONS.find((code) => codes.includes(code))
       if (own === members.get(member)) return
       if (own === undefined) members.delete(member)

@@ -17,7 +17,7 @@ import { localStorePath } from '#service/master/local-store-path.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { readExpectedChain } from '#service/runtime/expected-chain.ts'
 import { readGenesisBlock } from '#service/runtime/genesis-file.ts'
-import { Fault, toFaultCode } from '#base/lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { LOW_FLOOR_BYTES } from '#base/io/storage/disk-floor.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { type Scope } from '#base/lib/scope.ts'
@@ -317,10 +317,7 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
       !(hasStore && code === 'master/no-state'),
   )
   if (failed?.code === undefined) return examined
-  throw new Fault(
-    toFaultCode(failed.code),
-    failed.remedy ? `${failed.text}. To fix this, ${failed.remedy}` : failed.text,
-  )
+  throw new Fault(failed.code, failed.remedy ? `${failed.text}. To fix this, ${failed.remedy}` : failed.text)
 }
 
 function failScope(scope: Scope, fault: Fault): Fault {

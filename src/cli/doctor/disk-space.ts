@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 import { floorOf, type FloorOptions, LOW_FLOOR_BYTES } from '#base/io/storage/disk-floor.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 export interface DiskPlan extends FloorOptions {
@@ -21,7 +22,7 @@ export function checkDiskSpace(
   plan: DiskPlan,
   copyBytes: number,
   localStoreBytes = 0,
-): Finding & { readonly code?: string } {
+): Finding & { readonly code?: FaultCode } {
   const { path, copies } = plan
   const free = freeDiskBytes(path)
   const floor = floorOf('stateCopy', plan)

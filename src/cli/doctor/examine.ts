@@ -10,6 +10,7 @@ import { createSocketClient } from '#service/runtime/client-address.ts'
 import { aborted, anySignal } from '#base/lib/abort.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { silent } from '#base/io/logger.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -69,7 +70,7 @@ export interface ExamineOptions {
 export interface Examination {
   readonly profile: ClientProfile
   /** A failed finding has the code of the error with which a master would exit. */
-  readonly findings: readonly (Finding & { readonly code?: string })[]
+  readonly findings: readonly (Finding & { readonly code?: FaultCode })[]
 }
 
 type Subject = Pick<RulesSubject, 'chain' | 'feed'>
@@ -137,7 +138,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       rules,
       ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
       ...served.map((finding) =>
-        finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
+        finding.status === 'failed' ? { ...finding, code: 'master/no-state' satisfies FaultCode } : finding,
       ),
       ...proof,
       ...(isReady && options.isThorough

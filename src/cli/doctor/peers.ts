@@ -15,6 +15,7 @@ import { resolvesToLoopback } from '#base/io/node/net/own-address.ts'
 import { parseSocketAddress } from '#base/io/node/net/transport.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { DNS_ERRNO, dnsRemedy, errnoOf } from '#base/lib/network-error.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { dial } from '#cluster/net/dial.ts'
@@ -29,9 +30,9 @@ const RESET_PAUSE_MS = 1_000
 /** Consistency does not depend on clocks, but the age of the head and the schedule of snapshots do. */
 const CLOCK_OFFSET_MS_MAX = 2_000
 
-const SILENT = 'net/unreachable'
+const SILENT: FaultCode = 'net/unreachable'
 
-type PeerFinding = Finding & { readonly code?: string }
+type PeerFinding = Finding & { readonly code?: FaultCode }
 
 /** A seed in a file without machines has only an address. */
 export interface Peer {

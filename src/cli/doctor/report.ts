@@ -1,5 +1,6 @@
 /** Runs the checks of `drover doctor` within a time limit, and turns their failures into findings. */
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 /** Longer than each check takes when its packets are dropped, so that its own, more precise message is the usual one. */
@@ -9,7 +10,7 @@ export const CHECK_TIMEOUT_MS = 8_000
 export async function attempt(
   topic: string,
   check: () => readonly Finding[] | Promise<readonly Finding[]>,
-): Promise<readonly (Finding & { readonly code?: string })[]> {
+): Promise<readonly (Finding & { readonly code?: FaultCode })[]> {
   try {
     return await check()
   } catch (error) {

@@ -10,11 +10,16 @@ import { statusFrom } from '#cluster/status/testing/cut-cluster.ts'
 import { statusFromReports } from '#cluster/status/model/view-model.ts'
 import { statusOfGateway } from '#cluster/status/testing/reports.ts'
 import { renderMasters, renderStatus } from './status.ts'
+import { type ConditionCode, toConditionCode } from '#base/telemetry/condition-table.ts'
 
 const renderGateway = (status: GatewayStatus): string =>
   renderStatus(statusOfGateway(status), { showsAll: true })
 
-const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({
+const masterAt = (
+  id: string,
+  needsFrom: number,
+  conditions: readonly ConditionCode[] = [],
+): MasterPosition => ({
   kind: 'ok',
   url: `http://${id}:1`,
   id,
@@ -93,7 +98,7 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
       replica({ feedSilentSeconds: 20, conditions: ['feed/silent'] }),
       replica({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
       replica({ id: '127.0.0.1:24153', phase: 'unreachable', head: null, lag: null, routable: false }),
-      replica({ id: 'r4', conditions: ['of/another-release'] }),
+      replica({ id: 'r4', conditions: [toConditionCode('of/another-release')] }),
     ],
   }
   const text = renderGateway(status)
@@ -233,7 +238,7 @@ test('renderStatus names the release, and the members of each if there are sever
 
 test('renderStatus names an on-demand replica, which needs the node only without a complete one', () => {
   const onDemand = replica({ id: 'r2', isOnDemand: true, hasPartialState: true, chainFrom: 5 })
-  const render = (first: Partial<ReplicaSummary>, conditions: string[] = []) =>
+  const render = (first: Partial<ReplicaSummary>, conditions: ConditionCode[] = []) =>
     renderGateway({
       ...gatewayStatus({ replicas: [], masters: [] }),
       replicas: [replica(first), onDemand],

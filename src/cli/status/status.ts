@@ -1,6 +1,6 @@
 /** Formats the cluster's status for `drover status`. */
 import { formatColumns } from '#service/options/format.ts'
-import { conditionText, notReadyReason } from '#base/telemetry/condition-table.ts'
+import { type ConditionCode, conditionText, notReadyReason } from '#base/telemetry/condition-table.ts'
 import type { ClusterStatus } from '#cluster/status/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#cluster/status/gateway-report.ts'
 import {
@@ -151,9 +151,9 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
 function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
   const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
   // Leave out what the table shows, and the conditions of the feed that replicas have reported above.
-  const isListed = (code: string): boolean =>
+  const isListed = (code: ConditionCode): boolean =>
     code.startsWith('feed/') && report.replicas.some(({ conditions }) => conditions.includes(code))
-  const isOwn = (code: string): boolean => code !== 'master/client-unreachable' && !isListed(code)
+  const isOwn = (code: ConditionCode): boolean => code !== 'master/client-unreachable' && !isListed(code)
   return [
     ...formatColumns([
       ['master', 'node', 'head', 'lag', 'source', 'address'],
@@ -183,7 +183,7 @@ function absenceOf({ address }: { readonly address: string }, { members }: Clust
 
 /** Renders one line for each condition, with the members that have it. */
 function groupedConditions(
-  members: readonly { readonly id: string; readonly conditions: readonly string[] }[],
+  members: readonly { readonly id: string; readonly conditions: readonly ConditionCode[] }[],
   report?: GatewayReport,
 ): string[] {
   const all = members.flatMap(({ id, conditions }) => conditions.map((code) => ({ id, code })))
@@ -222,7 +222,7 @@ function stateOf({ phase, conditions }: ReplicaReport): string {
   return isNotReady ? 'not ready' : phase === 'catchingUp' ? 'catching up' : phase
 }
 
-function conditionLines(id: string, conditions: readonly string[]): string[] {
+function conditionLines(id: string, conditions: readonly ConditionCode[]): string[] {
   return conditions.map((code) => `  ${id}: ${conditionText(code)}`)
 }
 

@@ -10,6 +10,7 @@ import { type ListenAt, listenForServices } from '#cluster/net/listen.ts'
 import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
@@ -207,7 +208,7 @@ export class Member {
   }
 
   /** Returns the codes of this member's active health conditions. */
-  conditions(): readonly string[] {
+  conditions(): readonly ConditionCode[] {
     return this.#conditions.all()
   }
 

@@ -7,6 +7,7 @@
  * dictionary attack.
  */
 import { Fault, toFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import {
   decodeHandshake,
   encodeHandshake,
@@ -256,6 +257,6 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
 const CODE = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 
 function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
-  const known = CODE.test(code) ? code : 'handshake/protocol'
-  return new Fault(toFaultCode(known), `rejected by peer: ${message}`, { stage: 'handshake' })
+  const known: FaultCode = CODE.test(code) ? toFaultCode(code) : 'handshake/protocol'
+  return new Fault(known, `rejected by peer: ${message}`, { stage: 'handshake' })
 }

@@ -115,7 +115,8 @@ function runHandshake<Other, T>(
 }
 
 function lostDuringHandshake(peer: string, cause: unknown, port: PortKind): Fault {
-  if (cause instanceof Fault && ['handshake/tls', 'net/http-caller'].includes(cause.code)) return cause
+  if (cause instanceof Fault && (cause.code === 'handshake/tls' || cause.code === 'net/http-caller'))
+    return cause
   if (faultCode(cause) === 'net/http-server')
     return new Fault(
       'handshake/service',

@@ -4,7 +4,8 @@
  * connections cannot lock others out, because the oldest one is evicted at the limit.
  */
 import { assert } from '#base/lib/assert.ts'
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, hasFaultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { type Connection, isLocal, type Listener, type Transport } from '#base/io/net/transport.ts'
 import { expectedPort, type PortKind, PORTS } from '#base/io/net/ports.ts'
@@ -95,7 +96,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
         take: (caller) => find(caller.service).take(connection, caller),
       })
     } catch (error) {
-      if (!ROUTINE_CODES.includes(faultCode(error) ?? '')) logRejection(connection.peer, error)
+      if (!hasFaultCode(error, ROUTINE_CODES)) logRejection(connection.peer, error)
     } finally {
       unauthenticated.delete(connection)
     }
@@ -142,7 +143,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
  * Failed handshakes that are not logged. Every command probes its peers' ports with an HTTP request, a caller that checks
  * a silent connection hangs up after its hello, and callers retry a service that is not available.
  */
-const ROUTINE_CODES = ['net/http-caller', 'net/lost', 'net/unreachable']
+const ROUTINE_CODES: readonly FaultCode[] = ['net/http-caller', 'net/lost', 'net/unreachable']
 
 function kindOf(service: string): PortKind | undefined {
   return Object.hasOwn(PORT_OF, service) ? PORT_OF[service as ServiceName] : undefined

@@ -5,6 +5,7 @@ import type { GatewayReport } from './gateway-report.ts'
 import { COLLECT_TIMEOUT_MS } from './reports/collect.ts'
 import { addressOf, AT_MS, type CutCluster, observe, statusFrom } from './testing/cut-cluster.ts'
 import { gatewayReport, statusOfGateway } from './testing/reports.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 
 const replica = (id: string, more: Partial<GatewayReport['replicas'][number]> = {}) => ({
   address: `unix:/${id}`,
@@ -379,7 +380,7 @@ test('under random cuts, the status lists only real ones and all that were repor
 })
 
 test('a member is stalled under each condition that stops its blocks', async () => {
-  const codes = {
+  const codes: Record<string, ConditionCode[]> = {
     m2: [
       'master/block-rejected',
       'master/reorg-too-deep',
@@ -398,7 +399,7 @@ test('a member is stalled under each condition that stops its blocks', async () 
 })
 
 test('a missing master does not hide that the other one has stalled', async () => {
-  const cluster = { missing: ['m2'], conditions: { m1: ['master/block-rejected'] } }
+  const cluster = { missing: ['m2'], conditions: { m1: ['master/block-rejected'] as const } }
   assert.equal((await statusFrom(cluster, 'g1', 'file')).status.verdict.title, 'Masters stalled')
 })
 

@@ -7,6 +7,7 @@
  */
 import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 export interface ClusterStatus extends Network {
   readonly at: number
   readonly chain: {
@@ -186,7 +187,7 @@ export interface MemberSummary {
   /** For a master: it published the head, which any master may do next. For a replica: a gateway routes requests to it. For a gateway: it stands for all in the timeline. */
   readonly active: boolean
   /** Codes of its active conditions (base/telemetry/condition-table.ts). */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   /** Present unless it has reported that it is ready. */
   readonly notReadyReason?: string | undefined
 }

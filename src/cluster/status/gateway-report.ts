@@ -3,6 +3,7 @@
  * carries the full response, so the two types must stay compatible.
  */
 import type { JsonInteger } from '#base/lib/json-integer.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { SyncProgress } from '#cluster/link/codec/link.ts'
 import type {
   ClientSummary,
@@ -39,7 +40,7 @@ export interface GatewayReport {
   readonly verified: number | null
   readonly replicas: readonly ReplicaReport[]
   readonly masters: readonly MasterReport[]
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   readonly requestsPerSecond: number
   readonly failedInLastMinute: number
   readonly readsInLastMinute?: {
@@ -74,7 +75,7 @@ export interface ReplicaReport {
   readonly head?: number | null
   readonly lag: number | null
   readonly routable: boolean
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   readonly feedFirst?: number | null
   readonly feedCoverSeconds?: number | null
   readonly feedSilentSeconds?: number | null
@@ -92,7 +93,7 @@ export interface MasterReport {
   readonly clientSeconds: number | null
   readonly head?: number | null
   readonly behind: number | null
-  readonly conditions?: readonly string[]
+  readonly conditions?: readonly ConditionCode[]
   readonly profile?: ClientSummary
 }
 

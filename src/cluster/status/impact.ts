@@ -95,10 +95,10 @@ const IMPACT_OF = {
  * @param impacts the ranks to consider
  */
 export function worstCondition(
-  codes: readonly string[],
+  codes: readonly ConditionCode[],
   impacts: readonly Impact[] = IMPACTS,
 ): ConditionCode | undefined {
-  const known = codes.filter((code): code is ConditionCode => conditionOf(code) !== undefined)
+  const known = codes.filter((code) => conditionOf(code) !== undefined)
   for (const impact of impacts) {
     const found = known.filter((code) => IMPACT_OF[code] === impact)
     if (found.length > 0) return found.find((code) => conditionOf(code)?.level === 'error') ?? found[0]

@@ -1,7 +1,12 @@
 /** The verdict follows from what callers get and from each member's readiness, and admits what it cannot know. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { CONDITIONS, notReadyReason } from '#base/telemetry/condition-table.ts'
+import {
+  type ConditionCode,
+  CONDITIONS,
+  notReadyReason,
+  toConditionCode,
+} from '#base/telemetry/condition-table.ts'
 import type { GatewayReport, ReplicaReport } from './gateway-report.ts'
 import { readsOf } from './model/reads.ts'
 import { statusFromReports } from './model/view-model.ts'
@@ -12,9 +17,9 @@ const GATEWAYS = ['g1', 'g2', 'g3']
 const atAll = (status: Partial<GatewayReport>) => ({ gateways: { g1: status, g2: status, g3: status } })
 const NO_HEAD = atAll({ head: null, service: 'refusing', notReadyReason: 'there is no head' })
 const FOLLOWING = atAll({ service: 'through the node', conditions: ['gateway/following-node'] })
-const BEHIND = ['master/client-behind']
-const FORKED = ['master/reorg-too-deep']
-const STALE = ['chain/stalled', 'head/stale']
+const BEHIND: ConditionCode[] = ['master/client-behind']
+const FORKED: ConditionCode[] = ['master/reorg-too-deep']
+const STALE: ConditionCode[] = ['chain/stalled', 'head/stale']
 
 function haltedChain(chainId: number): CutCluster {
   const heads = [7, 6].map((number, i) => ({ number, hash: `0x${number}`, ageMs: 70_000 + i * 12_000 }))
@@ -128,7 +133,10 @@ test('a feed that is connected and rejects a member is not reported as a cut pat
 })
 
 test('no member that is unready or unheard is part of a healthy verdict', () => {
-  const reasons = ['draining', ...Object.keys(CONDITIONS).flatMap((code) => notReadyReason([code]) ?? [])]
+  const reasons = [
+    'draining',
+    ...Object.keys(CONDITIONS).flatMap((code) => notReadyReason([toConditionCode(code)]) ?? []),
+  ]
   const { names, reportOf } = observe({})
   assert.equal(statusWith({}).verdict.level, 'ok')
   for (const name of names.filter((one) => one !== 'f1')) {
@@ -184,7 +192,7 @@ test('the verdict names the master that published a bad frame', () => {
 })
 
 test('a master that waits for the snapshot storage is the headline, whatever the replicas warn of', () => {
-  const conditions = { m2: ['snapshot/unreadable'], r1: ['feed/low-retention'] }
+  const conditions = { m2: ['snapshot/unreadable'], r1: ['feed/low-retention'] } as const
   assert.match(statusWith({}, { starting: ['m2'], conditions }).verdict.title, /^m2: the snapshot storage/)
 })
 

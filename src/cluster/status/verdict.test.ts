@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { CONDITIONS } from '#base/telemetry/condition-table.ts'
+import { type ConditionCode, CONDITIONS, toConditionCode } from '#base/telemetry/condition-table.ts'
 import type { Gateway, MemberRole, MemberState, MemberSummary, Verdict } from './contract.ts'
 import { worstCondition } from './impact.ts'
 import { computeVerdict, type VerdictInput } from './verdict.ts'
@@ -71,7 +71,7 @@ const lagging = (more: Partial<MemberSummary> = {}): Partial<MemberSummary> => (
   ...more,
 })
 
-const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ conditions })
+const has = (...conditions: readonly ConditionCode[]): Partial<MemberSummary> => ({ conditions })
 /** A cluster that is attached to a running node. */
 const ATTACHED = { chain: { hasPartialState: true } }
 
@@ -205,7 +205,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'a condition that another problem covers, and an unknown condition',
-    cluster({ r2: has('replica/behind', 'later/release') }),
+    cluster({ r2: has('replica/behind', toConditionCode('later/release')) }),
     'ok: Healthy. All 3 replicas are serving the latest block.',
   ],
   [
@@ -316,7 +316,7 @@ test('the loss of the complete replicas comes before the replica that waits for 
 
 test('a condition that affects nobody yet hides no other problem', () => {
   const failing = { gateways: [{ ...GATEWAY, isFailingRequests: true }] }
-  for (const code of ['feed/low-retention', 'fork/ahead', 'backfill/stalled']) {
+  for (const code of ['feed/low-retention', 'fork/ahead', 'backfill/stalled'] as const) {
     const titleWith = (changed: Parameters<typeof cluster>[0], more = {}) =>
       computeVerdict(cluster({ r1: has(code), ...changed }, more)).title
     assert.match(titleWith({}), /^r1: /)
@@ -336,9 +336,9 @@ test('a condition that fails calls comes before the fault of one member', () => 
 
 test('an error outranks members that are down, and a condition that needs no action is never the headline', () => {
   for (const [code, { level }] of Object.entries(CONDITIONS)) {
-    if (level === 'info') assert.equal(worstCondition([code]), undefined, code)
+    if (level === 'info') assert.equal(worstCondition([toConditionCode(code)]), undefined, code)
     if (level === 'error')
-      assert.equal(worstCondition([code], ['waiting', 'node', 'latent']), undefined, code)
+      assert.equal(worstCondition([toConditionCode(code)], ['waiting', 'node', 'latent']), undefined, code)
   }
 })
 

@@ -6,7 +6,7 @@
  * feed or replica is no outage by itself, and a report that did not arrive is neither good nor bad news. The verdict is
  * healthy only if every member has reported that it is ready, and no path is cut.
  */
-import { type Condition, conditionOf } from '#base/telemetry/condition-table.ts'
+import { type Condition, type ConditionCode, conditionOf } from '#base/telemetry/condition-table.ts'
 import type { StopReport } from '#cluster/link/codec/master-status.ts'
 import type {
   DevCapabilities,
@@ -163,7 +163,7 @@ const RULES = {
   feedStalled({ masters, replicas, network: { feed } }) {
     if (feed?.members.every(({ isReachable }) => !isReachable)) return []
     // Without a master, a working feed is silent too.
-    const codes =
+    const codes: readonly ConditionCode[] =
       masters.length > 0 && masters.every(isOffFeed)
         ? ['feed/unreachable']
         : ['feed/unreachable', 'feed/silent']
@@ -325,7 +325,8 @@ const BY_CONDITION: readonly Problem[] = [
 
 /** Returns the member's condition with the largest effect. */
 function worstOf({ conditions }: MemberSummary): Condition | undefined {
-  return conditionOf(worstCondition(conditions) ?? '')
+  const worst = worstCondition(conditions)
+  return worst === undefined ? undefined : conditionOf(worst)
 }
 
 /** Returns the running members that have the cluster's worst condition of these ranks. */

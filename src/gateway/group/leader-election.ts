@@ -17,7 +17,8 @@
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import { faultCode } from '#base/lib/fault.ts'
+import { hasFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { splitThread } from '#base/io/net/transport.ts'
 import { RoundTrip } from '#cluster/net/round-trip.ts'
 import {
@@ -58,7 +59,7 @@ import type { GroupSettings } from './options.ts'
 
 const DOUBTERS_MAX = 4
 /** The faults of a control client that finds another store at the address of its own. */
-const OTHER_STORE: readonly unknown[] = ['handshake/cluster', 'control/store-mismatch']
+const OTHER_STORE: readonly FaultCode[] = ['handshake/cluster', 'control/store-mismatch']
 /** A coordinator resigns for being slow at most once in this many lease durations: the whole network may be at fault. */
 const SLOW_RESIGNATION_LEASES = 3_600
 
@@ -368,7 +369,7 @@ export class LeaderElection {
     this.#unansweredSinceMs = Math.min(this.#unansweredSinceMs, sentMs)
     const stored = await readGroup(control, group).catch((error: unknown) => {
       // Gateways that start now form a group in the other store, so this one must not go on with promises alone.
-      this.isStoreReplaced ||= OTHER_STORE.includes(faultCode(error))
+      this.isStoreReplaced ||= hasFaultCode(error, OTHER_STORE)
       if (this.isStoreReplaced) this.#endTerm()
       throw error
     })

@@ -7,6 +7,7 @@ import { unreachable } from '#base/lib/assert.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import { afterGrace } from '#base/io/pauses.ts'
 import type { Logger } from '#base/io/logger.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import {
   createServedHead,
   type HeadEffect,
@@ -147,7 +148,7 @@ function createEffects(
         return own.evicted(effect.id)
       case 'distrust':
         log.error('replica or master reports a different head than the majority of replicas', {
-          code: 'gateway/wrong-replica',
+          code: 'gateway/wrong-replica' satisfies FaultCode,
           address: effect.group,
           position: effect.position,
         })

@@ -6,6 +6,7 @@
 import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Logger } from '#base/io/logger.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /** The block may be older than any that the replicas and the nodes keep. */
 const ATTEMPTS_MAX = 8
@@ -43,7 +44,7 @@ export class FinalityCheck {
         this.#expected = { block, attempts: attempts + 1 }
       if (hash === undefined || hash === block.hash) return
       log.error('the chain no longer has a block that was served as finalized', {
-        code: 'gateway/finality-reverted',
+        code: 'gateway/finality-reverted' satisfies FaultCode,
         block: block.number,
         served: block.hash,
         found: hash,

@@ -39,7 +39,7 @@ export function createStatus(
       syncing: health.syncStatus(),
       times,
       holders: head.holders(),
-      conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
+      conditions: isShort() ? ['memory/low', ...conditions.all()] : conditions.all(),
       traffic,
     })
   }

@@ -14,6 +14,7 @@ import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { LinksView } from '#gateway/routing/links.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { waitForTick } from '#base/io/ticks.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { Link } from '#cluster/link/client.ts'
 import {
   type PublicCondition,
@@ -213,7 +214,7 @@ export class Health {
   #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>
       this.#responsive(role).flatMap((link) => link.lastStatus()?.status ?? [])
-    const areAllIn = (code: string, statuses: ReturnType<typeof statusesOf>): boolean =>
+    const areAllIn = (code: ConditionCode, statuses: ReturnType<typeof statusesOf>): boolean =>
       statuses.length > 0 && statuses.every(({ conditions }) => conditions?.includes(code))
     const holders = statusesOf('replica').filter(
       ({ head }) => head !== undefined && head.head.number >= served,

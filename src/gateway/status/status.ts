@@ -3,6 +3,7 @@
  * status` and `drover dev` read it.
  */
 import type { JsonInteger } from '#base/lib/json-integer.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Part } from '#ethereum/chain/part.ts'
 import type { Status } from '#cluster/link/client.ts'
@@ -68,7 +69,7 @@ export interface GatewayStatus {
   /** Present together with `rules`: the masters' reports on portable calls, as one. */
   readonly portable?: PortableSummary | undefined
   /** Codes of the gateway's active conditions (base/telemetry/condition-table.ts). */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   /** Request counts: the total since startup, those in flight, and those in the last full second. */
   readonly requests: number
   readonly inFlight: number
@@ -123,7 +124,7 @@ export interface ReplicaSummary
   /** Time since the replica last received a feed record. */
   readonly feedSilentSeconds: number | null
   /** Codes of its active conditions (base/telemetry/condition-table.ts). */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
   /** True if its store was attached to a running node, and so started with partial state (docs/internals/replica.md#state-sync). */
@@ -147,7 +148,7 @@ export interface MasterSummary {
   readonly behind: number | null
   readonly inFlight: number
   /** Condition codes, as for a replica. */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   readonly recordVersion: number | null
   /** What its node serves. Absent while the master is unreachable. */
   readonly profile?: ClientSummary
@@ -159,7 +160,7 @@ export interface StatusInputs
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
   readonly holders: readonly string[]
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   readonly traffic: Pick<
     GatewayStatus,
     | 'requests'

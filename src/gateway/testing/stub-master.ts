@@ -9,6 +9,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
 import type { Transport } from '#base/io/net/transport.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { CLIENT_HEAD, type ClientStatus, writeMasterResponse } from '#cluster/link/codec/master-status.ts'
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#cluster/link/codec/sent-transactions.ts'
 import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
@@ -29,7 +30,7 @@ export interface StubMaster {
   /** The callers of those methods. */
   readonly callers: Set<CallerKey>
   client: ClientStatus
-  conditions?: readonly string[]
+  conditions?: readonly ConditionCode[]
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
   /** Handles a forwarded call. Returning undefined simulates a node that is down. */

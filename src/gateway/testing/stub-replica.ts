@@ -9,6 +9,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
 import type { Transport } from '#base/io/net/transport.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
@@ -43,7 +44,7 @@ export interface StubReplica {
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
   hasPartialState?: boolean
-  conditions?: readonly string[]
+  conditions?: readonly ConditionCode[]
   syncProgress?: ReplicaStatus['syncProgress']
   respond: NonNullable<LinkServerDeps['handle']>
 }

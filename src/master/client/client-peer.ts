@@ -10,6 +10,7 @@ import { anySignal } from '#base/lib/abort.ts'
 import { Backoff } from '#base/lib/backoff.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { PeerDialer } from '#base/io/net/peer.ts'
@@ -22,7 +23,7 @@ const IDLE_MS = 120_000
  */
 const REDIAL = { minMs: 500, maxMs: 8_000 }
 
-const REMEDIES: Readonly<Record<string, string>> = {
+const REMEDIES: Readonly<Partial<Record<FaultCode, string>>> = {
   'peer/address': 'Run a node that has a P2P port, and connect to it over IPC or enable its admin API',
   'peer/full': 'Free a peer slot, or let the master call admin_addTrustedPeer',
   'peer/no-snap': "Enable the node's snap server, if it has one",
@@ -149,7 +150,7 @@ export class ClientPeer {
 }
 
 function withRemedy(cause: Fault): Fault {
-  const code = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
+  const code: FaultCode = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
   const message = `the node's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`
   return new Fault(code, message, cause.detail, { cause })
 }

@@ -1,14 +1,15 @@
 /** The errors after which a master waits for its node and tries again. */
-import { faultCode } from '#base/lib/fault.ts'
+import { hasFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /**
  * Returns whether an error may be gone by the node's next head: the node is unreachable, slow or briefly
  * inconsistent.
  */
 export function isTransientClientError(error: unknown): boolean {
-  return TRANSIENT_CLIENT_ERRORS.has(faultCode(error) ?? '')
+  return hasFaultCode(error, TRANSIENT_CLIENT_ERRORS)
 }
-const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
+const TRANSIENT_CLIENT_ERRORS: readonly FaultCode[] = [
   'master/client-lost',
   'master/client-timeout',
   'master/client-busy',
@@ -20,4 +21,4 @@ const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'net/unreachable',
   'net/timeout',
   'net/response-too-large',
-])
+]

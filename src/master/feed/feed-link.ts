@@ -9,6 +9,7 @@
 import { assert } from '#base/lib/assert.ts'
 import { digestOf, hasLost } from '#cluster/feed/codec/truncation.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { orAborted } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -285,8 +286,10 @@ export class FeedLink {
  * but not a wrong feed or position, bad records, or bugs.
  */
 export function isTransient(error: unknown): boolean {
-  const code = faultCode(error) ?? ''
+  const code = faultCode(error)
+  if (code === undefined) return false
+
   return TRANSIENT.some((area) => code.startsWith(area)) && !PERMANENT.includes(code)
 }
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
-const PERMANENT: readonly string[] = ['feed/replaced', 'feed/truncated', 'feed/too-old', 'feed/foreign']
+const PERMANENT: readonly FaultCode[] = ['feed/replaced', 'feed/truncated', 'feed/too-old', 'feed/foreign']

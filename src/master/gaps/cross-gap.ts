@@ -16,7 +16,8 @@ import { masterLimits } from '#master/limits.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, hasFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { isOutage, WAITS_FOR_STATE } from '#master/prove/decide.ts'
 import type { Healer } from './healer.ts'
 
@@ -33,7 +34,7 @@ export interface CrossGapDeps {
 }
 
 /** Faults which show that waiting will not make healing possible. */
-const CANNOT_HEAL = ['master/no-trie', 'peer/address', 'peer/no-snap']
+const CANNOT_HEAL: readonly FaultCode[] = ['master/no-trie', 'peer/address', 'peer/no-snap']
 /** Even after a timeout, healing must fail this often in the same way. By then the pivot is near the node's head. */
 const ATTEMPTS_MIN = 4
 /** Healing is given up once the gap has grown to this multiple of its length. */
@@ -146,7 +147,7 @@ export function crossGaps(
         tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
       if (isUnchanged) return 'gap'
       const outcome = await walk.advance(target, signal).catch((error: unknown) => {
-        if (WAITS_FOR_STATE.includes(faultCode(error) ?? '')) healing.stall()
+        if (hasFaultCode(error, WAITS_FOR_STATE)) healing.stall()
         if (faultCode(error) === 'master/store-not-ready') healing.awaitStore()
         throw error
       })

@@ -18,7 +18,7 @@ import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { concatBytes, equalBytes } from '#base/lib/bytes.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, hasFaultCode } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
@@ -137,7 +137,7 @@ export class Healer {
     } catch (error) {
       // A store whose state is being copied again still has its trie.
       const hasStore = faultCode(error) === 'master/no-trie' && this.#deps.chain.store?.phase() === 'filling'
-      if (!hasStore && !WAITS_FOR_STATE.includes(faultCode(error) ?? '')) throw error
+      if (!hasStore && !hasFaultCode(error, WAITS_FOR_STATE)) throw error
       const parent = (await this.#locate(feedHead).catch(ignoreFault))?.parent ?? feedHead
       for (const block of readBack.canonical().toReversed()) {
         if (block.number >= feedHead.number || block.number > parent.number) continue

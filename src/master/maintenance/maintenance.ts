@@ -14,6 +14,7 @@ import type { LeaseEffect, OpenLease } from '#cluster/feed/fork-choice/leases.ts
 import { formatLeaseId, type RecordBody } from '#cluster/feed/records/records.ts'
 import type { ClientCareStatus } from '#master/session/client-care-status.ts'
 import { aborted } from '#base/lib/abort.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { masterNotReadyReason } from '#master/session/health.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { LeaseView } from '#master/feed/read-back.ts'
@@ -53,7 +54,7 @@ export interface MaintenanceStatus {
   /** The state of each node care task that is enabled on this master. */
   readonly clientCare: readonly ClientCareStatus[]
   /** The conditions of this master only (base/telemetry/condition-table.ts). */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
 }
 
 export interface MaintenanceFeed {

@@ -8,6 +8,7 @@
  * - The feed does not skip a block while the local store may still prove it.
  */
 import type { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Failure, Prover } from './prover.ts'
 
 /** How long the node may refuse the input of execution before a block is published without rules. */
@@ -15,8 +16,8 @@ export const REFUSAL_TIMEOUT_MS = 1_000
 /** How long a block may wait for a local store or a replica, as after a restart, before that counts as a stop. */
 export const STATE_WAIT_MS = 60_000
 /** Errors that would affect every prover. */
-const OUTAGES = ['master/client-lost', 'master/client-busy', 'net/unreachable']
-export const WAITS_FOR_STATE = ['master/store-not-ready', 'master/no-replica']
+const OUTAGES: readonly FaultCode[] = ['master/client-lost', 'master/client-busy', 'net/unreachable']
+export const WAITS_FOR_STATE: readonly FaultCode[] = ['master/store-not-ready', 'master/no-replica']
 
 export interface Situation {
   /** The provers on offer, in the order in which they are tried. */

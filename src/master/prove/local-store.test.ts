@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { aborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { openScope } from '#base/lib/scope.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
@@ -24,7 +25,7 @@ async function countsFor(behaviour: {
   readonly hasFallback?: boolean
   readonly isFromGenesis?: boolean
   /** Keeps the store from being filled. */
-  readonly problem?: string
+  readonly problem?: ConditionCode
   readonly onCondition?: (isActive: boolean) => void
 }) {
   await using scope = openScope('test')

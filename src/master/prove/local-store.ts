@@ -9,6 +9,8 @@
  */
 import type { DiskWriter } from '#base/io/storage/disk-floor.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
@@ -38,7 +40,7 @@ const DEV_STATE_CHANGED =
   'dev node changed its state without a block; executing further blocks on the state that it reports'
 
 /** Faults after which a store can never follow this feed again. */
-const UNUSABLE: ReadonlySet<string | undefined> = new Set([
+const UNUSABLE: ReadonlySet<FaultCode | undefined> = new Set<FaultCode>([
   'store/damaged',
   'store/foreign',
   'store/schema',
@@ -84,7 +86,7 @@ export interface RunningStore {
     readonly isAheadOfFeed?: boolean
     readonly rejoin?: RejoinProgress
     /** Why it is not being filled or proven now, if there is a reason. */
-    readonly problem?: string | undefined
+    readonly problem?: ConditionCode | undefined
     /** The fraction of the state from before the feed that it has. */
     readonly filled: number
     /** Rises with each feed record that it has processed, and with each commit. */
@@ -212,7 +214,7 @@ export class LocalStore {
   }
 
   /** Counts a failure, and returns whether deleting the whole store can help. */
-  #needsReplacing(code: string | undefined): boolean {
+  #needsReplacing(code: FaultCode | undefined): boolean {
     if (this.#host.isMarkedDamaged?.()) return false
     // If a new store is wrong too, so are its sources.
     if (code === 'replica/wrong-state') return ++this.#wrongStates === 1
@@ -313,7 +315,7 @@ export class LocalStore {
       const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
       const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
       // The replicas report that themselves, with the remedy, and it may last for months.
-      const isAwaited = reason === 'state-sync/no-source' && !this.isRequired()
+      const isAwaited = reason === ('state-sync/no-source' satisfies ConditionCode) && !this.isRequired()
       deps.conditions.set('master/local-store', reason !== undefined && !isAwaited, reason ? { reason } : {})
     }
   }

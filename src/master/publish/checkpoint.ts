@@ -16,6 +16,7 @@ import {
 import { type Hex, utf8 } from '#base/lib/bytes.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import { messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -91,7 +92,7 @@ export function resumeFromCheckpoint({
     } else if (found === saved) log.info('resuming feed from checkpoint', { position })
     else
       log.warn('the feed has lost its newest records; reading it from an earlier position', {
-        code: 'feed/truncated',
+        code: 'feed/truncated' satisfies FaultCode,
         lost: saved.position,
         position,
       })

@@ -5,7 +5,8 @@
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ProverName } from '#master/prove/prover.ts'
-import { faultCode } from '#base/lib/fault.ts'
+import { hasFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Random } from '#base/io/random.ts'
@@ -188,11 +189,11 @@ export function setPhase(session: Session, phase: Phase): void {
  * work. After a lost connection or a timeout, the reconnect or the timeout already spaces them out.
  */
 export function isRefusal(error: unknown): boolean {
-  return !UNANSWERED.has(faultCode(error) ?? '')
+  return !hasFaultCode(error, UNANSWERED)
 }
-const UNANSWERED: ReadonlySet<string> = new Set([
+const UNANSWERED: readonly FaultCode[] = [
   'master/client-lost',
   'master/client-timeout',
   'net/unreachable',
   'net/timeout',
-])
+]

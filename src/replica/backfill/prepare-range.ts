@@ -10,6 +10,7 @@ import { type ChainConfig, MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { BlockRange } from '#cluster/link/codec/state-sync.ts'
 import { type OlderRows, olderRows } from '#store/rows/older-rows.ts'
 import {
@@ -50,7 +51,7 @@ export interface PreparedRange {
 
 export interface RangeFailure {
   /** The code of a Fault. */
-  readonly code: string
+  readonly code: FaultCode | 'backfill/unprovable'
   readonly reason: string
 }
 
@@ -119,7 +120,7 @@ async function prepareAll(
 }
 
 /** Reduces the Faults of decoders and rules to those of backfill. */
-function codeOf({ code, detail }: Fault): string {
+function codeOf({ code, detail }: Fault): RangeFailure['code'] {
   if (code.startsWith('backfill/')) return code
   if (code !== 'chain/unknown-fork') return 'backfill/unproven'
   return detail['key'] === MISMATCH_KEY ? code : 'backfill/unprovable'

@@ -4,6 +4,7 @@
  */
 import { Backoff } from '#base/lib/backoff.ts'
 import type { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { isFarther } from '#cluster/net/distance.ts'
@@ -19,7 +20,7 @@ const POLL_INTERVAL_MS = 1_000
  * Faults which show that a source has no state to offer until an operator acts, and the pause before the next
  * attempt. Asking a member is cheap, whereas a node counts the connections to its P2P port.
  */
-const UNUSABLE_RETRY_MS: Readonly<Record<string, number>> = {
+const UNUSABLE_RETRY_MS: Readonly<Partial<Record<FaultCode, number>>> = {
   'peer/no-snap': 60_000,
   'peer/other-chain': 60_000,
   'peer/address': 60_000,

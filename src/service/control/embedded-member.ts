@@ -2,7 +2,7 @@
 import { preparePort, type ProcessPort } from '#service/runtime/ports/port.ts'
 import { identifyMember, maintainMembership } from '#cluster/control/client/bootstrap.ts'
 import { recoverMemberId } from '#cluster/control/server/disk/data-dir.ts'
-import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { faultCode, hasFaultCode, messageOf } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { USUAL_PORTS } from '#cluster/net/options.ts'
 import { connectToMembers, type MemberValues, prepareMember } from './member.ts'
@@ -85,7 +85,7 @@ export async function startEmbeddedMember(
     })
   } catch (error) {
     await stop()
-    if (!['disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
+    if (!hasFaultCode(error, ['disk/failed', 'disk/full'])) throw error
     logFailure(error)
   }
   return { port, untilJoined: () => Promise.race([joined, clock.sleep(JOIN_MS_MAX)]) }

@@ -4,6 +4,7 @@
  */
 import { sendAdminRequest, describeAuthFailure } from '#service/runtime/ports/master-port.ts'
 import { messageOf } from '#base/lib/fault.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { jsonOf, type TextResponse } from '#service/runtime/ports/http-request.ts'
@@ -34,7 +35,7 @@ export type MasterPosition =
       /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
       /** Codes of its active conditions (base/telemetry/condition-table.ts). */
-      readonly conditions: readonly string[]
+      readonly conditions: readonly ConditionCode[]
     }
   | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }
 

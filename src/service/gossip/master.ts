@@ -27,6 +27,7 @@ import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { GossipOptions } from '#cluster/gossip/options.ts'
 import type { Join } from './join.ts'
 import { orAborted } from '#base/lib/abort.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000
@@ -154,7 +155,11 @@ export function createMasterMember(
       joinedMs = clock.nowMs()
       const member = await (waiting ?? join(port, record, healthReport))
       if (!member.membership.claimCluster(cluster)) {
-        const fields = { code: 'handshake/cluster', cluster, members: member.membership.cluster }
+        const fields = {
+          code: 'handshake/cluster' satisfies FaultCode,
+          cluster,
+          members: member.membership.cluster,
+        }
         return log.error('the members at --join belong to another cluster than the feed', fields)
       }
 

@@ -148,7 +148,7 @@ function startStore(
   return {
     poll() {
       scope.signal.throwIfAborted()
-      const conditions: readonly string[] = status.conditions()
+      const conditions = status.conditions()
       if (conditions.includes('replica/wrong-state'))
         throw new Fault(
           'replica/wrong-state',

@@ -8,6 +8,7 @@
 import { statSync } from 'node:fs'
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'
 import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { raiseSignal } from '#service/runtime/lifecycle/exit.ts'
 import { reportFatal } from '#service/runtime/output/fatal.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
@@ -79,6 +80,11 @@ function exitIfRequested(reason: string): void {
 
 /** A graceful stop would wait for the blocked thread. */
 function exit(): void {
-  process.send?.({ kind: 'failed', code: 'store/damaged' }, undefined, undefined, () => {})
+  process.send?.(
+    { kind: 'failed', code: 'store/damaged' satisfies FaultCode },
+    undefined,
+    undefined,
+    () => {},
+  )
   raiseSignal('SIGKILL')
 }

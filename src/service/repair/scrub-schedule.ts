@@ -1,12 +1,13 @@
 /** Decides when a scrub reads, so that it takes a bounded share of the disk. */
-import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { hasFaultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 
 /** For all stores of a process together, 4 MB/s: about 1,000 reads a second, and a terabyte in three days. */
 const BYTES_PER_MS = 4_000
 const PAUSE = { factor: 10, minMs: 60_000, maxMs: 86_400_000 }
 /** Damage is reported where it is found, and a store or directory may appear later. */
-const EXPECTED: readonly unknown[] = ['store/damaged', 'store/not-found', 'snapshot/storage']
+const EXPECTED: readonly FaultCode[] = ['store/damaged', 'store/not-found', 'snapshot/storage']
 
 /** Reads one store or directory, and awaits `pace` with the bytes of each step. */
 export type Pass = (pace: (bytes: number) => Promise<void>) => Promise<void>
@@ -30,7 +31,7 @@ export function repeatPasses(
   }
   const tolerate = (error: unknown): boolean => {
     scope.signal.throwIfAborted()
-    const isExpected = EXPECTED.includes(faultCode(error))
+    const isExpected = hasFaultCode(error, EXPECTED)
     if (!isExpected) log.warn('cannot verify files; retrying', { error: messageOf(error) })
     return isExpected
   }

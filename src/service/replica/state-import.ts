@@ -19,7 +19,7 @@ import { bytesToReach, createSpaceClaim } from '#base/io/node/disk/free-space.ts
 import { mapOptions } from '#base/io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#base/io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, hasFaultCode, messageOf } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
@@ -175,7 +175,7 @@ async function verify(
     )
   } catch (error) {
     await staging.close()
-    if (['state-import/malformed', 'state-import/mismatch'].includes(faultCode(error) ?? '')) {
+    if (hasFaultCode(error, ['state-import/malformed', 'state-import/mismatch'])) {
       rmSync(paths.staging, { recursive: true })
       if (readdirSync(paths.root).length === 0) rmdirSync(paths.root)
     }

@@ -6,6 +6,7 @@
  * process immediately.
  */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -13,7 +14,7 @@ import type { Thread } from '#service/runtime/threads/worker.ts'
 import type { RestartPolicy } from '#base/lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
-const CRASH_CODE = 'thread/failed'
+const CRASH_CODE: FaultCode = 'thread/failed'
 export const THREAD_RESTART = { minMs: 50, maxMs: 1_600, stableMs: 30_000 }
 
 export interface ThreadSlot {

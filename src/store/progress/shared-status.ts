@@ -210,8 +210,11 @@ export function replicaNotReadyReason(
 
 /** Describes the replica's health for the cluster's status. */
 export function describeReplica(sharedStatus: SharedStatus, { draining }: { readonly draining: boolean }) {
+  const conditions = [...sharedStatus.conditions()]
+  if (!sharedStatus.isReady()) conditions.push('replica/catching-up')
+
   return {
-    conditions: [...sharedStatus.conditions(), ...(sharedStatus.isReady() ? [] : ['replica/catching-up'])],
+    conditions,
     notReadyReason: replicaNotReadyReason(sharedStatus, { draining, opened: true }),
     badFrame: sharedStatus.badFrame(),
   }

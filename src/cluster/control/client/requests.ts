@@ -1,6 +1,7 @@
 /** Request and response types of the control store, and the validation that both client and server apply. */
 import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type {
   Change,
   Guard,
@@ -98,12 +99,12 @@ export interface ResponseMap {
 }
 
 export interface ErrorReply {
-  readonly error: { readonly code: string; readonly message: string; readonly leader?: string | undefined }
+  readonly error: { readonly code: FaultCode; readonly message: string; readonly leader?: string | undefined }
 }
 
 export type Reply = ResponseMap[keyof ResponseMap] | ErrorReply
 
-export function errorReply(code: string, message: string, leader?: string): ErrorReply {
+export function errorReply(code: FaultCode, message: string, leader?: string): ErrorReply {
   return { error: { code, message, leader } }
 }
 

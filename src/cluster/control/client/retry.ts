@@ -1,5 +1,6 @@
 /** Retry with jittered backoff, shared by the Raft and etcd clients of the control store. */
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, faultCode, hasFaultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'
 
@@ -15,13 +16,13 @@ export interface RetryDeps {
   readonly random: Random
 }
 
-const TRANSIENT_CODES: ReadonlySet<string | undefined> = new Set([
+const TRANSIENT_CODES: readonly FaultCode[] = [
   'net/unreachable',
   'net/timeout',
   'net/lost',
   'control/busy',
   'control/no-leader',
-])
+]
 const PAUSE_MIN_MS = 4
 /** Cap of the retry backoff, which is about an eighth of the time since the first attempt. */
 const BACKOFF_MAX_MS = 1_000
@@ -71,5 +72,5 @@ export function awaitPoll<T>(work: Promise<T>, signal: AbortSignal): Promise<T |
 }
 
 export function isTransient(error: unknown): boolean {
-  return TRANSIENT_CODES.has(faultCode(error))
+  return hasFaultCode(error, TRANSIENT_CODES)
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import { decodeFromHost, decodeToHost, encodeFromHost, encodeToHost } from './feed-host-protocol.ts'
+import { toFaultCode } from '#base/lib/fault.ts'
 
 const record = <T>(fields: { [K in keyof T]: fc.Arbitrary<T[K]> }) =>
   fc.record<T>(fields, { noNullPrototype: true })
@@ -31,7 +32,12 @@ const fromHost = fc.oneof(
   }),
   record({ kind: fc.constant('bounds' as const), id, first: position, next: position }),
   record({ kind: fc.constant('segments' as const), id, segments: fc.array(segment, { maxLength: 5 }) }),
-  record({ kind: fc.constant('failed' as const), id, code: fc.string(), message: fc.string() }),
+  record({
+    kind: fc.constant('failed' as const),
+    id,
+    code: fc.string().map(toFaultCode),
+    message: fc.string(),
+  }),
 )
 
 test('feed host messages round-trip, and truncated ones are rejected', () => {

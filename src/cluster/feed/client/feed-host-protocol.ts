@@ -7,7 +7,8 @@
  */
 import { assert } from '#base/lib/assert.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, toFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { LogBounds, LogRecord, LogSegment } from '#base/io/record-log/record-log.ts'
 
 /** Limit on the unacknowledged bytes of one tail. */
@@ -34,7 +35,7 @@ export type FromHost =
   | { readonly kind: 'records'; readonly id: number; readonly records: readonly LogRecord[] }
   | ({ readonly kind: 'bounds'; readonly id: number } & LogBounds)
   | { readonly kind: 'segments'; readonly id: number; readonly segments: readonly LogSegment[] }
-  | { readonly kind: 'failed'; readonly id: number; readonly code: string; readonly message: string }
+  | { readonly kind: 'failed'; readonly id: number; readonly code: FaultCode; readonly message: string }
 
 const TO_HOST = ['append', 'read', 'bounds', 'tail', 'acknowledge', 'stopTail', 'trim', 'segments'] as const
 const FROM_HOST = ['appended', 'records', 'bounds', 'failed', 'segments'] as const
@@ -150,7 +151,7 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
     case 'segments':
       return { kind, id, segments: Array.from({ length: r.count(SEGMENT_BYTES) }, () => segmentFrom(r)) }
     case 'failed':
-      return { kind, id, code: r.text(), message: r.text() }
+      return { kind, id, code: toFaultCode(r.text()), message: r.text() }
     default:
       throw malformed()
   }

@@ -4,7 +4,7 @@
  * A lost connection closes the log, and the caller opens a new one. An append whose response was lost may
  * have been written: it fails with `feed/append-unknown`, and the caller reads the feed back to find out.
  */
-import { Fault, faultCode, messageOf, toFaultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed-host-protocol.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#base/io/record-log/record-log.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -181,13 +181,13 @@ class RemoteRecordLog implements TrimmableLog {
     const tail = this.#tails.get(message.id)
     if (tail !== undefined) {
       if (message.kind === 'records') tail.queue.push(message.records)
-      if (message.kind === 'failed') tail.failure = new Fault(toFaultCode(message.code), message.message)
+      if (message.kind === 'failed') tail.failure = new Fault(message.code, message.message)
       tail.wake()
       return
     }
     const pending = this.#pending.get(message.id)
     this.#pending.delete(message.id)
-    if (message.kind === 'failed') pending?.fail(new Fault(toFaultCode(message.code), message.message))
+    if (message.kind === 'failed') pending?.fail(new Fault(message.code, message.message))
     else pending?.settle(message)
   }
 

@@ -6,6 +6,7 @@
 import { assert } from '#base/lib/assert.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import {
   decodeToHost,
   encodeFromHost,
@@ -294,7 +295,7 @@ class Client {
   }
 
   #fail(id: number, error: unknown): Promise<void> {
-    const code = faultCode(error) ?? 'feed/failed'
+    const code: FaultCode = faultCode(error) ?? 'feed/failed'
     return this.#enqueue(async () => this.#send({ kind: 'failed', id, code, message: messageOf(error) }))
   }
 

@@ -4,6 +4,7 @@
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import {
   type MemberRecord,
   type Entry,
@@ -191,7 +192,7 @@ export class MembershipView {
     return entry
   }
 
-  #reject({ owner }: Entry, { code, reason }: Record<'code' | 'reason', string>): false {
+  #reject({ owner }: Entry, { code, reason }: { code: FaultCode; reason: string }): false {
     if (this.#clock.nowMs() - this.#rejectedMs < REJECTION_LOG_INTERVAL_MS) return false
     this.#rejectedMs = this.#clock.nowMs()
     this.#log.error('rejected gossip entry from member', { code, member: owner, reason })

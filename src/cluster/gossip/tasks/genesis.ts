@@ -5,6 +5,7 @@
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { PIECE_CHARACTERS_MAX, type Request, type Result } from '#cluster/gossip/codec/frames.ts'
 import type { TaskDeps } from './deps.ts'
 
@@ -37,7 +38,7 @@ export function fetchGenesis(
     }
     if (genesisHashOf(text) === hash) return text
     log.warn('genesis file from member has the wrong hash or is too large: pass --genesis if this persists', {
-      code: 'member/genesis',
+      code: 'member/genesis' satisfies FaultCode,
       member: peer,
     })
     return undefined

@@ -6,6 +6,7 @@ import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
 import { fromHex, fromUtf8, shortLived, toHex, tryAsciiInto, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import { type ConditionCode, toConditionCode } from '#base/telemetry/condition-table.ts'
 
 const HASH_BYTES = 32
 const FIRST_BYTES = 256
@@ -84,8 +85,8 @@ export class LinkWriter {
     return this.u32(value % TWO_TO_32).u32(Math.floor(value / TWO_TO_32))
   }
 
-  /** Writes a list of codes as one space-separated string. Codes must not contain spaces. */
-  codes(codes: readonly string[] = []): this {
+  /** Writes a list of condition codes as one space-separated string. Codes must not contain spaces. */
+  codes(codes: readonly ConditionCode[] = []): this {
     return this.text(codes.join(' '))
   }
 
@@ -188,10 +189,10 @@ export class LinkReader {
     return high * TWO_TO_32 + low
   }
 
-  /** Reads a list of codes. Returns undefined if it is empty. */
-  codes(): readonly string[] | undefined {
+  /** Reads a list of condition codes. Returns undefined if it is empty. */
+  codes(): readonly ConditionCode[] | undefined {
     const joined = this.text()
-    return joined === '' ? undefined : joined.split(' ')
+    return joined === '' ? undefined : joined.split(' ').map(toConditionCode)
   }
 
   text(): string {

@@ -8,6 +8,7 @@
  */
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { Piece, OutgoingPiece } from './response.ts'
 import { LinkReader, LinkWriter, malformed } from './bytes.ts'
 import {
@@ -132,7 +133,7 @@ export interface ReplicaStatus {
    * Codes of the active conditions (base/telemetry/condition-table.ts), or undefined if there are none. They are
    * strings because another release may define others.
    */
-  readonly conditions?: readonly string[] | undefined
+  readonly conditions?: readonly ConditionCode[] | undefined
   /**
    * The most recent heads that were decided and superseded since the last status. Gateways compare what
    * replicas report for each position.

@@ -3,6 +3,7 @@
  * transactions. The status contains the head that the master derives from the feed, and the state of its node.
  */
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
@@ -31,7 +32,7 @@ export interface MasterStatus {
    */
   readonly leader?: string | undefined
   /** Codes of the active conditions, as in a replica's status. */
-  readonly conditions?: readonly string[] | undefined
+  readonly conditions?: readonly ConditionCode[] | undefined
   /** A sentence that names two masters, their levels, and the first key at which their changes for a block differ. */
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined

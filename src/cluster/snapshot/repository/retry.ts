@@ -4,6 +4,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /** Together about 15 minutes. A deadline would pass while the process is stalled. */
 const RETRIES_MAX = 60
@@ -11,7 +12,7 @@ const PAUSE_MS = 15_000
 const TRANSIENT = /^(snapshot\/(storage|busy)|feed\/(lost|closed|overloaded|topic-missing)|net\/unreachable)$/
 
 /** With `only`, a Fault with any other code is thrown at once. */
-export type Retry = <T>(request: () => Promise<T>, only?: 'snapshot/busy') => Promise<T>
+export type Retry = <T>(request: () => Promise<T>, only?: FaultCode) => Promise<T>
 
 /**
  * Creates a function that repeats a request while the repository is unreachable or locked, or the feed is unreachable.
@@ -26,8 +27,8 @@ export function createRetry(
       try {
         return await request()
       } catch (error) {
-        const code = faultCode(error) ?? ''
-        const isTransient = only === undefined ? TRANSIENT.test(code) : code === only
+        const code = faultCode(error)
+        const isTransient = only === undefined ? TRANSIENT.test(code ?? '') : code === only
         if (!isTransient || retries === RETRIES_MAX || signal.aborted) throw error
         const reason = messageOf(error)
         if (retries === 0 && code === 'snapshot/busy')

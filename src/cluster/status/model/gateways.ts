@@ -6,6 +6,7 @@ import { OUTAGE_WAIT_MS } from '#cluster/link/requests.ts'
 import { sumSelfChecks } from '#cluster/link/self-check-report.ts'
 import { COLLECT_TIMEOUT_MS } from '#cluster/status/reports/collect.ts'
 import { sum } from './traffic.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 
 /** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
@@ -204,7 +205,11 @@ function mergeReplicas(all: readonly GatewayReport[], reachability: Reachability
 }
 
 function mergeLines<
-  Line extends { readonly id: string; readonly address: string; readonly conditions?: readonly string[] },
+  Line extends {
+    readonly id: string
+    readonly address: string
+    readonly conditions?: readonly ConditionCode[]
+  },
 >(all: readonly GatewayReport[], { peers, find }: Reachability, kind: LineKind<Line>): Line[] {
   const byPeer = Map.groupBy(all.flatMap(kind.of), ({ address, id }) => find(kind.role, address, id))
   return peers
@@ -220,7 +225,7 @@ function mergeLines<
 }
 
 /** Joins the conditions in a member's own report with those that a gateway has seen, which include its threads'. */
-export function conditionsOf({ report }: Peer, seen: readonly string[] = []): string[] {
+export function conditionsOf({ report }: Peer, seen: readonly ConditionCode[] = []): ConditionCode[] {
   return [...new Set([...seen, ...(report?.conditions ?? [])])]
 }
 

@@ -192,7 +192,7 @@ test('a master is stalled when it does not publish a block that its node has', (
 
 test('the verdict keeps the first cause, and does not report its symptoms while the cluster recovers', () => {
   const cluster = new Cluster()
-  const symptoms = ['feed/silent', 'head/stale']
+  const symptoms = ['feed/silent', 'head/stale'] as const
   const conditions = { r1: symptoms, r2: symptoms, r3: symptoms }
   cluster.faults = { stopped: ['m1', 'm2'], conditions }
   assert.equal(cluster.collect(15_000).verdict.title, 'All masters are down')

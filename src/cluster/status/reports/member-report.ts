@@ -4,6 +4,7 @@
  */
 import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
+import { type ConditionCode, toConditionCode } from '#base/telemetry/condition-table.ts'
 import { boundedArray, integer, parse, type Schema } from '#base/lib/schema.ts'
 import type { PeerStatus } from '#cluster/net/peers.ts'
 import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
@@ -41,7 +42,7 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   /** Its version and commit, such as `0.2.0+2c01dcf47`. */
   readonly release?: string | undefined
   /** Codes of its active conditions (base/telemetry/condition-table.ts). */
-  readonly conditions: readonly string[]
+  readonly conditions: readonly ConditionCode[]
   /** Its background jobs that keep failing. A replica also reports the scheduled jobs of its machine. */
   readonly failingJobs?: readonly string[] | undefined
   /** Present while the `/ready` of a master or replica fails. */
@@ -184,7 +185,7 @@ const memberReport: Schema<MemberReport> = v.object({
   role: v.picklist([...REPORTING_ROLES, 'dashboard']),
   aliases: v.optional(list(text)),
   release: v.optional(text),
-  conditions: list(text),
+  conditions: list(v.pipe(text, v.transform(toConditionCode))),
   failingJobs: v.optional(list(text)),
   notReadyReason: v.optional(text),
   clientError: v.optional(text),

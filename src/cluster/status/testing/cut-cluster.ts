@@ -4,6 +4,7 @@
  */
 import { aborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { Service } from '#cluster/status/contract.ts'
 import type { GatewayReport } from '#cluster/status/gateway-report.ts'
@@ -35,7 +36,7 @@ export interface CutCluster {
   /** Running, but without a link until it has joined the feed. */
   readonly starting?: readonly string[]
   /** The masters that the feed excludes. */
-  readonly conditions?: Readonly<Record<string, readonly string[]>>
+  readonly conditions?: Readonly<Record<string, readonly ConditionCode[]>>
   readonly roundTripMs?: number
   /** Overrides a gateway's status. */
   readonly gateways?: Readonly<Record<string, Partial<GatewayReport>>>
@@ -77,11 +78,13 @@ export function observe(cluster: CutCluster) {
     if (hasReplica) return 'serving'
     return masters.some((master) => reaches(name, master)) ? 'through the node' : 'refusing'
   }
-  function conditionsOf(name: string): string[] {
+  function conditionsOf(name: string): ConditionCode[] {
     const isFollower = 'rm'.includes(name[0] as string)
     return [
-      ...(isFollower && !feeds.some((feed) => reaches(name, feed)) ? ['feed/unreachable'] : []),
-      ...(masters.includes(name) && !reaches(name, `n${name.slice(1)}`) ? ['master/client-unreachable'] : []),
+      ...(isFollower && !feeds.some((feed) => reaches(name, feed)) ? (['feed/unreachable'] as const) : []),
+      ...(masters.includes(name) && !reaches(name, `n${name.slice(1)}`)
+        ? (['master/client-unreachable'] as const)
+        : []),
       ...(cluster.conditions?.[name] ?? []),
     ]
   }

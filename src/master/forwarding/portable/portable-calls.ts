@@ -25,6 +25,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { PortableSummary } from '#cluster/link/codec/master-status.ts'
 import type { TrackedStatus } from '#master/forwarding/status-tracker.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
@@ -57,7 +58,7 @@ const PROFILES_MAX = { reported: 4_096, kept: 16_384 }
 /** Callers choose the keys. A fact that is pushed out costs one check when it is next used. */
 const FACTS_MAX = 16_384
 /** The faults of a probe that the node has responded to. */
-const REFUSALS = ['master/client-error', 'evm/not-portable']
+const REFUSALS: readonly FaultCode[] = ['master/client-error', 'evm/not-portable']
 
 export interface PortableDeps {
   readonly call: NodeCall

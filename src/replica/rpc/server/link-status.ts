@@ -76,7 +76,7 @@ export function linkStatus({
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
-      conditions: [...(isShort ? ['memory/low'] : []), ...conditions],
+      conditions: isShort ? ['memory/low', ...conditions] : conditions,
       passed: decided.filter(({ position }) => position < head.position),
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),

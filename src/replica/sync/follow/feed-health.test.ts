@@ -5,6 +5,7 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import { silent } from '#base/io/logger.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import { heartbeatAt } from '#replica/sync/testing/feed.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
@@ -77,7 +78,7 @@ function replica({
   }
 }
 
-function isStale(status: { conditions(): readonly string[] }): boolean {
+function isStale(status: { conditions(): readonly ConditionCode[] }): boolean {
   return status.conditions().includes('feed/stale')
 }
 

@@ -8,6 +8,7 @@
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { withView } from '#store/store.ts'
@@ -21,7 +22,7 @@ const RESUME_RECORDS_MAX = 256
 /** How long a store that cannot continue waits for a complete replica, before the process restarts to read the whole feed. */
 export const PEER_WAIT_MS = 300_000
 /** After these faults, the store starts over. The first is a reorg that removes its start block. */
-export const START_OVER_CODES: readonly string[] = [
+export const START_OVER_CODES: readonly FaultCode[] = [
   'replica/reorg-too-deep',
   'feed/too-old',
   'replica/incomplete-batch',

@@ -2,7 +2,7 @@
 import { hasLost } from '#cluster/feed/codec/truncation.ts'
 import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
-import { Fault, faultCode } from '#base/lib/fault.ts'
+import { Fault, hasFaultCode } from '#base/lib/fault.ts'
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import { createForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 import { withView, type Store } from '#store/store.ts'
@@ -114,7 +114,7 @@ async function open(
     return prepareStore(store, genesis, feed, signal)
   }
   const { sequence, position } = await prepare().catch((error: unknown) => {
-    const needsSnapshot = ['state-sync/no-source', 'feed/too-old'].includes(faultCode(error) ?? '')
+    const needsSnapshot = hasFaultCode(error, ['state-sync/no-source', 'feed/too-old'])
     throw (needsSnapshot && snapshotFault) || error
   })
   if (snapshotFault) deps.log.warn('starting without a snapshot', { reason: snapshotFault.message })

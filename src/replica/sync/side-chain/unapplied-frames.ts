@@ -8,6 +8,7 @@ import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { assertStored } from '#base/lib/assert.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import type { Logger } from '#base/io/logger.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
@@ -56,7 +57,12 @@ export class UnappliedFrames {
     }
     this.#sideChain.reject(block.hash, verdict.reason)
     metrics.framesRejected.add(1)
-    const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, reason: verdict.reason }
+    const facts = {
+      code: 'replica/bad-frame' satisfies FaultCode,
+      block: describeBlock(block),
+      producer,
+      reason: verdict.reason,
+    }
     log.error('frame failed verification and will not be applied', facts)
   }
 

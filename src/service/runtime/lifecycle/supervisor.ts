@@ -5,7 +5,8 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
-import type { Fault } from '#base/lib/fault.ts'
+import { type Fault, toFaultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { ChannelMailbox, ChannelMessage } from '#base/io/channel.ts'
 import { addressSpaceFlags } from '#base/io/node/memory/address-space.ts'
@@ -66,14 +67,14 @@ export function superviseChild(
     /** Receives each line that the child prints. Without it, the child shares this process's output. */
     readonly onLine?: (line: string, stream: 'stdout' | 'stderr') => void
     /** Decides whether to restart a child that exited unexpectedly. Without `onExit`, it always is. */
-    readonly restart?: (code: string | undefined) => boolean
+    readonly restart?: (code: FaultCode | undefined) => boolean
     /**
      * Called when the child exited unexpectedly and is not restarted. Returns the Fault with which `ready`
      * rejects.
      *
      * @param code of the Fault with which the child's service failed
      */
-    readonly onExit?: (reason: string, code: string | undefined) => Fault
+    readonly onExit?: (reason: string, code: FaultCode | undefined) => Fault
   },
 ): Child {
   const ready = Promise.withResolvers<unknown>()
@@ -95,7 +96,7 @@ export function superviseChild(
     isReady = false
     const output = options.onLine === undefined ? 'inherit' : 'pipe'
     let lastError: string | undefined
-    let failedWith: string | undefined
+    let failedWith: FaultCode | undefined
     child = spawn(process.execPath, [...NODE_FLAGS, ...addressSpaceFlags(), ...argv], {
       stdio: ['ignore', output, output, 'ipc'],
       detached: true,
@@ -109,7 +110,7 @@ export function superviseChild(
         })
     child.on('message', (message) => {
       const { kind, code } = message as { kind?: unknown; code?: string }
-      if (kind === 'failed') failedWith = code
+      if (kind === 'failed') failedWith = code === undefined ? undefined : toFaultCode(code)
       if (kind === 'ready') {
         isReady = true
         ready.resolve(message)

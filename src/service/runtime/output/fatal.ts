@@ -7,6 +7,7 @@
 import { isatty } from 'node:tty'
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'
 import { Fault, messageOf } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { createLogger, escapeControls, writeToStandardError } from '#base/telemetry/node/logger.ts'
 import { ERASE_LINE, isStyled } from './terminal.ts'
 
@@ -58,7 +59,7 @@ export function reportFatal(error: unknown): void {
   writeToStandardError(`${overProgressBar}${lines.map(escapeControls).join('\n  ')}\n`)
 }
 
-function describe(error: unknown): { message: string; code: string; stack?: string | undefined } {
+function describe(error: unknown): { message: string; code: FaultCode; stack?: string | undefined } {
   if (error instanceof Fault) return { message: error.message, code: error.code }
   const { code, path } = (error ?? {}) as NodeJS.ErrnoException
   if (path !== undefined && (code === 'EACCES' || code === 'ENOTDIR'))

@@ -17,6 +17,7 @@ import {
 } from '#cluster/control/client/requests.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { HttpGate, HttpHandler, HttpHead, HttpRequest, HttpResponse } from '#base/io/net/http.ts'
 import { NO_MEMBER } from '#cluster/control/raft/membership.ts'
 import type { Driver } from '#cluster/control/server/member/driver.ts'
@@ -37,7 +38,7 @@ const OUTCOME_STATUS = { done: 200, conflict: 409, noLease: 409, full: 507 } sat
   Outcome['kind'],
   number
 >
-const ERROR_STATUS: Record<string, number> = {
+const ERROR_STATUS: Partial<Record<FaultCode, number>> = {
   'control/invalid': 400,
   'control/too-many': 400,
   'control/token': 401,
