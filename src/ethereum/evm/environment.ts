@@ -4,7 +4,9 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { type Fork, isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import { type EvmEnvironment, SPEC, type Spec } from '#ethereum/revm/evm-values.ts'
 
-/** A fork has the revm spec of the same name, or else that of the fork with the same EVM. */
+/**
+ * The revm spec of each fork: the spec of the same name, or else that of an earlier fork with the same EVM.
+ */
 const SPEC_OF: Record<Fork, Spec> = {
   ...SPEC,
   dao: SPEC.homestead,
@@ -29,7 +31,7 @@ export function environmentOf(
   rules: Rules,
   checks: EvmEnvironment['checks'],
 ): EvmEnvironment {
-  const { blob, set } = rules
+  const { set } = rules
   return {
     checks,
     spec: SPEC_OF[rules.fork],
@@ -44,17 +46,27 @@ export function environmentOf(
     difficulty: header.difficulty,
     slot: header.slotNumber,
     prevRandao: isActive(rules, 'merge') ? set.randomness(header) : undefined,
-    // A call may run an older block under rules with blobs, in which case its header has no blob price.
-    blob:
-      blob && (header.excessBlobGas !== undefined || checks === 'call')
-        ? {
-            excessGas: header.excessBlobGas ?? 0n,
-            gasPrice: header.excessBlobGas === undefined ? 0n : blobBaseFee(header.excessBlobGas, blob),
-            fraction: blob.baseFeeUpdateFraction,
-            blobsPerTransactionMax: isActive(rules, 'osaka')
-              ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
-              : blob.max || Number.MAX_SAFE_INTEGER, // calls may have blobs even on a chain without them
-          }
-        : undefined,
+    blob: blobEnvironmentOf(header, rules, checks),
+  }
+}
+
+/** Returns the blob prices and limits of a block, or undefined if blobs do not apply to it. */
+function blobEnvironmentOf(
+  { excessBlobGas }: Header,
+  rules: Rules,
+  checks: EvmEnvironment['checks'],
+): EvmEnvironment['blob'] {
+  const { blob } = rules
+  if (!blob) return undefined
+  // Only a call may lack the header's field, because it may run an older block under rules with blobs.
+  if (excessBlobGas === undefined && checks !== 'call') return undefined
+
+  return {
+    excessGas: excessBlobGas ?? 0n,
+    gasPrice: excessBlobGas === undefined ? 0n : blobBaseFee(excessBlobGas, blob),
+    fraction: blob.baseFeeUpdateFraction,
+    blobsPerTransactionMax: isActive(rules, 'osaka')
+      ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
+      : blob.max || Number.MAX_SAFE_INTEGER, // calls may have blobs even on a chain without them
   }
 }

@@ -7,7 +7,10 @@ import { DYNAMIC_FEES_BEFORE_LONDON, rejectCall, type CallRejection } from './me
 
 export interface FeeContext {
   readonly header: Header
-  /** The rules of the block that `header` belongs to. Without them, its base fee shows London, and no blob fee is filled in. */
+  /**
+   * The rules of the block that `header` belongs to. If they are undefined, London counts as active if the
+   * header has a base fee, and no blob fee is filled in.
+   */
   readonly rules: Rules | undefined
   /** Returns the tip in wei per gas. Called only if the transaction does not specify one. */
   readonly suggestedTip: () => bigint
@@ -24,6 +27,7 @@ export interface FeeContext {
 export function fillFees(call: CallInput, context: FeeContext): CallInput | CallRejection {
   const { gasPrice, maxFeePerGas, maxPriorityFeePerGas, authorizationList } = call
   if (call.maxFeePerBlobGas === 0n) return rejectCall('maxFeePerBlobGas, if specified, must be non-zero')
+
   const isDynamic = (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined
   if (gasPrice !== undefined && isDynamic)
     return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
@@ -31,13 +35,18 @@ export function fillFees(call: CallInput, context: FeeContext): CallInput | Call
     return rejectCall('both gasPrice and authorizationList specified')
   if (gasPrice !== undefined && call.blobVersionedHashes !== undefined)
     return rejectCall('both gasPrice and blobVersionedHashes specified')
+
   const { rules, header } = context
   const isLondon = rules === undefined ? header.baseFeePerGas !== undefined : isActive(rules, 'london')
   const priced = withBlobFee(call, context)
+
+  // If the caller has set a gas price or both dynamic fees, only validate them.
   if (gasPrice !== undefined)
     return gasPrice === 0n && isLondon ? rejectCall('gasPrice must be non-zero after london fork') : priced
   if (maxFeePerGas !== undefined && maxPriorityFeePerGas !== undefined)
     return maxFeePerGas === 0n ? rejectCall('maxFeePerGas must be non-zero') : checked(priced)
+
+  // Otherwise fill in the kind of fees that the fork uses.
   if (isLondon) return checked(withDynamicFees(priced, context))
   if (isDynamic) return rejectCall(DYNAMIC_FEES_BEFORE_LONDON)
   return { ...priced, gasPrice: context.suggestedTip() }
@@ -56,9 +65,12 @@ function withDynamicFees(call: CallInput, { header, suggestedTip, hasNoHeadroom 
   return { ...call, maxFeePerGas, maxPriorityFeePerGas }
 }
 
+/** Returns the call, or a rejection if its tip exceeds its fee cap. */
 function checked(call: CallInput): CallInput | CallRejection {
   const { maxFeePerGas = 0n, maxPriorityFeePerGas = 0n } = call
   if (maxFeePerGas >= maxPriorityFeePerGas) return call
-  const [most, tip] = [maxFeePerGas, maxPriorityFeePerGas].map((fee) => `0x${fee.toString(16)}`)
-  return rejectCall(`maxFeePerGas (${most}) < maxPriorityFeePerGas (${tip})`)
+
+  return rejectCall(
+    `maxFeePerGas (0x${maxFeePerGas.toString(16)}) < maxPriorityFeePerGas (0x${maxPriorityFeePerGas.toString(16)})`,
+  )
 }

@@ -18,7 +18,7 @@ const AUTHORIZATION_GAS = 25_000n
 const FLOOR_TOKEN_GAS = 10n
 const TOKENS_PER_BYTE = 4n
 
-/** From Amsterdam on. */
+/** The gas costs from Amsterdam on. */
 const AMSTERDAM = {
   transaction: 12_000n,
   recipient: 3_000n,
@@ -38,25 +38,24 @@ type Costs = Pick<Message, 'from' | 'data' | 'value'> &
 /**
  * Returns the gas that a transaction costs before it runs.
  *
- * @param nonZeroBytes of the calldata
+ * @param nonZeroBytes the number of non-zero bytes in the calldata
  */
 export function intrinsicGas(message: Costs, spec: Spec, nonZeroBytes = countNonZero(message.data)): bigint {
   const { to, data, accessList = [], authorizations = [] } = message
   const creates = to === undefined
   const zeros = BigInt(data.length - nonZeroBytes)
-  const others = BigInt(nonZeroBytes)
+  const nonZeros = BigInt(nonZeroBytes)
   const isAmsterdam = spec >= SPEC.amsterdam
-  let gas = isAmsterdam
-    ? baseGasOfAmsterdam(message)
-    : creates && spec >= SPEC.homestead
-      ? CREATION_GAS
-      : TRANSACTION_GAS
+
+  let gas = baseGas(message, spec)
   gas += (isAmsterdam ? AMSTERDAM.authorization : AUTHORIZATION_GAS) * BigInt(authorizations.length)
-  gas += others * (spec >= SPEC.istanbul ? BYTE_GAS_ISTANBUL : BYTE_GAS_FRONTIER) + zeros * ZERO_BYTE_GAS
+  gas += nonZeros * (spec >= SPEC.istanbul ? BYTE_GAS_ISTANBUL : BYTE_GAS_FRONTIER) + zeros * ZERO_BYTE_GAS
   if (creates && spec >= SPEC.shanghai) gas += INIT_CODE_WORD_GAS * BigInt(Math.ceil(data.length / 32))
+
   const addresses = BigInt(accessList.length)
   const keys = keysIn(accessList)
   if (!isAmsterdam) return gas + ACCESS_LIST_ADDRESS_GAS * addresses + ACCESS_LIST_KEY_GAS * keys
+
   // EIP-7981 also charges for the bytes of the access list.
   return (
     gas +
@@ -76,9 +75,16 @@ export function floorDataGas(message: Costs, spec: Spec, nonZeroBytes = countNon
     const tokens = TOKENS_PER_BYTE * BigInt(data.length) + ofList
     return baseGasOfAmsterdam(message) + AMSTERDAM.floorToken * tokens
   }
+
   const zeros = BigInt(data.length - nonZeroBytes)
-  const others = BigInt(nonZeroBytes)
-  return TRANSACTION_GAS + FLOOR_TOKEN_GAS * (zeros + TOKENS_PER_BYTE * others)
+  const nonZeros = BigInt(nonZeroBytes)
+  return TRANSACTION_GAS + FLOOR_TOKEN_GAS * (zeros + TOKENS_PER_BYTE * nonZeros)
+}
+
+/** Returns the cost of a transaction without its calldata, access list and authorizations. */
+function baseGas(message: Costs, spec: Spec): bigint {
+  if (spec >= SPEC.amsterdam) return baseGasOfAmsterdam(message)
+  return message.to === undefined && spec >= SPEC.homestead ? CREATION_GAS : TRANSACTION_GAS
 }
 
 /** Computes the base cost from what the transaction touches (EIP-2780). */
@@ -92,10 +98,11 @@ function keysIn(accessList: NonNullable<Costs['accessList']>): bigint {
   return BigInt(accessList.reduce((sum, { storageKeys }) => sum + storageKeys.length, 0))
 }
 
+/** Counts the bytes that are not zero. */
 export function countNonZero(data: Uint8Array): number {
   const { length } = data
-  let others = 0
-  // Adding 255 carries into the ninth bit unless the byte is zero. A branch would often be mispredicted.
-  for (let i = 0; i < length; i++) others += ((data[i] as number) + 255) >> 8
-  return others
+  let count = 0
+  // Count without a branch, which would often be mispredicted: adding 255 carries into the ninth bit unless the byte is zero.
+  for (let i = 0; i < length; i++) count += ((data[i] as number) + 255) >> 8
+  return count
 }

@@ -75,12 +75,14 @@ export function checkCallArgs(
 ): CallRejection | undefined {
   const { to, gasPrice, maxFeePerGas, maxPriorityFeePerGas, blobVersionedHashes, authorizationList } = request
   const isDynamic = (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined
+
   if (gasPrice !== undefined && isDynamic)
     return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
   if (to === undefined && blobVersionedHashes) return rejectCall('blob transaction of type create')
   if (to === undefined && authorizationList) {
     return rejectCall('EIP-7702 transaction cannot be used to create contract')
   }
+
   if (request.chainId !== undefined && request.chainId !== chainId) {
     return rejectCall(`chainId does not match node's (have=${request.chainId}, want=${chainId})`)
   }
@@ -100,6 +102,7 @@ export function messageFrom(
   const { to, value = 0n, nonce = 0n, accessList, blobVersionedHashes, authorizationList } = request
   const conflict = checkCallArgs(request, environment)
   if (conflict !== undefined) return conflict
+
   const { gasPrice, feeCap, tipCap } = feesOf(request, environment)
   return {
     from: request.from ?? ZERO_ADDRESS,
@@ -118,6 +121,7 @@ export function messageFrom(
   }
 }
 
+/** Returns the effective gas price, the fee cap and the tip cap. A legacy price counts as all three. */
 function feesOf(
   { gasPrice, maxFeePerGas: feeCap = 0n, maxPriorityFeePerGas: tipCap = 0n }: CallInput,
   { legacyFees, baseFee }: EvmEnvironment,
@@ -126,6 +130,7 @@ function feesOf(
     const price = gasPrice ?? 0n
     return { gasPrice: price, feeCap: price, tipCap: price }
   }
+
   if (feeCap === 0n && tipCap === 0n) return { gasPrice: 0n, feeCap, tipCap }
   const price = baseFee + tipCap
   return { gasPrice: price < feeCap ? price : feeCap, feeCap, tipCap }
@@ -134,7 +139,7 @@ function feesOf(
 /**
  * Converts a message to an EVM transaction of a type that supports all of its fields.
  *
- * @param nonce see `creatorNonce`
+ * @param nonce the nonce to run with, as returned by `creatorNonce`
  */
 export function transactionFrom(
   message: Message,
@@ -142,7 +147,7 @@ export function transactionFrom(
   nonce: bigint,
 ): EvmTransaction {
   const { accessList, blobHashes, authorizations, to } = message
-  const type = authorizations ? 4 : blobHashes ? 3 : spec >= SPEC.london ? 2 : accessList ? 1 : 0
+  const type = transactionTypeOf(message, spec)
   return {
     type,
     from: message.from,
@@ -159,4 +164,11 @@ export function transactionFrom(
     maxFeePerBlobGas: blobHashes && message.blobFeeCap,
     authorizationList: authorizations,
   }
+}
+
+function transactionTypeOf(message: Message, spec: EvmEnvironment['spec']): EvmTransaction['type'] {
+  if (message.authorizations) return 4
+  if (message.blobHashes) return 3
+  if (spec >= SPEC.london) return 2
+  return message.accessList ? 1 : 0
 }

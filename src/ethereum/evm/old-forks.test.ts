@@ -85,13 +85,10 @@ test('receipts before Byzantium contain the intermediate state root', () => {
 function withoutReward(delta: Delta, fork: Fork): Delta {
   const rewarded = toHex(address(0xfee))
   const empty = { nonce: 0n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }
-  const accounts = [...accountsOf(delta)].flatMap(([who, after]) =>
-    who !== rewarded
-      ? [{ address: fromHex(who), after }]
-      : fork === 'spuriousDragon'
-        ? []
-        : [{ address: fromHex(who), after: empty }],
-  )
+  const accounts = [...accountsOf(delta)].flatMap(([who, after]) => {
+    if (who !== rewarded) return [{ address: fromHex(who), after }]
+    return fork === 'spuriousDragon' ? [] : [{ address: fromHex(who), after: empty }]
+  })
   const slots = Array.from({ length: delta.slots.count }, (_, i) => slotAt(delta, i))
   return makeDelta({ accounts, slots, cleared: [], codes: [] })
 }

@@ -13,6 +13,7 @@ import { initCodeBytesMax } from './code-size.ts'
 import { countNonZero, floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
 import { type Message, rejectCall, type CallRejection } from './message.ts'
 
+/** The outcome of a run that needs state which is not available locally. */
 export interface MissingOutcome {
   readonly kind: 'missing'
   readonly keys: readonly MissingKey[]
@@ -23,7 +24,7 @@ const BLOBS_MAX = 6
 const BLOB_HASH_VERSION = 1
 const NONCE_MAX = (1n << 64n) - 1n
 const WORD_MAX = (1n << 256n) - 1n
-/** revm holds gas prices in 128 bits. No real balance could pay more. */
+/** The highest gas price, because revm holds prices in 128 bits. No real balance could pay more. */
 const PRICE_MAX = (1n << 128n) - 1n
 
 /** The only state access that the checks need. */
@@ -34,9 +35,9 @@ export interface Accounts {
 /**
  * Validates a message, and returns undefined if it may run.
  *
- * @param mode `validated` applies block rules, for `eth_simulateV1` with `validation`: the nonce is checked,
- *   and a zero gas price is not exempt from the base fee. `free` is for a call that pays no fees: it needs no
- *   funds to start, and a legacy gas price may be below the base fee
+ * @param mode `called` applies the rules of `eth_call`. `validated` applies block rules, for `eth_simulateV1` with
+ *   `validation`: the nonce is checked, and a zero gas price is not exempt from the base fee. `free` is for a call
+ *   that pays no fees: it needs no funds to start, and a legacy gas price may be below the base fee
  */
 export function preCheck(
   message: Message,
@@ -44,13 +45,13 @@ export function preCheck(
   view: Accounts,
   mode: 'called' | 'validated' | 'free' = 'called',
 ): CallRejection | MissingOutcome | undefined {
-  const isFree = mode !== 'validated'
+  const allowsZeroPrice = mode !== 'validated'
+  const skipsFeeCaps = mode === 'free' && message.feeCap === message.tipCap
+
   return (
-    (isFree ? undefined : checkNonce(message, view)) ??
-    (mode === 'free' && message.feeCap === message.tipCap
-      ? undefined
-      : checkFees(message, environment, isFree)) ??
-    checkParts(message, environment, isFree) ??
+    (mode === 'validated' ? checkNonce(message, view) : undefined) ??
+    (skipsFeeCaps ? undefined : checkFees(message, environment, allowsZeroPrice)) ??
+    checkParts(message, environment, allowsZeroPrice) ??
     (mode === 'free' ? undefined : checkFunds(message, view)) ??
     checkGas(message, environment) ??
     checkPrice(message)
@@ -60,6 +61,7 @@ export function preCheck(
 function checkNonce({ from, nonce }: Message, view: Accounts): CallRejection | MissingOutcome | undefined {
   const state = nonceOf(from, view)
   if (typeof state !== 'bigint') return state
+
   const who = `address ${checksumAddress(from)}`
   if (nonce > state) return rejectCall(`nonce too high: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooHigh')
   if (nonce < state) return rejectCall(`nonce too low: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooLow')
@@ -75,20 +77,22 @@ export function checkNonceLimit(from: Uint8Array, nonce: bigint): CallRejection 
 /**
  * Checks the fee caps.
  *
- * @param isFree whether a message without a gas price is allowed
+ * @param allowsZeroPrice whether a message without a gas price is allowed
  */
 function checkFees(
   { from, feeCap, tipCap }: Message,
   { spec, baseFee }: EvmEnvironment,
-  isFree: boolean,
+  allowsZeroPrice: boolean,
 ): CallRejection | undefined {
-  if (spec < SPEC.london || (isFree && feeCap === 0n && tipCap === 0n)) return undefined
+  if (spec < SPEC.london || (allowsZeroPrice && feeCap === 0n && tipCap === 0n)) return undefined
+
   if (feeCap < tipCap) {
     return rejectCall(
       `max priority fee per gas higher than max fee per gas: address ${checksumAddress(from)}, maxPriorityFeePerGas: ${tipCap}, maxFeePerGas: ${feeCap}`,
       'tipAboveFeeCap',
     )
   }
+
   if (feeCap >= baseFee) return undefined
   return rejectCall(
     `max fee per gas less than block base fee: address ${checksumAddress(from)}, maxFeePerGas: ${feeCap}, baseFee: ${baseFee}`,
@@ -96,33 +100,40 @@ function checkFees(
   )
 }
 
+/** Checks the message's access list, blobs, authorizations and init code against the fork's rules. */
 function checkParts(
   message: Message,
   { spec, blob }: EvmEnvironment,
-  isFree: boolean,
+  allowsZeroPrice: boolean,
 ): CallRejection | undefined {
   const { from, to, data, accessList, blobHashes, blobFeeCap = 0n, authorizations } = message
   const unsupported = (what: string): CallRejection =>
     rejectCall(`transaction type not supported: ${what} tx (sender ${checksumAddress(from)})`)
+
   if (accessList && spec < SPEC.berlin) return unsupported('access list')
   if (message.blobFeeCap !== undefined && spec < SPEC.cancun) return unsupported('blob')
+
   if (blobHashes) {
     if (blobHashes.length === 0) return rejectCall('blob transaction missing blob hashes')
     if (spec >= SPEC.osaka && blobHashes.length > BLOBS_MAX)
       return rejectCall('blob transaction has too many blobs')
     const wrong = blobHashes.findIndex((hash) => hash[0] !== BLOB_HASH_VERSION)
     if (wrong >= 0) return rejectCall(`blob ${wrong} has invalid hash version`)
+
     const price = blob?.gasPrice ?? 0n
-    if (!(isFree && blobFeeCap === 0n) && blobFeeCap < price) {
+    const isExempt = allowsZeroPrice && blobFeeCap === 0n
+    if (!isExempt && blobFeeCap < price) {
       return rejectCall(
         `max fee per blob gas less than block blob gas fee: address ${checksumAddress(from)} blobGasFeeCap: ${blobFeeCap}, blobBaseFee: ${price}`,
       )
     }
   }
+
   if (authorizations && spec < SPEC.prague) return unsupported('setcode')
   if (authorizations?.length === 0) {
     return rejectCall(`EIP-7702 transaction with empty auth list (sender ${checksumAddress(from)})`)
   }
+
   const limit = initCodeBytesMax(spec)
   if (to === undefined && spec >= SPEC.shanghai && data.length > limit) {
     return rejectCall(`max initcode size exceeded: code size ${data.length} limit ${limit}`, 'initCodeSize')
@@ -130,17 +141,21 @@ function checkParts(
   return undefined
 }
 
+/** Checks that the sender can pay for the value, and for all gas and blobs at their fee caps. */
 function checkFunds(message: Message, view: Accounts): CallRejection | MissingOutcome | undefined {
   const { from, gas, feeCap, value, blobHashes = [], blobFeeCap = 0n } = message
   if (feeCap === 0n && value === 0n && blobHashes.length === 0) return undefined
+
   const want = gas * feeCap + value + BigInt(blobHashes.length) * GAS_PER_BLOB * blobFeeCap
   if (want === 0n) return undefined
+
   const short = (reason: string): CallRejection =>
     rejectCall(
       `insufficient funds for gas * price + value: address ${checksumAddress(from)} ${reason}`,
       'insufficientFunds',
     )
   if (want > WORD_MAX) return short('required balance exceeds 256 bits')
+
   const have = balanceOf(from, view)
   if (typeof have !== 'bigint') return have
   if (have < want) return short(`have ${have} want ${want}`)
@@ -177,11 +192,14 @@ export function creatorNonce(
   view: Accounts,
 ): bigint | MissingOutcome {
   if (to !== undefined || spec < SPEC.amsterdam) return 0n
+
   const nonce = nonceOf(from, view)
-  // revm rejects a transaction with the maximum nonce, whereas geth runs it and the creation fails.
+  // Replace the maximum nonce with 0, because revm would reject the transaction, whereas geth runs it and
+  // lets the creation fail.
   return nonce === NONCE_MAX ? 0n : nonce
 }
 
+/** Reads the number in this byte range of an account's record. */
 function fieldOf(
   address: Uint8Array,
   view: Accounts,
@@ -195,13 +213,14 @@ function fieldOf(
 }
 
 function checkGas(message: Message, environment: EvmEnvironment): CallRejection | undefined {
-  // Most calls could pay for calldata without any zero byte, so theirs need not be scanned.
+  // Assume first that no byte of the calldata is zero, which is the most expensive case. Most calls have enough
+  // gas even then, so their calldata need not be scanned.
   const { data } = message
-  return (
-    checkGasFor(data.length, message, environment) && checkGasFor(countNonZero(data), message, environment)
-  )
+  if (checkGasFor(data.length, message, environment) === undefined) return undefined
+  return checkGasFor(countNonZero(data), message, environment)
 }
 
+/** Checks the gas limit against the intrinsic gas and the calldata floor, for this many non-zero bytes. */
 function checkGasFor(
   nonZeroBytes: number,
   message: Message,
@@ -210,8 +229,10 @@ function checkGasFor(
   const least = intrinsicGas(message, spec, nonZeroBytes)
   if (message.gas < least)
     return rejectCall(`intrinsic gas too low: have ${message.gas}, want ${least}`, 'intrinsicGas')
+
   if (spec < SPEC.prague) return undefined
   const floor = floorDataGas(message, spec, nonZeroBytes)
+
   const short = (reason: string): CallRejection =>
     rejectCall(`insufficient gas for floor data gas cost: ${reason}`, 'floorGas')
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)

@@ -16,6 +16,7 @@ export interface EvmVersion {
   readonly chain?: EvmChainRules | undefined
 }
 
+/** Caches the precompile addresses of each fork. */
 const known = new Map<Spec, ReadonlySet<Hex>>()
 
 /** Returns the addresses of the active precompiles, including chain-specific additions and removals. */
@@ -23,10 +24,13 @@ export function precompilesOf({ spec, chain }: EvmVersion): ReadonlySet<Hex> {
   const ofFork = known.get(spec) ?? new Set(numbersOf(spec).map(addressOf))
   known.set(spec, ofFork)
   if (chain === undefined) return ofFork
-  const own = new Set(ofFork)
-  for (const { number, version } of chain.precompiles)
-    own[version === 'absent' ? 'delete' : 'add'](addressOf(number))
-  return own
+
+  const ofChain = new Set(ofFork)
+  for (const { number, version } of chain.precompiles) {
+    if (version === 'absent') ofChain.delete(addressOf(number))
+    else ofChain.add(addressOf(number))
+  }
+  return ofChain
 }
 
 function numbersOf(spec: Spec): number[] {

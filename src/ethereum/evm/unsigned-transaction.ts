@@ -13,7 +13,7 @@ export interface ResolvedFields {
   readonly nonce: bigint
   readonly gas: bigint
   readonly chainId: bigint
-  /** The block has no base fee, so the transaction uses a legacy gas price. */
+  /** True if the block has no base fee, so that the transaction uses a legacy gas price. */
   readonly legacyFees?: boolean | undefined
 }
 
@@ -29,12 +29,15 @@ export function unsignedTransaction(
   const gasPrice = call.gasPrice ?? (legacyFees === true ? 0n : undefined)
   const { maxFeePerGas = 0n, maxPriorityFeePerGas = 0n, maxFeePerBlobGas = 0n } = call
   const { blobVersionedHashes, authorizationList } = call
+
   // Uses `Object.assign`, because a spread followed by more fields is several times slower.
   const common = { nonce, gasLimit: gas, value, data, v: 0n, r: 0n, s: 0n }
   if (to) Object.assign(common, { to })
+
   if (gasPrice !== undefined && call.accessList !== undefined)
     return encoded(Object.assign(common, { type: 1 as const, gasPrice, chainId, accessList }))
   if (gasPrice !== undefined) return encoded(Object.assign(common, { type: 0 as const, gasPrice }))
+
   const fees = Object.assign(common, { chainId, maxFeePerGas, maxPriorityFeePerGas, accessList })
   if (to && authorizationList) return encoded({ ...fees, to, type: 4, authorizationList })
   if (to && blobVersionedHashes)

@@ -12,23 +12,28 @@ import type { Failure } from './system-calls.ts'
 const ZERO = new Uint8Array(32)
 
 /**
- * Builds a block's delta from its net changes. An account that was destroyed and created again is not `cleared` in a
- * delta, which lists the slots that differ instead. That fails if the view cannot list the old ones.
+ * Builds a block's delta from its net changes. A delta does not mark an account that was destroyed and
+ * created again as `cleared`, but lists the slots that differ. Returns a failure if the view cannot list that
+ * account's old slots.
  *
  * @param view the parent state
  */
 export function deltaFrom(changes: StateChanges, view: StateView): Delta | Failure {
   const hashed = hashKeys(changes)
   if (hashed.cleared.length === 0) return makeHashedDelta(hashed)
-  const deleted = new Set(hashed.accounts.flatMap(({ hash, after }) => (after ? [] : [wordKey(hash)])))
+
+  const deleted = new Set(hashed.accounts.filter(({ after }) => !after).map(({ hash }) => wordKey(hash)))
   const recreated = hashed.cleared.filter(({ hash }) => !deleted.has(wordKey(hash)))
   const byAccount = Map.groupBy(hashed.slots, ({ accountHash }) => wordKey(accountHash))
   const before = new Uint8Array(32)
+
   for (const { hash: accountHash, address: known } of recreated) {
     const address = known as Address
     const oldKeys = view.slotKeys?.(address)
     if (oldKeys === undefined)
       return { reason: `${toHex(address)} is destroyed and created again, which requires all of its storage` }
+
+    // Zero all old slots, then add the new values. Omit the slots that end up unchanged.
     const slots = new Map<string, HashedSlot>()
     for (const { hash, key } of oldKeys)
       slots.set(wordKey(hash), { accountHash, hash, address, key, value: ZERO })
@@ -39,6 +44,7 @@ export function deltaFrom(changes: StateChanges, view: StateView): Delta | Failu
     }
     byAccount.set(wordKey(accountHash), [...slots.values()])
   }
+
   const cleared = hashed.cleared.filter(({ hash }) => deleted.has(wordKey(hash)))
   return makeHashedDelta({ ...hashed, slots: [...byAccount.values()].flat(), cleared })
 }
@@ -52,28 +58,32 @@ export function changesFrom(changes: BlockChanges, view: StateView, rules: Rules
   const accounts: StateChanges['accounts'][number][] = []
   const slots: SlotChange[] = []
   const cleared: Address[] = []
+
   for (const change of changes.accounts) {
     const { address } = change
     if (change.changed || removesEmpty(change, view))
       accounts.push({ address, after: change.exists ? change : undefined })
-    // A wiped account with no storage to clear had only zeros, so all its listed slots have changed.
+    // List the slots even if a wiped account is not cleared: its storage was all zeros, so each of them has
+    // changed.
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }
+
   return { accounts, slots, cleared, codes: changes.codes }
 }
 
 /**
- * An existing empty account is removed when it is touched (EIP-161). The EVM sees it as absent both before
- * and after.
+ * Reports whether the change removes an existing empty account by touching it (EIP-161). `change.changed`
+ * does not show this, because the EVM sees such an account as absent both before and after.
  */
 function removesEmpty(change: BlockChange, view: StateView): boolean {
   return change.wiped && !change.exists && exists(change.address, view)
 }
 
 /**
- * If the view cannot tell, a destroyed account is assumed to have storage, because clearing none is harmless. From
- * Cancun on it is assumed to have none (EIP-6780): only an account without nonce and code can then be deleted.
+ * Reports whether the change destroys an account that has storage. If the view does not know, storage is
+ * assumed before Cancun, because clearing empty storage is harmless. From Cancun on none is assumed, because
+ * only an account without nonce and code can then be deleted (EIP-6780).
  */
 function clears({ address, wiped, existed }: BlockChange, view: StateView, rules: Rules): boolean {
   if (!wiped || !(existed || exists(address, view))) return false

@@ -19,11 +19,12 @@ export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | und
   const credits = isActive(rules, 'merge') ? withdrawals(block) : rewardsOf(block, rules)
   const outcome = evm.credit(credits)
   if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
+
   const steps = rules.set.after?.(block) ?? []
   return 'reason' in steps ? steps : applyProtocolSteps(evm, steps)
 }
 
-/** EIP-4895. */
+/** Converts the block's withdrawals from gwei to credits in wei (EIP-4895). */
 function withdrawals({ withdrawals: list = [] }: Block): Credit[] {
   return list.map(({ address, amount }) => ({ address, wei: amount * GWEI }))
 }
@@ -34,7 +35,8 @@ function withdrawals({ withdrawals: list = [] }: Block): Credit[] {
  */
 export function rewardsOf({ header, ommers }: Pick<Block, 'header' | 'ommers'>, rules: Rules): Credit[] {
   if (rules.set.sealing !== 'work') return []
-  const reward = ETHER * (isActive(rules, 'constantinople') ? 2n : isActive(rules, 'byzantium') ? 3n : 5n)
+
+  const reward = blockReward(rules)
   return [
     { address: header.beneficiary, wei: reward + (reward / 32n) * BigInt(ommers.length) },
     ...ommers.map((ommer) => ({
@@ -42,4 +44,10 @@ export function rewardsOf({ header, ommers }: Pick<Block, 'header' | 'ommers'>, 
       wei: (reward * BigInt(8 - (header.number - ommer.number))) / 8n,
     })),
   ]
+}
+
+function blockReward(rules: Rules): bigint {
+  if (isActive(rules, 'constantinople')) return 2n * ETHER
+  if (isActive(rules, 'byzantium')) return 3n * ETHER
+  return 5n * ETHER
 }

@@ -33,6 +33,7 @@ export interface BlockResult {
   readonly accessList?: Uint8Array | undefined
 }
 
+/** Reports whether a block with these rules must be executed by `runInSteps`. */
 export function needsSteps(rules: Rules): boolean {
   return !isActive(rules, 'byzantium') || rules.isDaoFork === true
 }
@@ -53,11 +54,13 @@ export function runInSteps(
       reason:
         'pre-Byzantium receipts contain state roots, which require a store with a state trie (a local store, or --trie)',
     }
+
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
   const branches = new BranchRows()
   const rootAfter = (changes: StateChanges) =>
     hasRoots ? updateHashedState(rows, hashChanges(changes), branches) : undefined
+
   if (rules.isDaoFork === true) {
     const changes = daoTransition(state, rules)
     state.apply(changes)
@@ -66,6 +69,8 @@ export function runInSteps(
 
   const evm = threadEvm()
   evm.bind(state, environmentOf(block.header, rules, 'transaction'), pace)
+
+  /** Runs `run` in a session of its own, and applies its changes to `state` unless it fails. */
   const step = (run: () => Failure | undefined): Failure | StateChanges => {
     evm.begin()
     let isComplete = false
@@ -76,21 +81,28 @@ export function runInSteps(
     } finally {
       if (!isComplete) evm.abandon()
     }
+
     const changes = changesFrom(evm.finish(), state, rules)
     state.apply(changes)
     return changes
   }
+
   const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   for (const [i] of block.transactions.entries()) {
     pace()
     const changes = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
     if ('reason' in changes) return changes
+
+    // Before Byzantium, the receipt holds the state root instead of a status.
     const stateRoot = rootAfter(changes)
     if (stateRoot !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot } })
   }
-  const rewards = step(() => creditBlock(evm, block, rules)) // no receipt has the post-reward root
+
+  // Credit the rewards without updating the trie, because no receipt holds the root after them.
+  const rewards = step(() => creditBlock(evm, block, rules))
   if ('reason' in rewards) return rewards
+
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
   return { receipts, requests: undefined, changes: state.net(), gasUsed }
 }

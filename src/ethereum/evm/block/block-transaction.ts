@@ -22,23 +22,24 @@ export function transact(
 ): Failure | undefined {
   const transaction = block.transactions[i] as Transaction
   const { receipts, gas } = made
-  const before = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  // From Amsterdam on, different parts of a transaction's limit count towards two gas sums (EIP-8037). The
-  // node has already decided that the transaction fits.
-  if (
-    !isActive(rules, 'amsterdam') &&
-    before + transaction.gasLimit > block.header.gasLimit &&
-    !isSystem(transaction)
-  )
+  const gasBefore = receipts.at(-1)?.cumulativeGasUsed ?? 0n
+
+  // Check that the transaction fits the block's gas limit. From Amsterdam on, leave this check to the node, because
+  // different parts of a transaction's limit then count towards two gas totals (EIP-8037).
+  const exceedsBlockLimit =
+    !isActive(rules, 'amsterdam') && gasBefore + transaction.gasLimit > block.header.gasLimit
+  if (exceedsBlockLimit && !isSystem(transaction))
     return { reason: `transaction ${i} cannot be in the block: gas limit reached` }
+
   const outcome = run(i)
   if (outcome.kind === 'invalid' || outcome.kind === 'missing') return failureOf(`transaction ${i}`, outcome)
+
   gas.regular += outcome.settlement.regular
   gas.state += outcome.settlement.state
   const receipt: Receipt = {
     type: transaction.type,
     outcome: { status: outcome.kind === 'success' ? 1 : 0 },
-    cumulativeGasUsed: before + outcome.gasUsed,
+    cumulativeGasUsed: gasBefore + outcome.gasUsed,
     logs: outcome.logs,
   }
   receipts.push(outcome.receiptExtra === undefined ? receipt : { ...receipt, extra: outcome.receiptExtra })

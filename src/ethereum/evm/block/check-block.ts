@@ -32,14 +32,17 @@ export function checkBlock(
   { parent, view, ...execution }: ExecutionOptions & { readonly parent: BlockRef; readonly view: StateView },
 ): ExecutedBlock | MismatchedBlock {
   assert(block.header.parentHash === parent.hash, 'block must be executed on its parent')
+
   const before = numberDifference(block, parent) ?? blockDifference(block)
   if (before !== undefined) return { kind: 'different', difference: before }
+
   const executed = executeBlock(block, rules, view, execution)
   if (executed.kind === 'rejected') {
     const { reason, missing } = executed
     const difference = { field: 'transactions', expected: 'executable', computed: reason }
     return { kind: 'different', difference, ...(missing && { missing }) }
   }
+
   const commitment = receiptsRootAndBloom(executed.receipts)
   const after = executionDifference(block, executed, commitment)
   if (after !== undefined) return { kind: 'different', difference: after }

@@ -8,6 +8,7 @@ import type { AccountChange, StateChanges } from '#ethereum/chain/delta/delta.ts
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 
+/** The address of the refund contract. */
 const REFUNDS = fromHex('0xbf4ed7b27f1d666546e30d74d50d173d20bca754')
 
 /**
@@ -15,6 +16,8 @@ const REFUNDS = fromHex('0xbf4ed7b27f1d666546e30d74d50d173d20bca754')
  * EIP-161 forbids it.
  */
 export function daoTransition(view: StateView, rules: Rules): StateChanges {
+  const removesEmptyAccounts = isActive(rules, 'spuriousDragon')
+
   let moved = 0n
   const changes: AccountChange[] = []
   for (const text of DRAINED) {
@@ -22,12 +25,13 @@ export function daoTransition(view: StateView, rules: Rules): StateChanges {
     const { account, exists } = accountAt(view, address)
     moved += account.balance
     const after = { ...account, balance: 0n }
-    if (!exists && isActive(rules, 'spuriousDragon')) continue
-    changes.push({ address, after: isActive(rules, 'spuriousDragon') && isEmpty(after) ? undefined : after })
+    if (!exists && removesEmptyAccounts) continue
+    changes.push({ address, after: removesEmptyAccounts && isEmpty(after) ? undefined : after })
   }
+
   const { account } = accountAt(view, REFUNDS)
   const after = { ...account, balance: account.balance + moved }
-  if (!isActive(rules, 'spuriousDragon') || !isEmpty(after)) changes.push({ address: REFUNDS, after })
+  if (!removesEmptyAccounts || !isEmpty(after)) changes.push({ address: REFUNDS, after })
   return { accounts: changes, slots: [], cleared: [], codes: [] }
 }
 
@@ -37,6 +41,7 @@ function accountAt(view: StateView, address: Address): { account: Account; exist
   const record = new Uint8Array(ACCOUNT_BYTES)
   if (view.account(address, record) !== Lookup.found)
     return { account: { nonce: 0n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }, exists: false }
+
   return {
     account: {
       nonce: bigintFrom(record.subarray(0, 8)),

@@ -37,17 +37,23 @@ export function deriveBlock(
   rules: Rules,
   witness: Witness,
 ): { readonly frame: Frame } | Mismatch {
-  const begun = stateBefore(block, witness)
-  if ('difference' in begun) return begun
-  const { parent, view } = begun
+  const parentState = stateBefore(block, witness)
+  if ('difference' in parentState) return parentState
+  const { parent, view } = parentState
+
   const checked = checkBlock(block, rules, { parent, view })
   if (checked.kind === 'different') {
     const [key] = checked.missing ?? []
     return { difference: key === undefined ? checked.difference : missingFromWitness(describeKey(key)) }
   }
+
+  // Build the frame first, because it reads the parent state, which `rootDifference` modifies.
   const frame = frameOf(block, checked, { view, source: 'witness' })
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
+
+  // If the view had to guess at a trie node that the witness lacks, report that node instead of the wrong
+  // root.
   const [assumed] = view.assumed()
   return {
     difference: assumed === undefined ? difference : missingFromWitness(`the trie node ${assumed.hash}`),
@@ -112,9 +118,10 @@ export function withdrawalsDifference(
   view: Pick<ProvenState, 'storageRoot'>,
 ): { readonly difference: Difference } | undefined {
   const root = set.withdrawalsAccount && view.storageRoot(set.withdrawalsAccount)
-  const difference =
-    root &&
-    compareField('withdrawalsRoot', toHex(root), header.withdrawalsRoot && toHex(header.withdrawalsRoot))
+  if (!root) return undefined
+
+  const headerRoot = header.withdrawalsRoot && toHex(header.withdrawalsRoot)
+  const difference = compareField('withdrawalsRoot', toHex(root), headerRoot)
   return difference && { difference }
 }
 

@@ -25,7 +25,9 @@ import { transactionRunner } from './transaction-runner.ts'
 export interface ExecutedBlock {
   readonly kind: 'executed'
   readonly receipts: readonly Receipt[]
-  /** See `Frame`. Only `checkBlock` sets it. */
+  /**
+   * The receipts as encoded for the receipts root, which a `Frame` reuses. Only `checkBlock` sets this field.
+   */
   readonly encodedReceipts?: readonly Uint8Array[] | undefined
   /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
@@ -37,8 +39,8 @@ export interface ExecutedBlock {
 }
 
 /**
- * The block breaks the rules (an invalid transaction, a failing system call), or this release cannot execute
- * it. If `missing` is present, the cause is instead that the view lacks those keys.
+ * A block that breaks the rules (an invalid transaction, a failing system call), or that this release cannot
+ * execute. If `missing` is present, the cause is instead that the view lacks those keys.
  */
 export interface RejectedBlock extends Failure {
   readonly kind: 'rejected'
@@ -69,14 +71,17 @@ export function executeBlock(
 ): ExecutedBlock | RejectedBlock {
   const impossible = checkHeaderLimits(block, rules)
   if (impossible !== undefined) return { kind: 'rejected', ...impossible }
+
   const run = needsSteps(rules)
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
   if ('reason' in run) return { kind: 'rejected', ...run }
+
   // Fields are listed explicitly here and below, because spreading `run` measurably slows an empty block.
   const { receipts, requests, gasUsed, changes, accessList } = run
   const delta = deltaFrom(changes, view)
   if ('reason' in delta) return { kind: 'rejected', ...delta }
+
   const hash = deltaHash(delta)
   return {
     kind: 'executed',
@@ -89,10 +94,12 @@ export function executeBlock(
   }
 }
 
+/** Executes the whole block in one EVM session, which is abandoned if the block fails. */
 function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Failure | BlockResult {
   const evm = threadEvm()
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()
+
   let run: Failure | Omit<BlockResult, 'changes'> | undefined
   try {
     run = runBlock(evm, block, rules, pace)
@@ -100,6 +107,7 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
     if (run === undefined || 'reason' in run) evm.abandon()
   }
   if ('reason' in run) return run
+
   const changes = evm.finish()
   const { receipts, requests, gasUsed } = run
   return {
@@ -111,9 +119,11 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
   }
 }
 
+/** Runs the system calls, transactions, requests and credits of a block in the open EVM session. */
 function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<BlockResult, 'changes'> {
   const before = callBeforeTransactions(evm, block.header, rules)
   if (before !== undefined) return before
+
   const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   const gas = { regular: 0n, state: 0n }
@@ -123,9 +133,12 @@ function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | O
     const failure = transact(run, block, i, { receipts, gas }, rules)
     if (failure !== undefined) return failure
   }
+
   evm.accessIndex(block.transactions.length + 1)
   const requests = isActive(rules, 'prague') ? collectRequests(evm, receipts, rules) : undefined
   if (requests !== undefined && 'reason' in requests) return requests
+
+  // From Amsterdam on, the block's gas used is the larger of its two gas totals (EIP-8037).
   const larger = gas.regular > gas.state ? gas.regular : gas.state
   const gasUsed = isActive(rules, 'amsterdam') ? larger : (receipts.at(-1)?.cumulativeGasUsed ?? 0n)
   return creditBlock(evm, block, rules) ?? { receipts, requests, gasUsed }
@@ -139,10 +152,11 @@ export function checkHeaderLimits({ header }: Pick<Block, 'header'>, { blob }: R
   const { gasLimit, baseFeePerGas = 0n, blobGasUsed = 0n, excessBlobGas = 0n } = header
   if (gasLimit > U64_MAX || baseFeePerGas > U64_MAX)
     return { reason: 'the header has a gas limit or base fee above 64 bits' }
+
   if (blob === undefined) return undefined
   if (excessBlobGas > blob.baseFeeUpdateFraction * BLOB_FEE_EXPONENT_MAX)
     return { reason: 'the header has a blob base fee above 128 bits' }
-  // A chain without blobs may count something else in this field.
+  // Skip the check on a chain without blobs, which may use `blobGasUsed` for something else.
   if (blob.max === 0 || blobGasUsed <= BigInt(blob.max) * GAS_PER_BLOB) return undefined
   return { reason: `the block has more than ${blob.max} blobs` }
 }

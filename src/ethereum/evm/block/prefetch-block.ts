@@ -1,6 +1,7 @@
 /**
- * Loads the state that a block will read, with many reads in flight (decision 96). Each transaction runs as a call on
- * the parent's state, and again for as long as it misses pages. All outcomes are discarded.
+ * Loads the state that a block will read into the page cache, with many reads in flight (decision 96). Each
+ * transaction runs as a call on the parent's state, and is repeated for as long as it reads pages that are
+ * not in memory. All outcomes are discarded.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -16,8 +17,9 @@ import { checkHeaderLimits } from './execute-block.ts'
 import { isOutOfRange, transactionFor } from './transaction-runner.ts'
 
 /**
- * The gas of one run. Until a page is missed, runs only probe whether the state is in memory. The block's own limit is no
- * bound, because a transaction may use far more on the parent's state than in its place.
+ * The gas limit of one prefetch run. The `warm` limit applies until the first page miss, because until then
+ * the runs only test whether the state is in memory. The block's gas limit does not bound the work, because a
+ * transaction may use far more gas on the parent's state than it does within the block.
  */
 const GAS_MAX = { warm: 200_000n, cold: 1n << 24n }
 
@@ -29,9 +31,11 @@ interface PrefetchDeps {
 }
 
 /**
- * Prefetches for a block's transactions and withdrawals. The block need not be valid. No EVM session may be open.
+ * Prefetches the state for a block's transactions and withdrawals. The block need not be valid. No EVM
+ * session may be open.
  *
- * @throws WOULD_BLOCK within a trial, Fault wasm/trap, and anything that `view` or `pace` throws
+ * @throws WOULD_BLOCK if called within a run that may not wait for the disk, Fault wasm/trap, and anything
+ * that `view` or `pace` throws
  */
 export function prefetchBlock(
   block: Pick<Block, 'header' | 'transactions' | 'senders'> & Partial<Pick<Block, 'withdrawals'>>,
@@ -40,21 +44,26 @@ export function prefetchBlock(
 ): void {
   const { header, transactions, senders, withdrawals = [] } = block
   if (checkHeaderLimits(block, rules) !== undefined) return
+
   const evm = threadEvm()
   evm.bind(view, environmentOf(header, rules, 'call'), (next) => {
     pace(next)
     pageCache.limitGuessing()
   })
+
   pageCache.prefetch([...transactions.keys()], (index) => {
     const transaction = transactions[index] as Transaction
     if (isSystem(transaction) || !rules.set.transactionTypes.includes(transaction.type)) return
+
     const call = transactionFor(transaction, senders[index] as Address)
     const gasMax = pageCache.isCold ? GAS_MAX.cold : GAS_MAX.warm
     try {
       if (!isOutOfRange(call)) evm.call(call.gas > gasMax ? { ...call, gas: gasMax } : call)
     } catch (error) {
-      if (faultCode(error) !== 'wasm/failed') throw error // it may still run in its place
+      // Ignore a failure of the EVM, because the transaction may still succeed on its real state within the block.
+      if (faultCode(error) !== 'wasm/failed') throw error
     }
   })
+
   pageCache.prefetch(withdrawals, ({ address }) => view.account(address, new Uint8Array(ACCOUNT_BYTES)))
 }

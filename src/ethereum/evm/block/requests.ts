@@ -10,10 +10,17 @@ import { type Failure, failureOf } from './system-calls.ts'
 
 const WITHDRAWAL_REQUESTS = fromHex('0x00000961ef480eb55e80d19ad83579a64c007002')
 const CONSOLIDATION_REQUESTS = fromHex('0x0000bbddc7ce488642fb579f8b00f3a590007251')
-/** EIP-8282. */
+/** The system contracts for builders' deposits and exits (EIP-8282). */
 const BUILDER_DEPOSITS = fromHex('0x0000bff46984e3725691fa540a8c7589300d8282')
 const BUILDER_EXITS = fromHex('0x000064d678505ad48f8ccb093bc65613800e8282')
 const DEPOSIT_EVENT = fromHex('0x649bbc62d0e31342afea4e5cd82d4049e7e1ee912fc0889aa790803be39038c5')
+
+/** The system contracts that produce requests, each with its request type. */
+const PRAGUE_CONTRACTS = [
+  [1, WITHDRAWAL_REQUESTS],
+  [2, CONSOLIDATION_REQUESTS],
+] as const
+const AMSTERDAM_CONTRACTS = [...PRAGUE_CONTRACTS, [3, BUILDER_DEPOSITS], [4, BUILDER_EXITS]] as const
 
 /**
  * Offset and length of each field of a DepositEvent (EIP-6110): public key, credentials, amount, signature,
@@ -38,18 +45,12 @@ export function collectRequests(
   rules: Rules,
 ): Uint8Array[] | Failure | undefined {
   if (rules.set.requests !== 'collected') return rules.set.requests === 'empty' ? [] : undefined
+
   const requests = withDeposits([], receipts, rules)
   if ('reason' in requests) return requests
-  for (const [type, address] of [
-    [1, WITHDRAWAL_REQUESTS],
-    [2, CONSOLIDATION_REQUESTS],
-    ...(isActive(rules, 'amsterdam')
-      ? ([
-          [3, BUILDER_DEPOSITS],
-          [4, BUILDER_EXITS],
-        ] as const)
-      : []),
-  ] as const) {
+
+  const contracts = isActive(rules, 'amsterdam') ? AMSTERDAM_CONTRACTS : PRAGUE_CONTRACTS
+  for (const [type, address] of contracts) {
     // EIP-7002 and EIP-7251 invalidate a block if the contract has no code. Drover accepts it, because anvil
     // lacks these contracts and the header's requests hash verifies the result.
     const outcome = evm.systemCall(address, new Uint8Array(0))
@@ -66,12 +67,13 @@ export function withDeposits(
   rules: Rules,
 ): Uint8Array[] | Failure {
   if (rules.set.requests !== 'collected') return []
+
   const logs: Log[] = []
   for (const receipt of receipts) for (const log of receipt.logs) logs.push(log)
+
   const deposits = depositsIn(logs, rules)
-  return deposits instanceof Uint8Array
-    ? [concatBytes(Uint8Array.of(0), deposits), ...requests.slice(1)]
-    : deposits
+  if (!(deposits instanceof Uint8Array)) return deposits
+  return [concatBytes(Uint8Array.of(0), deposits), ...requests.slice(1)]
 }
 
 /**
@@ -90,6 +92,7 @@ export function depositsIn(logs: readonly Log[], { depositContract }: Rules): Ui
   return concatBytes(...parts)
 }
 
+/** Checks that the event's ABI encoding has exactly the offsets and lengths of `DEPOSIT_FIELDS`. */
 function isDepositEvent(data: Uint8Array): boolean {
   if (data.length !== DEPOSIT_BYTES) return false
   const word = (at: number): bigint => bigintFrom(data.subarray(at, at + 32))

@@ -26,11 +26,13 @@ const BLOCK_HASHES = fromHex('0x0000f90827f1c53a10cb7a02335b175320002935')
 export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): Failure | undefined {
   const failure = applyProtocolSteps(evm, rules.set.before?.(header) ?? [])
   if (failure !== undefined) return failure
+
   const calls: (readonly [what: string, address: Uint8Array, data: Uint8Array])[] = []
   if (header.parentBeaconBlockRoot !== undefined)
     calls.push(['beacon roots (EIP-4788)', BEACON_ROOTS, header.parentBeaconBlockRoot])
   if (isActive(rules, 'prague'))
     calls.push(['block hashes (EIP-2935)', BLOCK_HASHES, fromHex(header.parentHash)])
+
   for (const [what, address, data] of calls) {
     const outcome = evm.systemCall(address, data)
     // Both EIPs ignore the contract's result, so only a call that could not run is a failure.
@@ -49,12 +51,14 @@ export function applyProtocolSteps(evm: Evm, steps: readonly ProtocolStep[]): Fa
     const outcome = step.kind === 'calls' ? evm.systemCalls(step.calls) : evm.setCode(step.address, step.code)
     if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))
       return failureOf(`the chain-specific ${step.kind} step`, outcome)
+
     if (step.kind === 'code' && step.balance > 0n && balanceOf(step.address, evm) === 0n)
       evm.credit([{ address: step.address, wei: step.balance }])
   }
   return undefined
 }
 
+/** Converts an unsuccessful outcome to a failure. `what` names the call or transaction in the message. */
 export function failureOf(what: string, outcome: EvmOutcome): Failure {
   switch (outcome.kind) {
     case 'missing':

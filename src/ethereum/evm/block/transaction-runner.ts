@@ -30,23 +30,29 @@ export function transactionRunner(
 ): TransactionRunner {
   const missing: MissingKey[] = []
   const optionsOf = set.transactionOptions?.(header, stateOf(evm, missing))
+
   return (index, watcher) => {
     const transaction = transactions[index] as Transaction
     const wanted = transactionFor(transaction, senders[index] as Address)
+
     if (!set.transactionTypes.includes(wanted.type))
       return {
         kind: 'invalid',
         reason: `this chain allows no transactions of type ${wanted.type}`,
       }
     if (isOutOfRange(wanted)) return { kind: 'invalid', reason: 'gas price or chain id is out of range' }
+
     if (optionsOf === undefined) return evm.transact(wanted, watcher)
+
     if (isSystem(transaction) && !equalBytes(transaction.from, wanted.from))
       return { kind: 'invalid', reason: 'the transaction encodes another sender' }
-    const { payment, nonce = wanted.nonce, calls, ...counted } = optionsOf(transaction)
+
+    // Computing the options may read state, and adds any keys that are not available to `missing`.
+    const { payment, nonce = wanted.nonce, calls, ...receiptFields } = optionsOf(transaction)
     if (missing.length > 0) return { kind: 'missing', keys: missing }
-    return calls === undefined
-      ? { ...evm.transact({ ...wanted, payment, nonce }, watcher), ...counted }
-      : callAll(evm, calls)
+
+    if (calls !== undefined) return callAll(evm, calls)
+    return { ...evm.transact({ ...wanted, payment, nonce }, watcher), ...receiptFields }
   }
 }
 
@@ -73,6 +79,7 @@ function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
   }
 }
 
+/** Runs the system calls that replace a transaction, and returns their logs as a success that used no gas. */
 function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
   const outcome = calls.length === 0 ? { logs: [] } : evm.systemCalls(calls)
   if (!('logs' in outcome)) return outcome

@@ -33,33 +33,44 @@ export function* findAccessList(
   input: CallInput,
   context: CallContext,
 ): Steps<AccessListResult> {
-  const own = environmentOf(context.header, context.rules, 'call')
+  const blockEnvironment = environmentOf(context.header, context.rules, 'call')
   const environment = {
-    ...own,
-    ...(own.spec >= SPEC.amsterdam && { executionGasMax: TRANSACTION_GAS_MAX }),
+    ...blockEnvironment,
+    ...(blockEnvironment.spec >= SPEC.amsterdam && { executionGasMax: TRANSACTION_GAS_MAX }),
   }
   const excluded = warmAddresses(input, environment)
+
   let accessList = watchAccess(input.accessList ?? [], excluded).list()
   for (;;) {
     context.pace()
     const watcher = watchAccess(accessList, excluded)
     const outcome = yield* caller.callInSteps({ ...input, accessList }, { ...context, environment, watcher })
+
     const found = watcher.list()
     const hasRun = outcome.kind !== 'rejected' && outcome.kind !== 'missing'
     if (!hasRun || isSame(found, accessList)) return { accessList, outcome }
+
     accessList = found
     if (context.isSliceOver?.()) yield
   }
 }
 
-/** Sender, recipient, precompiles, and the accounts that authorize code. */
-function warmAddresses(input: CallInput, { chainId: own, ...version }: EvmEnvironment): ReadonlySet<Hex> {
+/**
+ * Returns the addresses that are warm without an access list: the sender, the recipient, the precompiles, and
+ * the authorities of EIP-7702 authorizations.
+ */
+function warmAddresses(
+  input: CallInput,
+  { chainId: ownChainId, ...version }: EvmEnvironment,
+): ReadonlySet<Hex> {
   const { from = ZERO_ADDRESS, to, nonce = 0n, authorizationList = [] } = input
   const out = new Set<Hex>(precompilesOf(version))
   out.add(toHex(from)).add(toHex(to ?? createdAddress(from, nonce)))
+
   for (const authorization of authorizationList) {
     const { chainId } = authorization
-    if ((chainId !== 0n && chainId !== own) || authorization.nonce === NONCE_MAX) continue
+    const isForOtherChain = chainId !== 0n && chainId !== ownChainId
+    if (isForOtherChain || authorization.nonce === NONCE_MAX) continue
     const authority = recoverAuthority(authorization)
     if (authority !== undefined) out.add(toHex(authority))
   }

@@ -40,13 +40,13 @@ export type CallManyOutcome =
 type Context = Pick<CallContext, 'view' | 'header' | 'rules' | 'gasMax' | 'pace'>
 
 const ZERO_ADDRESS = new Uint8Array(20)
-/** The prefix, the version and an address (EIP-7702). */
+/** The length of a delegation indicator: the prefix, the version and an address (EIP-7702). */
 const DELEGATION_BYTES = 23
 
 /**
  * Executes bundles of calls in order, and discards their changes at the end.
  *
- * @param context.outputBytesMax the most output of all calls together
+ * @param context.outputBytesMax the maximum total size of all calls' output
  * @throws Fault wasm/trap, and anything that `view` or `pace` throws
  */
 export function callMany(
@@ -56,44 +56,53 @@ export function callMany(
 ): CallManyOutcome {
   const first = bundles.findIndex(({ calls }) => calls.length > 0)
   if (first < 0) return { kind: 'executed', results: [] }
+
   const hashes = new Map<number, Uint8Array>()
   const view = new StagedState(withBlockHashes(context.view, hashes))
   const refusal = applyOverrides(view, overrides)
   if (refusal !== undefined)
     return refusal.kind === 'missing' ? refusal : { ...refusal, bundle: first, call: 0 }
-  const own = environmentOf(context.header, context.rules, 'call')
+
+  const baseEnvironment = environmentOf(context.header, context.rules, 'call')
   const results: BundleCallResult[][] = []
   let outputBytes = 0
   for (const [bundle, { calls, block, blockHashes }] of bundles.entries()) {
     if (calls.length === 0) continue
     for (const [number, hash] of blockHashes) hashes.set(number, hash)
-    const environment = overrideEnvironment(own, block)
+    const environment = overrideEnvironment(baseEnvironment, block)
+
     const ofBundle: BundleCallResult[] = []
     for (const [call, input] of calls.entries()) {
       context.pace()
       const result = execute(input, environment, { ...context, view })
       if (result.kind === 'missing') return result
       if (result.kind === 'rejected') return { ...result, bundle, call }
+
       if (result.kind !== 'halted') outputBytes += result.output.length
       if (outputBytes > context.outputBytesMax) return { kind: 'tooLarge' }
       ofBundle.push(result)
     }
     results.push(ofBundle)
   }
+
   return { kind: 'executed', results }
 }
 
+/** Validates the state overrides as reth does and applies them to `view`. Returns undefined on success. */
 function applyOverrides(
   view: StagedState,
   overrides: StateOverrides,
 ): RethError | MissingOutcome | undefined {
   for (const [address, { code, state, stateDiff }] of overrides) {
-    if (code?.[0] === 0xef && code[1] === 0x01) {
+    const isDelegation = code?.[0] === 0xef && code[1] === 0x01
+    if (isDelegation) {
       if (code.length !== DELEGATION_BYTES) return rethErrors.delegationLength
       if (code[2] !== 0) return rethErrors.delegationVersion
     }
     if (state && stateDiff) return rethErrors.bothStates(checksumAddress(fromHex(address)))
   }
+
+  // Drop `movePrecompileTo`, because this method leaves precompiles where they are.
   const unmoved = [...overrides].map(
     ([address, { movePrecompileTo: _, ...rest }]) => [address, rest] as const,
   )
@@ -103,6 +112,7 @@ function applyOverrides(
   return undefined
 }
 
+/** Executes one call, and applies its state changes to `view`. */
 function execute(
   input: Bundle['calls'][number],
   block: EvmEnvironment,
@@ -110,6 +120,7 @@ function execute(
 ): BundleCallResult | RethError | MissingOutcome {
   const transaction = transactionOf(input, block, { view, gasMax })
   if ('kind' in transaction) return transaction
+
   const evm = callEvm()
   evm.bind(view, transaction.gasPrice === 0n ? { ...block, baseFee: 0n } : block, pace)
   const touched: TouchedAccount[] = []
@@ -120,12 +131,16 @@ function execute(
   })
   if (outcome.kind === 'missing') return outcome
   if (outcome.kind === 'invalid') return rethRejection(outcome.reason)
+
   view.apply(changesOfTouched(touched))
   if (outcome.kind === 'halt') return { kind: 'halted', reason: rethHaltText(outcome) }
   return { kind: outcome.kind === 'success' ? 'returned' : 'reverted', output: outcome.output }
 }
 
-/** Makes the checks that reth makes before revm's, in the same order. */
+/**
+ * Converts a call to the EVM's input format. Makes the checks that reth makes before revm's, in the same
+ * order.
+ */
 function transactionOf(
   call: Bundle['calls'][number],
   block: EvmEnvironment,
@@ -134,11 +149,14 @@ function transactionOf(
   const { from = ZERO_ADDRESS, to, value = 0n, accessList, blobVersionedHashes, authorizationList } = call
   const nonce = nonceOf(from, view)
   if (typeof nonce !== 'bigint') return nonce
+
   if (blobVersionedHashes?.length === 0) return rethErrors.noBlobHashes
   const gasPrice = gasPriceOf(call, block)
   if (typeof gasPrice !== 'bigint') return gasPrice
   const data = call.input ?? new Uint8Array(0)
   if (call.data !== undefined && !equalBytes(call.data, data)) return rethErrors.bothInputs
+
+  // Without an explicit gas limit, use no more gas than the sender can afford and the block can hold.
   let gas = least(call.gas ?? gasMax, gasMax)
   if (call.gas === undefined && gasPrice > 0n) {
     const balance = balanceOf(from, view)
@@ -146,10 +164,11 @@ function transactionOf(
     if (balance < value) return rethErrors.noFunds(balance, value)
     gas = least(gas, least((balance - value) / gasPrice, block.gasLimit))
   }
+
   if ((call.chainId ?? block.chainId) !== block.chainId) return rethErrors.chainId
-  const isDynamic = (call.maxFeePerGas ?? call.maxPriorityFeePerGas) !== undefined
+
   return {
-    type: authorizationList ? 4 : blobVersionedHashes ? 3 : isDynamic ? 2 : accessList ? 1 : 0,
+    type: transactionTypeOf(call),
     from,
     to,
     gas,
@@ -166,10 +185,20 @@ function transactionOf(
   }
 }
 
+/** Returns the transaction type that the call's fields require. */
+function transactionTypeOf(call: CallInput): EvmTransaction['type'] {
+  if (call.authorizationList) return 4
+  if (call.blobVersionedHashes) return 3
+  if ((call.maxFeePerGas ?? call.maxPriorityFeePerGas) !== undefined) return 2
+  return call.accessList ? 1 : 0
+}
+
 /** Returns the effective gas price. A legacy price may be below the base fee, and a tip needs no fee cap. */
 function gasPriceOf(call: CallInput, { baseFee }: EvmEnvironment): bigint | RethError {
   const { gasPrice, maxFeePerGas: cap, maxPriorityFeePerGas: tip = 0n, maxFeePerBlobGas } = call
-  if ((cap ?? call.maxPriorityFeePerGas ?? maxFeePerBlobGas) === undefined) return gasPrice ?? 0n
+  const hasDynamicFees = (cap ?? call.maxPriorityFeePerGas ?? maxFeePerBlobGas) !== undefined
+  if (!hasDynamicFees) return gasPrice ?? 0n
+
   if (gasPrice !== undefined) return rethErrors.bothFees
   if (cap !== undefined && cap < baseFee && cap + tip > 0n) return rethErrors.feeCapTooLow
   if (cap !== undefined && cap < tip) return rethErrors.tipAboveFeeCap

@@ -39,7 +39,10 @@ export interface CallContext {
   readonly gasMax: bigint
   /** Called periodically while code runs. It may throw to abort the call. */
   readonly pace: Pace
-  /** If present, `callInSteps` yields whenever it is true. */
+  /**
+   * Reports whether the call's time slice is used up. If present, `callInSteps` yields whenever it returns
+   * true.
+   */
   readonly isSliceOver?: (() => boolean) | undefined
   readonly watcher?: RunWatcher
 }
@@ -76,12 +79,14 @@ export interface CallRunner {
 /** Creates a call runner, by default on this thread's shared call EVM. It must not be used from another thread. */
 export function createCallRunner(evm = callEvm()): CallRunner {
   const environments = createEnvironments()
+
   function* callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome> {
     const { gasMax } = context
     const block = environments.of(context)
     const gas = input.gas === undefined || input.gas > gasMax ? gasMax : input.gas
     const message = messageFrom(input, block, gas)
     if ('kind' in message) return message
+
     const seen = environments.seenBy(message, block)
     const rejection = preCheck(
       message,
@@ -91,8 +96,10 @@ export function createCallRunner(evm = callEvm()): CallRunner {
     )
     if (rejection?.kind === 'missing') return rejection
     if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
+
     return yield* runMessage(evm, message, seen, context)
   }
+
   return { callInSteps, call: (input, context) => complete(callInSteps(input, context)) }
 }
 
@@ -106,11 +113,13 @@ export function* runMessage(
   const { view, watcher, isSliceOver } = context
   const nonce = creatorNonce(message, environment, view)
   if (typeof nonce !== 'bigint') return nonce
+
   evm.bind(view, environment, context.pace)
   const transaction = transactionFrom(message, environment, nonce)
-  // Tracers would record the suspension as a step.
-  const isResumable =
-    isSliceOver !== undefined && (watcher?.steps ?? watcher?.operations ?? watcher?.frames) === undefined
+
+  // Never suspend a traced call, because the tracer would record the suspension as a step.
+  const isTraced = (watcher?.steps ?? watcher?.operations ?? watcher?.frames) !== undefined
+  const isResumable = isSliceOver !== undefined && !isTraced
   const outcome = isResumable
     ? yield* evm.callInSteps(transaction, isSliceOver, watcher)
     : evm.call(transaction, watcher)
@@ -151,6 +160,7 @@ export function toCallOutcome(
  */
 function createEnvironments() {
   let last: { header: Header; rules: Rules; priced: EvmEnvironment } | undefined
+  /** The copies of the environment `of` with a zero base fee (index 1), a zero blob base fee (2), or both (3). */
   let free: { of: EvmEnvironment; variants: (EvmEnvironment | undefined)[] } | undefined
 
   return {
@@ -161,6 +171,7 @@ function createEnvironments() {
       }
       return last.priced
     },
+
     /**
      * As in geth, lowers the base fee to 0 for a message without a gas price, so that BASEFEE returns 0. The
      * same applies to the blob base fee.
@@ -169,13 +180,15 @@ function createEnvironments() {
       const noFee = gasPrice === 0n
       const noBlobFee = blobFeeCap === 0n && block.blob !== undefined
       if (!noFee && !noBlobFee) return block
+
       if (free?.of !== block) free = { of: block, variants: [] }
-      free.variants[(noFee ? 1 : 0) + (noBlobFee ? 2 : 0)] ??= {
+      const variant = (noFee ? 1 : 0) + (noBlobFee ? 2 : 0)
+      free.variants[variant] ??= {
         ...block,
         ...(noFee && { baseFee: 0n }),
         ...(noBlobFee && block.blob && { blob: { ...block.blob, gasPrice: 0n } }),
       }
-      return free.variants[(noFee ? 1 : 0) + (noBlobFee ? 2 : 0)] as EvmEnvironment
+      return free.variants[variant] as EvmEnvironment
     },
   }
 }

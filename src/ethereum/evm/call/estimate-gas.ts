@@ -46,9 +46,11 @@ export function* estimateGas(caller: CallRunner, input: CallInput, context: Call
   const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
   const conflict = checkCallArgs(input, environment)
   if (conflict !== undefined) return { kind: 'failed', outcome: conflict, gas: 0n }
+
   const bound = upperBound(input, context, environment)
   if (typeof bound !== 'bigint')
     return bound.kind === 'missing' ? { kind: 'failed', outcome: bound, gas: 0n } : bound
+
   const attempt = (gas: bigint): Steps<CallOutcome> =>
     caller.callInSteps({ ...input, gas }, { ...context, environment, gasMax: gas })
 
@@ -56,7 +58,10 @@ export function* estimateGas(caller: CallRunner, input: CallInput, context: Call
   return yield* searchGas(attempt, { bound, isTransfer, isSliceOver: context.isSliceOver })
 }
 
-/** `bound` is the highest limit, and `isTransfer` is the result of {@link isPlainTransfer}. */
+/**
+ * The options of a gas search. `bound` is the highest limit to try, and `isTransfer` is the result of {@link
+ * isPlainTransfer}.
+ */
 interface SearchOptions extends Pick<CallContext, 'isSliceOver'> {
   readonly bound: bigint
   readonly isTransfer: boolean
@@ -84,31 +89,42 @@ export function* searchGas(
   return yield* bisect(attempt, first, options)
 }
 
+/** Binary-searches for the lowest limit at which the call succeeds. `first` is the successful run at `bound`. */
 function* bisect(
   attempt: (gas: bigint) => Steps<CallOutcome>,
   first: Returned,
   { bound, isSliceOver }: SearchOptions,
 ): Steps<Estimate> {
-  // Less gas than the first run used cannot be enough, unless the code checks its remaining gas.
+  // Start just below the gas that the first run used, because less cannot be enough unless the code checks
+  // its remaining gas.
   let low = first.gasUsed - 1n
   let high = bound
+
+  /** Runs the call with this limit, and moves one of the bounds. Returns a failure that more gas cannot fix. */
   function* tryAt(gas: bigint): Steps<Failed | undefined> {
-    if (isSliceOver?.()) yield // a short run never polls
+    // Check the time slice between runs too, because a short run ends before the EVM checks it.
+    if (isSliceOver?.()) yield
+
     const outcome = yield* attempt(gas)
     if (outcome.kind === 'missing') return { kind: 'failed', outcome, gas }
     if (outcome.kind === 'rejected' && outcome.cause !== 'intrinsicGas')
       return { kind: 'failed', outcome, gas }
+
     if (outcome.kind === 'returned') high = gas
     else low = gas
     return undefined
   }
-  // Peak usage is the gas before refunds, but at least the EIP-7623 floor, which gasUsed includes.
+
+  // First try the peak usage, plus the call stipend and the 1/64 that a call withholds (EIP-150), which
+  // usually suffices. Peak usage is the gas before refunds, but at least the EIP-7623 floor, which gasUsed
+  // includes.
   const peak = first.gasSpent > first.gasUsed ? first.gasSpent : first.gasUsed
   const optimistic = ((peak + CALL_STIPEND) * 64n) / 63n
   if (optimistic < high) {
     const failed = yield* tryAt(optimistic)
     if (failed !== undefined) return failed
   }
+
   while (low + 1n < high && Number(high - low) / Number(high) >= ERROR_RATIO) {
     const middle = low + (high - low) / 2n
     // Most transactions need little more than they use, so bias the search towards the lower bound.
@@ -118,14 +134,17 @@ function* bisect(
   return { kind: 'estimated', gas: high }
 }
 
-/** From Amsterdam on, a transaction has less gas for execution than `eth_call` allows (EIP-8037). */
+/**
+ * Returns the environment with the execution gas cap of a mined transaction. From Amsterdam on, that cap is
+ * lower than what `eth_call` allows (EIP-8037).
+ */
 function asMined(environment: EvmEnvironment): EvmEnvironment {
   return environment.spec < SPEC.amsterdam
     ? environment
     : { ...environment, executionGasMax: TRANSACTION_GAS_MAX }
 }
 
-/** The most gas that the block, the rules, the sender's balance and the node allow. */
+/** Returns the most gas that the block, the rules, the sender's balance and the configured cap allow. */
 function upperBound(
   input: CallInput,
   context: CallContext,
@@ -134,19 +153,23 @@ function upperBound(
   const { rules, view, gasMax, isTransactionCapped = hasTransactionGasCap(rules) } = context
   let high = input.gas !== undefined && input.gas >= TRANSACTION_GAS ? input.gas : blockGas(context)
   if (isTransactionCapped) high = smaller(high, rules.set.evmRules?.transactionGasMax ?? TRANSACTION_GAS_MAX)
+  // If the call pays for gas, lower the bound to what the sender can afford.
   const feeCap = input.gasPrice ?? (legacyFees === true ? 0n : (input.maxFeePerGas ?? 0n))
   if (feeCap > 0n) {
     const balance = balanceOf(input.from ?? new Uint8Array(20), view)
     if (typeof balance !== 'bigint') return balance
+
     const { value = 0n, blobVersionedHashes: blobs = [], maxFeePerBlobGas = 0n } = input
     // As in geth, the balance must exceed the value, even if the value is zero.
     if (value >= balance) return { kind: 'noFunds', reason: 'insufficient funds for transfer' }
+
     // geth computes this in 256 bits. On overflow, the call itself is rejected later.
     const blobCost = BigInt.asUintN(256, BigInt(blobs.length) * GAS_PER_BLOB * maxFeePerBlobGas)
     if (blobs.length > 0 && blobCost >= balance - value)
       return { kind: 'noFunds', reason: 'insufficient funds for gas * price + value' }
     high = smaller(high, (balance - value - blobCost) / feeCap)
   }
+
   return smaller(high, gasMax)
 }
 

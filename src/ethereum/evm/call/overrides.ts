@@ -49,20 +49,24 @@ export function readOverrides(
   const precompiles: PrecompileChange[] = []
   const addresses = version && precompilesOf(version)
   const name = (address: Uint8Array): string => `account ${checksumAddress(address)}`
+
   for (const [address, override] of [...overrides].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const at = fromHex(address)
     const isPrecompile = addresses?.has(address) === true
     const to = override.movePrecompileTo
+
     if (to !== undefined) {
       if (!isPrecompile) return rejectCall(`${name(at)} is not a precompile`)
       if (overrides.has(toHex(to))) return rejectCall(`${name(to)} is already overridden`)
       precompiles.push({ at: to, runs: at })
     }
+
     // Any override turns a precompile into an ordinary account.
     if (isPrecompile) precompiles.push({ at })
     if (override.state && override.stateDiff)
       return rejectCall(`${name(at)} has both 'state' and 'stateDiff'`, 'invalidParams')
   }
+
   const changes = changesOf(view, overrides)
   return 'kind' in changes ? changes : { changes, precompiles }
 }
@@ -85,27 +89,33 @@ export function overrideState(
 ): OverriddenState | CallRejection | MissingOutcome {
   const overridden = readOverrides(view, overrides, version)
   if ('kind' in overridden) return overridden
+
   const staged = new StagedState(view)
   staged.apply(overridden.changes)
   return { view: staged, precompiles: overridden.precompiles }
 }
 
 /**
- * As in geth, overriding any field creates the account, even if it is empty. An empty `stateDiff` overrides
- * nothing.
+ * Converts state overrides to state changes. As in geth, overriding any field creates the account, even if it is
+ * empty. An empty `stateDiff` overrides nothing.
  */
 function changesOf(view: StateView, overrides: StateOverrides): StateChanges | MissingOutcome {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
   const codes: Code[] = []
   const cleared: Uint8Array[] = []
+
   for (const [key, override] of overrides) {
     const { nonce, balance, code, state, stateDiff } = override
-    if ([nonce, balance, code, state].every((field) => field === undefined) && !stateDiff?.size) continue
+    const overridesNothing =
+      [nonce, balance, code, state].every((field) => field === undefined) && !stateDiff?.size
+    if (overridesNothing) continue
+
     const address = fromHex(key)
     const before = new Uint8Array(ACCOUNT_BYTES)
     const found = view.account(address, before)
     if (found === Lookup.missing) return { kind: 'missing', keys: [{ kind: 'account', address: key }] }
+
     const codeHash =
       code === undefined && found === Lookup.found ? before.subarray(40) : keccak256(code ?? NO_CODE)
     accounts.push({
@@ -116,7 +126,10 @@ function changesOf(view: StateView, overrides: StateOverrides): StateChanges | M
         codeHash,
       },
     })
+
     if (code !== undefined && code.length > 0) codes.push({ hash: codeHash, code })
+
+    // `state` replaces the whole storage, so its zero values need no entry.
     if (state !== undefined) cleared.push(address)
     for (const [slot, value] of state ?? stateDiff ?? [])
       if (state === undefined || bigintFrom(value) !== 0n) slots.push({ address, key: fromHex(slot), value })

@@ -8,7 +8,7 @@ const RETURN = 0xf3
 const DUPN = 0xe6
 const SWAPN = 0xe7
 const EXCHANGE = 0xe8
-/** The calls and SELFDESTRUCT. */
+/** The opcodes whose cost geth computes in several steps: the four calls and SELFDESTRUCT. */
 const CHARGED_IN_STEPS = [0xf1, 0xf2, 0xf4, 0xfa, 0xff]
 
 const WRITE_PROTECTION = 'write protection'
@@ -16,6 +16,7 @@ const CODE_STORE_OUT_OF_GAS = 'contract creation code storage out of gas'
 /** The error of a deposit that is included in its block although it could not start. */
 export const FAILED_DEPOSIT = 'failed deposit transaction'
 
+/** geth's messages, by revm's halt reason. */
 const TEXTS: Record<string, string> = {
   InvalidFEOpcode: 'invalid opcode: INVALID',
   InvalidJump: 'invalid jump destination',
@@ -35,8 +36,8 @@ const TEXTS: Record<string, string> = {
 }
 
 /**
- * For these instructions geth checks write protection while computing gas, and reports a violation as out of
- * gas.
+ * SSTORE, CREATE, CALL, CREATE2 and SELFDESTRUCT. For these instructions geth checks write protection while
+ * computing gas, and reports a violation as out of gas.
  */
 const PROTECTED_BY_GAS: readonly number[] = [0x55, 0xf0, 0xf1, 0xf5, 0xff]
 
@@ -55,12 +56,16 @@ export function haltText(
   const known = sizeText(halted, spec) ?? TEXTS[reason]
   if (known === WRITE_PROTECTION && PROTECTED_BY_GAS.includes(opcode)) return `out of gas: ${known}`
   if (known !== undefined) return known
-  // geth wraps the reason if the gas runs out while it calculates the cost. Only then does the EVM report the operands.
+
+  // geth repeats the prefix if the gas runs out while it is still computing the instruction's cost. Our EVM
+  // signals that case by reporting the operands.
   if (reason.startsWith('OutOfGas') && CHARGED_IN_STEPS.includes(opcode) && operands.length > 0)
     return 'out of gas: out of gas'
-  // Before Amsterdam these opcodes halt with a different reason. This one means that the immediate operand is
-  // invalid.
+
+  // For DUPN, SWAPN and EXCHANGE, `OpcodeNotFound` means that the immediate operand is invalid. Before
+  // Amsterdam, these opcodes halt with a different reason.
   if (reason === 'OpcodeNotFound' && hasImmediate(opcode)) return stackText(halted)
+
   switch (reason) {
     case 'StackUnderflow':
     case 'StackOverflow':
@@ -77,8 +82,8 @@ export function haltText(
 }
 
 /**
- * Like {@link haltText}, for a traced frame. Its stack height is that before the instruction, which geth checks before
- * the gas and the write protection.
+ * Like {@link haltText}, for a traced frame. A trace reports the stack height before the instruction, so a
+ * stack underflow can take precedence over errors of gas and write protection, as it does in geth.
  */
 export const tracedHaltText: typeof haltText = (halted, creates, spec) => {
   const { reason, opcode, stackItems } = halted
@@ -91,13 +96,18 @@ export function isOutOfGas(message: string): boolean {
   return message.startsWith('out of gas') || message === CODE_STORE_OUT_OF_GAS
 }
 
-/** In the order of geth's checks. revm reports a DUP or SWAP with too few stack items as an overflow. */
+/**
+ * Returns geth's message for a stack error or an invalid immediate operand. It repeats geth's checks in their
+ * order, because revm reports a DUP or SWAP with too few stack items as an overflow.
+ */
 function stackText(halted: Pick<Halted, 'reason' | 'opcode' | 'immediate' | 'stackItems'>): string {
   const { reason, opcode, immediate, stackItems } = halted
   const underflow = (needed: number): string => `stack underflow (${stackItems} <=> ${needed})`
+
   // Every instruction that can overflow the stack pushes one item more than it pops.
   if (stackItems >= STACK_ITEMS_MAX && opcode !== SWAPN && opcode !== EXCHANGE)
     return `stack limit reached ${stackItems} (${STACK_ITEMS_MAX - 1})`
+
   if (!hasImmediate(opcode) || stackItems < operandsOf(opcode)) return underflow(operandsOf(opcode))
   if (reason !== 'OpcodeNotFound') return underflow(depthOf(opcode, immediate))
   return `invalid opcode: ${LATER_OPCODES[opcode]} (operand: 0x${immediate.toString(16)})`
@@ -107,7 +117,10 @@ function hasImmediate(opcode: number): boolean {
   return opcode >= DUPN && opcode <= EXCHANGE
 }
 
-/** How many stack items a `DUPN`, `SWAPN` or `EXCHANGE` reaches (EIP-8024, `decode_single` and `decode_pair`). */
+/**
+ * Returns how many stack items a `DUPN`, `SWAPN` or `EXCHANGE` reaches (EIP-8024, `decode_single` and
+ * `decode_pair`).
+ */
 function depthOf(opcode: number, immediate: number): number {
   if (opcode !== EXCHANGE) return ((immediate + 145) % 256) + (opcode === SWAPN ? 1 : 0)
   const row = (immediate ^ 143) >> 4
@@ -121,11 +134,11 @@ function ofPrecompile(reason: string): string {
   return message === undefined ? reason : precompileText(message)
 }
 
-/** Stack items that an instruction needs, by opcode. */
+/** Returns the number of stack items that an instruction needs. */
 function operandsOf(opcode: number): number {
-  if (opcode >= 0x80 && opcode <= 0x8f) return opcode - 0x7f
-  if (opcode >= 0x90 && opcode <= 0x9f) return opcode - 0x8e
-  if (opcode >= 0xa0 && opcode <= 0xa4) return opcode - 0x9e
+  if (opcode >= 0x80 && opcode <= 0x8f) return opcode - 0x7f // DUP1 to DUP16
+  if (opcode >= 0x90 && opcode <= 0x9f) return opcode - 0x8e // SWAP1 to SWAP16
+  if (opcode >= 0xa0 && opcode <= 0xa4) return opcode - 0x9e // LOG0 to LOG4
   return OPERANDS[opcode] ?? 0
 }
 

@@ -22,6 +22,7 @@ const TEXTS: readonly (readonly [revms: RegExp, geths: string])[] = [
   [/^input of precompile 15 is too long$/, 'pairing input size exceeds maximum'],
 ] // biome-ignore format: one table
 
-export function precompileText(revms: string): string {
-  return TEXTS.find(([pattern]) => pattern.test(revms))?.[1] ?? revms
+/** Returns geth's message for one of revm's, or revm's own if there is no translation. */
+export function precompileText(revmMessage: string): string {
+  return TEXTS.find(([pattern]) => pattern.test(revmMessage))?.[1] ?? revmMessage
 }

@@ -33,7 +33,7 @@ export const rethErrors = {
   tipAboveFeeCap: rejected('max priority fee per gas higher than max fee per gas'),
 } as const
 
-/** revm's messages for an invalid transaction, and what reth makes of them. */
+/** Patterns of revm's messages for an invalid transaction, each with the error that reth returns for it. */
 const REJECTIONS: readonly (readonly [RegExp, (...found: string[]) => RethError])[] = [
   [/^(call gas cost|gas floor)/, () => invalidInput('intrinsic gas too low')],
   [/^transaction gas limit/, () => invalidInput('intrinsic gas too high')],
@@ -61,8 +61,13 @@ export function rethRejection(reason: string): RethError {
   return rejected(reason)
 }
 
-/** Higher than Drover's limit. Between the two, a call runs out of gas. */
+/**
+ * reth's memory limit, which is higher than Drover's. A call that needs an amount between the two is reported
+ * as out of gas.
+ */
 const RETH_MEMORY_BYTES_MAX = 2n ** 32n - 1n
+
+/** reth's description of each kind of out-of-gas halt. */
 const OUT_OF_GAS: Readonly<Record<string, string>> = {
   'OutOfGas(Basic)': 'gas required exceeds',
   'OutOfGas(ReentrancySentry)': 'gas required exceeds',
@@ -77,6 +82,7 @@ export function rethHaltText({ reason, gasUsed, opcode, operands }: Halted): str
   if (reason === 'OutOfGas(MemoryLimit)' && memoryEnd(opcode, operands) > RETH_MEMORY_BYTES_MAX)
     return 'out of memory: memory limit exceeded during memory expansion'
   if (reason.startsWith('PrecompileError')) return 'EVM error: PrecompileError'
+
   const cause = OUT_OF_GAS[reason]
   return cause === undefined ? `EVM error: ${reason}` : `out of gas: ${cause}: ${gasUsed}`
 }

@@ -8,9 +8,10 @@ import { codeBytesMax, initCodeBytesMax } from '#ethereum/evm/code-size.ts'
 
 const WORD_BYTES = 32n
 const UINT64_END = 1n << 64n
-/** geth cannot compute the gas for more memory than this. */
+/** The most memory for which geth can compute the gas without an overflow. */
 const PRICED_MEMORY_BYTES_MAX = 0x1f_ffff_ffe0n
 
+/** CALL, CALLCODE and DELEGATECALL: the calls that existed before EIP-150. */
 const CALLS: readonly number[] = [0xf1, 0xf2, 0xf4]
 const CREATE = 0xf0
 const CREATE2 = 0xf5
@@ -22,16 +23,20 @@ export function sizeText(
   spec: number,
 ): string | undefined {
   const { reason, opcode, operands } = halted
+
   // The EVM omits the operands if geth would run out of gas before it checks the bounds of the returned data.
   if (reason === 'OutOfOffset' && operands.length === 0) return 'out of gas'
   // If CREATE2 runs out of gas after reading its salt, the salt is not among the operands.
   if (operands.length === 0 || (opcode === CREATE2 && reason === 'OutOfGas(Basic)')) return undefined
+
   const end = memoryEnd(opcode, operands)
   if (end >= UINT64_END) return 'gas uint64 overflow'
   if (end > PRICED_MEMORY_BYTES_MAX) return 'out of gas: gas uint64 overflow'
-  // Before EIP-150, a call pays for all the gas that it requests.
+
+  // Before EIP-150, a call is charged for all the gas that it requests, so a request above 64 bits overflows.
   if (spec < SPEC.tangerine && CALLS.includes(opcode) && (operands[0] as bigint) >= UINT64_END)
     return 'out of gas: gas uint64 overflow'
+
   const initCodeBytes = CREATIONS.has(opcode) && spec >= SPEC.shanghai ? (operands[2] as bigint) : 0n
   if (initCodeBytes > initCodeBytesMax(spec))
     return `out of gas: max initcode size exceeded: code size ${initCodeBytes} limit ${initCodeBytesMax(spec)}`
@@ -45,6 +50,7 @@ export function memoryEnd(opcode: number, operands: readonly bigint[]): bigint {
   const at = (index: number): bigint => operands[index] ?? 0n
   const end = (offset: bigint, length: bigint): bigint =>
     length === 0n ? 0n : ((offset + length + WORD_BYTES - 1n) / WORD_BYTES) * WORD_BYTES
+
   switch (opcode) {
     case 0x51: // MLOAD
     case 0x52: // MSTORE

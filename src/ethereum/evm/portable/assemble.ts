@@ -1,7 +1,10 @@
 /** A minimal EVM assembler, for the programs that a node and Drover's EVM both run. */
 import type { Hex } from '#base/lib/bytes.ts'
 
-/** Each pair of hex digits is the opcode of the next name. The others count up from there. */
+/**
+ * Runs of mnemonics with consecutive opcodes. Each run starts with the opcode of its first mnemonic, as two
+ * hex digits.
+ */
 const NAMES = `00 STOP ADD MUL SUB DIV SDIV MOD SMOD ADDMOD MULMOD EXP SIGNEXTEND 10 LT GT SLT SGT EQ ISZERO AND OR XOR NOT
   BYTE SHL SHR SAR CLZ 20 KECCAK256 30 ADDRESS BALANCE ORIGIN CALLER CALLVALUE CALLDATALOAD CALLDATASIZE CALLDATACOPY
   CODESIZE CODECOPY GASPRICE EXTCODESIZE EXTCODECOPY RETURNDATASIZE RETURNDATACOPY EXTCODEHASH BLOCKHASH COINBASE TIMESTAMP
@@ -31,15 +34,22 @@ export function assemble(text: string): Hex {
   const encode = (word: string, offset: number): string => {
     if (word.startsWith('.')) return word.slice(1)
     if (word.startsWith('@')) return `61${hexOf(labels.get(word.slice(1)) ?? 0, 2)}`
+
     if (word.startsWith(':')) labels.set(word.slice(1), offset)
     const opcode = OPCODES.get(word.startsWith(':') ? 'JUMPDEST' : word)
     if (opcode !== undefined) return hexOf(opcode, 1)
-    const bytes = Math.ceil((word.startsWith('0x') ? word.length - 2 : BigInt(word).toString(16).length) / 2)
+
+    // Any other word is a number, which becomes a PUSH of its size.
+    const digits = word.startsWith('0x') ? word.length - 2 : BigInt(word).toString(16).length
+    const bytes = Math.ceil(digits / 2)
     return hexOf(0x5f + bytes, 1) + hexOf(BigInt(word), bytes)
   }
+
   const words = text.match(/\S+/g) ?? []
   const pass = (): string => words.reduce<string>((code, word) => code + encode(word, code.length / 2), '')
-  pass() // finds the labels
+
+  // The first pass only finds the offsets of the labels, so that the second can resolve forward jumps.
+  pass()
   return `0x${pass()}`
 }
 

@@ -1,6 +1,10 @@
 /**
- * Names the facts of a guarded run, and builds the checks that the node makes for it: confirmations of the facts that it
- * lacks, and samples of a call that was served. Each check is a program, which runs here first.
+ * Builds the checks that the node runs for portable calls (docs/internals/portable-calls.md). A *fact* is
+ * something that a guarded run depends on and that the node must confirm, such as the behaviour of a system
+ * account. A *confirmation* checks facts that are still unknown, and a *sample* repeats a call that was
+ * already served. Each check is a program, which runs on Drover's EVM first to produce the expected output.
+ * Many use the *driver*, a contract that calls a list of accounts and reports each one's result and gas
+ * (probe.ts).
  */
 import type { Comparison, Confirmation, Program, ProgramCall, Sample } from '#ethereum/chain/call-profile.ts'
 import { equalBytes, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -22,18 +26,21 @@ import { driverAt, driverFor, EXAMPLE, type Item, PROBED_GAS, programOf } from '
 import { programOfCall, quantityOf, runProgram } from './program.ts'
 import { hasCode, type PortableRequest } from './request.ts'
 
-/** The gas that a callee gets beyond twice what it has used, because in the driver nothing is warm. */
+/**
+ * The gas that the driver gives a callee on top of twice what it used in the run. It needs more there,
+ * because no account or slot is warm.
+ */
 const SPARE_GAS = 200_000
 /** The most callees in one confirmation, and the most confirmations for one call. Later calls confirm the rest. */
 const CONFIRMED_MAX = { callees: 200, checks: 8 }
 
-/** A block with its own profile, at which checks run. */
+/** The block at which checks run. Its profile must be its own, not a borrowed one. */
 export interface CheckSite {
   readonly block: GuardedBlock
   readonly context: GuardContext
 }
 
-/** What the checks of one run share. */
+/** The state that the checks of one run share. */
 interface Checking {
   readonly run: GuardedRun
   readonly site: CheckSite
@@ -42,6 +49,7 @@ interface Checking {
   readonly failureKey: string
 }
 
+/** Builds the key of each kind of fact. A system callee's fact uses the callee's own key. */
 const FACTS = {
   recipient: ({ key }: Callee) => `to ${key}`,
   sender: (address: Hex) => `from ${address}`,
@@ -61,8 +69,9 @@ export function factsOf({ needs, prepared }: GuardedRun): string[] {
 }
 
 /**
- * Returns the key of the fact that the node has given this very call the same result. The call may then be served before
- * its callees are confirmed, so that its first use costs the node one request, as it would without Drover.
+ * Returns the key of the fact that the node returned the same result for exactly this call. With that fact,
+ * the call may be served before its callees are confirmed, so that its first use costs the node one request,
+ * as it would without Drover.
  */
 export function sameResultFact(run: GuardedRun): string {
   const digest = keccak256(utf8(JSON.stringify([run.block.header.hash, programOfRun(run), factsOf(run)])))
@@ -81,7 +90,7 @@ export function* sampleOf(run: GuardedRun, context: GuardContext): Steps<Sample>
   const program = programOfRun(run)
   const { environment, origin, gasCap } = run.block
 
-  // A callee has used less gas than those around it, so this puts the innermost first.
+  // Sort the innermost callees first: a callee has always used less gas than the frames that enclose it.
   const callees = calleesOf(run).sort((a, b) => a.gasUsed - b.gasUsed)
   const driver = driverFor(itemsWithin(callees, Number(gasCap / 2n)))
   const { view } = run.prepared.overridden
@@ -98,11 +107,14 @@ export function* sampleOf(run: GuardedRun, context: GuardContext): Steps<Sample>
 }
 
 /**
- * Builds the checks that confirm the facts that a run lacks. Each may be made only if all before it were confirmed.
+ * Builds the checks that confirm the facts that a run lacks. The node may run each check only if all earlier
+ * ones have passed.
  *
- * @param options.needsResultOnly true if the caller gets only the run's output, so that an equal result is enough
+ * @param unknown the keys of the facts that are not confirmed yet
+ * @param options.needsResultOnly true if the caller gets only the run's output, so that an equal result is
+ * enough
  * @param options.failureKey see {@link Confirmation}
- * @returns undefined if no check can confirm one of the facts
+ * @returns undefined if one of the facts cannot be confirmed by any check
  */
 export function* confirmationsFor(
   run: GuardedRun,
@@ -118,7 +130,9 @@ export function* confirmationsFor(
   for (const [fact, program] of programsFor(run, site.block))
     if (unknown.has(fact)) checks.push(yield* confirmationOf(program, [fact], site))
 
-  // The call itself is the check of its recipient. If nothing else is new, its result makes a second check needless.
+  // The recipient is confirmed by repeating the call itself at the node. If the recipient is the only unknown
+  // callee and the caller needs only the result, that one check suffices, so skip the separate check of the
+  // callees.
   const callees = needs.callees.filter(({ key }) => unknown.has(key))
   const recipient = needs.recipient && FACTS.recipient(needs.recipient)
   const lacksRecipient = recipient !== undefined && unknown.has(recipient)
@@ -129,9 +143,9 @@ export function* confirmationsFor(
   if (callees.length > 0 && !isResultEnough) checks.push(...(yield* confirmCallees(callees, checking)))
 
   if (lacksRecipient) {
-    const there = isSameRun ? run : yield* runAgain(run.prepared.request, site)
+    const runAtSite = isSameRun ? run : yield* runAgain(run.prepared.request, site)
     const facts = isResultEnough ? [recipient, sameResultFact(run)] : [recipient]
-    checks.push(there.kind === 'ran' ? confirmByCall(there, facts, checking) : undefined)
+    checks.push(runAtSite.kind === 'ran' ? confirmByCall(runAtSite, facts, checking) : undefined)
   }
 
   if (checks.includes(undefined)) return undefined
@@ -139,8 +153,8 @@ export function* confirmationsFor(
 }
 
 /**
- * Runs a call at the site of its checks. If its fees, its value or its gas limit do not suit that block, the same
- * function is called without them.
+ * Runs a call again at the block of its checks. If the guard refuses it there, retries with only its sender,
+ * recipient and input, because its fees, value or gas limit may not suit that block.
  */
 function* runAgain(request: PortableRequest, { block, context }: CheckSite): Steps<GuardOutcome> {
   let outcome = yield* runGuarded(request, block, context)
@@ -150,6 +164,7 @@ function* runAgain(request: PortableRequest, { block, context }: CheckSite): Ste
     outcome = yield* runGuarded({ ...request, json: {}, call }, block, context)
   }
 
+  // Move to a compute thread if state is missing, because only there can a run wait for it.
   if (outcome.kind === 'missing') context.pace('long')
   return outcome
 }
@@ -165,7 +180,8 @@ function programsFor({ needs, prepared }: GuardedRun, block: GuardedBlock): [fac
     programs.push([FACTS.sender(needs.sender), programOf(code, { from: needs.sender })])
   }
 
-  // Native code at that address might take precedence over an override.
+  // Check that the node really runs the override of a system account's code, because native code at that
+  // address might take precedence.
   for (const address of prepared.overridden.replaced) {
     const code = observe(['ADDRESS', 'CODESIZE', ...exactGas(block)], block)
     const program = { call: { to: address, data: '0xc0ffee00' }, overrides: { [address]: { code } } } as const
@@ -174,19 +190,16 @@ function programsFor({ needs, prepared }: GuardedRun, block: GuardedBlock): [fac
   return programs
 }
 
-/** Builds the program that shows what code sees of a call in this form. */
+/** Builds the program that returns the values that code can observe in a call of this form. */
 function formProgram(form: CallForm, { call, feeCap }: GuardedRun['prepared'], block: GuardedBlock): Program {
-  const code = observe(
-    [
-      ...(form.needsExactGas ? ['GAS'] : []),
-      ...(feeCap === 0n ? ['GASPRICE', 'BASEFEE'] : []),
-      ...(form.senderCreates ? ['0 0 0 CREATE'] : []),
-      ...['CALLVALUE', 'BLOBBASEFEE', 'ADDRESS'],
-    ],
-    block,
-  )
+  const expressions: string[] = []
+  if (form.needsExactGas) expressions.push('GAS')
+  if (feeCap === 0n) expressions.push('GASPRICE', 'BASEFEE')
+  if (form.senderCreates) expressions.push('0 0 0 CREATE')
+  expressions.push('CALLVALUE', 'BLOBBASEFEE', 'ADDRESS')
+  const code = observe(expressions, block)
 
-  // Use a sender that can pay, that is on no chain's list, and whose nonce differs from the example's.
+  // Use a sender that can pay, that is on no chain's allowlist, and whose nonce differs from `EXAMPLE.nonce`.
   const from = equalBytes(call.from, block.origin) && !form.senderCreates ? undefined : EXAMPLE.sender
   const sender = { [from ?? toHex(block.origin)]: { balance: EXAMPLE.balance, nonce: '0x3' } } as const
   const limits = {
@@ -202,20 +215,26 @@ function formProgram(form: CallForm, { call, feeCap }: GuardedRun['prepared'], b
   return { ...program, overrides: { ...program.overrides, ...sender } }
 }
 
-/** Assembles code that returns the values of these expressions, as far as the profile confirms their opcodes. */
+/**
+ * Assembles code that returns the values of these expressions. Skips those that use an opcode which the
+ * profile has not confirmed.
+ */
 function observe(expressions: readonly string[], { profile }: GuardedBlock): Hex {
   const isConfirmed = (text: string) => !text.split(' ').some((name) => profile.unconfirmed.includes(name))
   const steps = expressions.filter(isConfirmed).map((text) => `${text} MSIZE MSTORE`)
   return assemble(`${steps.join(' ')} MSIZE 0 RETURN`)
 }
 
+/** Returns the expression `GAS` if the profile confirms the gas that a call starts with, and otherwise none. */
 function exactGas({ profile }: GuardedBlock): string[] {
   return profile.unconfirmed.includes('defaultGas') ? [] : ['GAS']
 }
 
 /**
- * Confirms callees by their status, output and gas. The driver calls each by itself, with the input that the run gave
- * it. One that halts there, where all code looks alike, is checked within the whole call instead.
+ * Builds the checks that confirm callees by their status, output and gas. The driver calls each callee
+ * separately, with the input that it had in the run. A callee that halts when called like this is checked
+ * within the whole call instead, because a halt looks the same whatever code caused it. An undefined entry
+ * means that a callee cannot be confirmed.
  */
 function* confirmCallees(
   unknown: readonly Callee[],
@@ -232,18 +251,23 @@ function* confirmCallees(
   const whole = program && (yield* runDriver(program, site))
   if (whole === undefined) return [undefined]
 
-  // A callee may also halt only in the call, as when that gives it too little gas.
+  // Leave the callees that the whole call does not show to a further round. They may halt only there, for
+  // example because the call gives them too little gas.
   const inCall = keys.filter((key) => whole.shown.has(key))
   const rest = callees.filter(({ key }) => !whole.shown.has(key))
   if (inCall.length === 0) return [undefined]
 
-  // Its one row cannot tell which of several callees differs, and the caller's overrides may be the cause too.
+  // Set `failureKey` if a failure would not identify the culprit: the whole call has a single result for all
+  // of its callees, and the caller's overrides may also cause a difference.
   const check = { ...confirmByDriver(whole, inCall, checking), sender: senderKey(run) }
   if (inCall.length > 1 || run.prepared.request.state.size > 0) check.failureKey = checking.failureKey
   return rest.length === 0 ? [check] : [check, ...(yield* confirmCallees(rest, checking))]
 }
 
-/** Builds the program in which the driver makes the caller's whole call, and measures its gas. */
+/**
+ * Builds the program in which the driver makes the caller's whole call, and measures its gas. Returns
+ * undefined for a contract creation.
+ */
 function wholeCallProgram(run: GuardedRun, { context }: CheckSite): Program | undefined {
   const { call, overrides = {} } = programOfRun(run)
   if (call.to === undefined) return undefined
@@ -251,11 +275,12 @@ function wholeCallProgram(run: GuardedRun, { context }: CheckSite): Program | un
   const gas = Math.min(Number(run.gas), 2 * Number(run.outcome.gasSpent) + SPARE_GAS)
   const item = { to: call.to, gas, input: call.data?.slice(2) ?? '' }
 
-  // Put the driver at the sender's address, so that the recipient sees the same caller, unless that has code of its own.
+  // Put the driver at the sender's address, so that the recipient sees the same `CALLER`. That is impossible
+  // if the sender has code of its own.
   const { from } = run.prepared.call
-  const isFree = call.from !== undefined && overrides[call.from]?.code === undefined
+  const hasPlainSender = call.from !== undefined && overrides[call.from]?.code === undefined
   const driver =
-    isFree && hasCode(from, context.view) === false
+    hasPlainSender && hasCode(from, context.view) === false
       ? driverAt(toHex(from), [item])
       : driverFor([item], { from: call.from })
 
@@ -280,12 +305,14 @@ function* runDriver(program: Program, site: CheckSite): Steps<DriverRun> {
   return { program, outcome, usage, shown: new Set(shown) }
 }
 
-/** Builds the check of callees that the driver's run has shown. */
+/** Builds the check for callees whose results are part of the driver's output. */
 function confirmByDriver(driver: DriverRun, facts: string[], checking: Checking): Confirmation {
   const { confirmed, failureKey } = checking
   for (const key of facts) confirmed.add(key)
 
-  // The driver measures gas, which depends on whether a system account is warm, and a callee may take another path here.
+  // Find out whether a failure could have a cause other than these facts. The measured gas depends on whether
+  // a system account is warm, and under the driver a callee may take another path and call an unconfirmed
+  // account.
   const { inspectsSystem, systemCallees } = driver.usage as Usage
   const callees = systemCallees.filter((callee) => addressOf(callee) !== driver.program.call.to)
   const hasOtherCause = inspectsSystem || callees.some(({ key }) => !confirmed.has(key))
@@ -294,6 +321,7 @@ function confirmByDriver(driver: DriverRun, facts: string[], checking: Checking)
   return { kind: 'confirmation', ...comparison, facts, isDriver: true, ...(hasOtherCause && { failureKey }) }
 }
 
+/** Builds the check that confirms `facts` by a program. Returns undefined unless the program returns or reverts. */
 function* confirmationOf(
   program: Program,
   facts: string[],
@@ -303,6 +331,7 @@ function* confirmationOf(
   return comparison && { kind: 'confirmation', ...comparison, facts, isDriver: false }
 }
 
+/** Builds the check that confirms `facts` by repeating the call itself. */
 function confirmByCall(run: GuardedRun, facts: string[], { confirmed, failureKey }: Checking): Confirmation {
   const { callees, recipient } = run.needs
   const hasOtherCallee = callees.some((callee) => callee !== recipient && !confirmed.has(callee.key))
@@ -335,7 +364,10 @@ function* runAt(
   return outcome
 }
 
-/** Returns undefined unless the program has returned or reverted. */
+/**
+ * Pairs a program with the result that the node must match. Returns undefined unless the program has returned
+ * or reverted.
+ */
 function comparisonOf(program: Program, outcome: CallOutcome): Comparison | undefined {
   if (outcome.kind !== 'returned' && outcome.kind !== 'reverted') return undefined
   const { kind, output, gasSpent } = outcome
@@ -360,20 +392,30 @@ function itemOf(callee: Callee): Item {
 /** Returns the items of the first callees, as far as the gas that they have used stays within `gasMax`. */
 function itemsWithin(callees: readonly Callee[], gasMax: number): Item[] {
   let gas = 0
-  return callees.filter(({ gasUsed }) => (gas += gasUsed) <= gasMax).map(itemOf)
+  const items: Item[] = []
+  for (const callee of callees) {
+    gas += callee.gasUsed
+    if (gas <= gasMax) items.push(itemOf(callee))
+  }
+  return items
 }
 
+/** Returns the key of the sender's fact, or undefined for the default sender. */
 function senderKey({ prepared, block }: GuardedRun): string | undefined {
   const { from } = prepared.call
   return equalBytes(from, block.origin) ? undefined : FACTS.sender(toHex(from))
 }
 
+/** Returns the key of the call's recipient and selector. */
 function recipientKey({ prepared }: GuardedRun): string {
   const { to, input = new Uint8Array(0) } = prepared.call
   return to === undefined ? 'to none' : `to ${toHex(to)} ${toHex(input, 0, Math.min(4, input.length))}`
 }
 
-/** A caller can make any account differ with an override, so such a difference counts only for calls with overrides. */
+/**
+ * Marks a key if the call has state overrides. A caller can make any account differ with an override, so such
+ * a difference must refute only calls with overrides.
+ */
 function scopeKey(key: string, { prepared }: GuardedRun): string {
   return prepared.request.state.size > 0 ? `${key} overridden` : key
 }

@@ -1,7 +1,8 @@
 /**
- * Estimates gas under the guard. It makes geth's search without fees, and the last run that has succeeded is then judged
- * as a portable call with that gas limit. geth and reth both end their search within 1.5 % of the least limit, so the
- * result is within 1.6 % of the node's.
+ * Estimates gas for portable calls (docs/internals/portable-calls.md). It runs geth's search under the guard
+ * and without fees, and then judges the last successful run as a portable call with that gas limit. geth and
+ * reth both end their search within 1.5 % of the lowest sufficient limit, so the result is within 1.6 % of
+ * the node's.
  */
 import type { Steps } from '#base/lib/steps.ts'
 import type { CallOutcome } from '#ethereum/evm/call/call.ts'
@@ -20,7 +21,10 @@ import {
 import type { GuardedBlock } from './guarded-block.ts'
 import { type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
 
-/** `estimate` is the gas limit. It is undefined if the call reverts even with the most gas. */
+/**
+ * The run that decided an estimate. `estimate` is the gas limit, or undefined if the call reverts even with
+ * the most gas.
+ */
 export type EstimatedRun = GuardedRun & { readonly estimate: bigint | undefined }
 
 interface Tried {
@@ -29,7 +33,7 @@ interface Tried {
 }
 
 /**
- * Estimates the gas of a call, or names the condition that it fails.
+ * Estimates the gas of a call, or returns the reason why it is not portable.
  *
  * @param context.afterRun is called after each run of the search, and may throw to end it
  * @throws Fault wasm/trap, and anything that `view` or `pace` throws
@@ -57,6 +61,7 @@ export function* estimateGuarded(
   const isTransfer = isPlainTransfer(prepared.call, prepared.overridden.view)
   const found = yield* searchGas(attempt, { bound, isTransfer, isSliceOver: context.isSliceOver })
 
+  // The deciding run is the last that succeeded, or the last of all if the search found no limit.
   const isFound = found.kind === 'estimated'
   const deciding = tried.findLast(({ outcome }) => !isFound || outcome.kind === 'returned') as Tried
   const highest = tried.find(({ gas }) => gas === bound)
@@ -64,7 +69,8 @@ export function* estimateGuarded(
 
   const run = judgeWithLimit({ ...prepared, request: withGas(request, deciding.gas) }, block, deciding)
   if (run.kind !== 'ran') return run
-  // The limit depends on whether a system account is warm, as if the call had read its gas.
+  // Refuse a run that accesses a system account without calling it. Its gas, and so the estimate, depends on
+  // whether that account is warm, which differs between chains.
   if (run.usage.inspectsSystem) return REFUSALS.gas
 
   return { ...run, estimate: isFound ? found.gas : undefined }
@@ -85,12 +91,14 @@ function dependsOnBound({ gas, outcome }: Tried, { call }: PortableRequest): boo
   const isNearLimit = 4n * outcome.gasSpent > gas
   if (outcome.kind === 'reverted') return seesGas || isNearLimit
 
-  // A run that uses up whatever it gets moves the start of the search, unless the caller has fixed the limit.
+  // A run that consumes whatever gas it gets makes the search's lower bound depend on its first limit. That
+  // is harmless only if the caller has set this limit, because the node then starts with it too.
   return seesGas && isNearLimit && gas !== call.gas
 }
 
 function judgeWithLimit(prepared: PreparedCall, block: GuardedBlock, { gas, outcome }: Tried) {
-  // The node lowers its limit to what the sender can pay, which need only cover the run that reverts.
+  // For a revert, the sender need only afford the gas that was spent, because the node lowers its limit to
+  // what the sender can pay.
   const paidGas = outcome.kind === 'reverted' ? outcome.gasSpent : gas
   return judge({ prepared, block, gas }, outcome, { paidGas, isLimited: true })
 }

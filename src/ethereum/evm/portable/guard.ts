@@ -1,7 +1,8 @@
 /**
- * Runs a call under a block's profile, and decides whether its result may be served once the node has confirmed its
- * facts. The conditions are those of docs/internals/portable-calls.md. The EVM ends a run that cannot meet them
- * (crates/evm/src/guard.rs), and reports what any other has depended on.
+ * Runs a call under a block's profile, and decides whether its result may be served once the node has
+ * confirmed the facts that it depends on. The conditions are those of docs/internals/portable-calls.md. The
+ * guard in the EVM (crates/evm/src/guard.rs) aborts a run that violates one, and reports what a completed run
+ * has depended on.
  */
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -29,11 +30,17 @@ export const REFUSALS = {
 } as const
 export type Refusal = (typeof REFUSALS)[keyof typeof REFUSALS]
 
-/** No fork asks for more gas than this for a transaction and its input, whether or not the code uses it (EIP-7976). */
+/** An upper bound, across all forks, of the minimum gas for a transaction and its input (EIP-7976). */
 const FLOOR_GAS = { base: 21_000n, perByte: 64n }
-/** A larger call could never be sampled within the node's budget. `bytes` covers its input, overrides and output. */
+/**
+ * The largest call that is served, because a larger one could never be sampled within the node's budget.
+ * `bytes` covers its input, overrides and output.
+ */
 export const SERVED_MAX = { gas: 100_000_000n, bytes: 2 * 1024 * 1024 }
-/** The sender must hold so many times the fee for gas, because a chain may add fees of its own, such as those for L1. */
+/**
+ * The multiple of the gas fee that the sender must hold, because a chain may add fees of its own, such as
+ * those for L1.
+ */
 const FEE_MARGIN = 4n
 
 /** The state and the limits of a run. */
@@ -68,19 +75,22 @@ export interface Needs {
   readonly form: CallForm | undefined
 }
 
-/** All about a call, apart from its accounts and its code, that the probe does not cover. */
+/** The properties of a call, apart from its accounts and its code, that the block probe does not cover. */
 export interface CallForm {
   readonly fields: PreparedCall['fields']
   /** `high` is a limit above the one that the probe confirms, up to the node's cap. */
   readonly gas: 'default' | 'low' | 'high' | 'aboveCap'
   readonly needsExactGas: boolean
   readonly isCreation: boolean
-  /** True if a named sender creates a contract, which some chains allow only to those on a list. */
+  /**
+   * True if the call specifies a sender and creates a contract, which some chains allow only for senders on
+   * an allowlist.
+   */
   readonly senderCreates: boolean
 }
 
 /**
- * Runs a call, or names the condition that it fails.
+ * Runs a call under the guard, or returns the reason why it is not portable.
  *
  * @throws Fault wasm/trap, and anything that `view` or `pace` throws
  */
@@ -106,7 +116,7 @@ export function* runPrepared(
   return judgeCall(attempt, yield* execute(attempt, context), context)
 }
 
-/** Gives a call the gas that it asks for, up to the cap. */
+/** Returns the attempt that gives a call the gas that it requests, up to the cap. */
 export function attemptOf(
   prepared: PreparedCall,
   block: GuardedBlock,
@@ -154,7 +164,7 @@ export function* execute({ prepared, block, gas }: Attempt, context: GuardContex
 }
 
 /**
- * Applies the conditions that the EVM leaves open.
+ * Decides whether a finished run may be served, by checking the conditions that the EVM's guard does not.
  *
  * @param limit.paidGas the gas for which the node makes the sender pay in advance
  * @param limit.isLimited true if the caller has chosen the gas limit, so that all of it may be needed
@@ -166,7 +176,7 @@ export function judge(
 ): GuardOutcome {
   if (outcome.kind === 'missing') return outcome
   if (outcome.kind === 'rejected') return refusalOf(outcome.reason)
-  // Clients word the error of a halt differently.
+  // Forward a call that halts, because nodes differ in the error message.
   if (outcome.kind === 'halted' || outcome.usage === undefined) return REFUSALS.halt
 
   const { prepared, block, gas } = attempt
@@ -179,20 +189,25 @@ export function judge(
   if (usage.movesValue && unconfirmed.includes('value')) return REFUSALS.value
   if (prepared.feeCap > 0n && (usage.readsFees || !canPay(prepared, limit.paidGas))) return REFUSALS.value
 
-  // The gas at the start is not exact everywhere: Arbitrum takes the price of the input on L1 from it.
+  // Refuse a run that depends on its exact gas, unless the probe has confirmed the gas that a call starts
+  // with. Arbitrum, for example, first deducts the L1 cost of the input.
   const hasExactGas = !unconfirmed.includes(gas < block.gasCap ? 'givenGas' : 'defaultGas')
   const seesGas = usage.readsGas || usage.halts
   const needsExactGas = seesGas || limit.isLimited || 4n * gasSpent > gas
   if (usage.halts && (!hasExactGas || unconfirmed.includes('halts'))) return REFUSALS.halt
   if (needsExactGas && !hasExactGas) return REFUSALS.gas
   if (!block.profile.hasGasFloor && mayBeBelowFloor(gas, inputBytes)) return REFUSALS.gas
-  // Chains differ in the system accounts that are warm from the start.
+  // Refuse a run that could notice whether a system account is warm, because chains differ in which ones
+  // start warm.
   if (seesGas && usage.inspectsSystem) return REFUSALS.gas
 
   return { kind: 'ran', block, prepared, outcome, usage, gas, needs: needsOf(attempt, usage, needsExactGas) }
 }
 
-/** Converts the reason of a rejected run. Any but the guard's own is an error that the node words in its own way. */
+/**
+ * Converts the reason of a rejected run to a refusal. A reason that is not one of the guard's conditions is a
+ * validation error, which the node reports in its own words, so it maps to `REFUSALS.request`.
+ */
 export function refusalOf(reason: string): Refusal {
   return Object.hasOwn(REFUSALS, reason) ? REFUSALS[reason as keyof typeof REFUSALS] : REFUSALS.request
 }
@@ -219,7 +234,7 @@ function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs 
   const [first] = callees
   const isRecipient = first !== undefined && to !== undefined && addressOf(first) === toHex(to)
 
-  // The probe itself runs with the default sender.
+  // The default sender needs no confirmation, because the probe itself runs with it.
   const hasSender = !equalBytes(from, attempt.block.origin)
   const hasSystemSender = hasSender && usage.hasSystemSender && !ordinary.has(toHex(from))
 
@@ -231,7 +246,7 @@ function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs 
   }
 }
 
-/** Returns undefined for the forms that the probe covers. */
+/** Returns the form of a call for the node to confirm, or undefined if the probe already covers that form. */
 function formOf(
   { prepared, block }: Attempt,
   { needsExactGas, senderCreates }: Pick<CallForm, 'needsExactGas' | 'senderCreates'>,
@@ -245,7 +260,10 @@ function formOf(
   return { fields, gas, needsExactGas, isCreation, senderCreates }
 }
 
-/** A node may reject a high limit where geth lowers it. */
+/**
+ * Classifies the requested gas limit. High limits have their own classes, because a node may reject a limit
+ * that geth would only lower.
+ */
 function gasClassOf(limit: bigint | undefined, { gasCap }: GuardedBlock): CallForm['gas'] {
   if (limit === undefined) return 'default'
   if (limit <= PROBED_GAS) return 'low'

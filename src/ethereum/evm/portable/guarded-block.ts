@@ -8,7 +8,7 @@ import { OPCODES } from './assemble.ts'
 import { blockProbe } from './probe.ts'
 import { environmentOf, originOf } from './profile.ts'
 
-/** The furthest ancestor whose profile a block may borrow. */
+/** The maximum distance, in blocks, to an ancestor whose profile a block may borrow. */
 export const BORROWED_BLOCKS = 8
 
 /** What only a block's own probe can confirm: the environment, apart from the timestamp and the chain id, and exact gas. */
@@ -20,7 +20,7 @@ export interface GuardedBlock<Profile extends CallProfile = CallProfile> {
   readonly header: Header
   readonly isBorrowed: boolean
   readonly environment: EvmEnvironment
-  /** The same, with the guard. */
+  /** `environment`, with the EVM's guard turned on. */
   readonly guarded: EvmEnvironment
   /** The sender of a call that names none. */
   readonly origin: Uint8Array
@@ -32,11 +32,13 @@ export function guardBlock<Profile extends CallProfile>(
   profile: Profile,
   header: Header,
 ): GuardedBlock<Profile> {
-  // Some chains return the numbers or hashes of another chain, which the store does not have.
+  // Leave BLOCKHASH unconfirmed on a chain whose opcodes return the numbers or hashes of another chain,
+  // because the store does not have those.
   const { NUMBER, BLOCKHASH } = profile.environment
   const hasOwnHashes = Number(NUMBER) === header.number && BigInt(BLOCKHASH) === BigInt(header.parentHash)
   const unconfirmed = new Set([...profile.unconfirmed, ...(hasOwnHashes ? [] : ['BLOCKHASH'])])
 
+  // Build a bitmap with one bit for each opcode.
   const confirmedOpcodes = new Uint8Array(32)
   for (const name of blockProbe().items.flatMap((item) => item.name?.split(' ') ?? [])) {
     const opcode = OPCODES.get(name)

@@ -7,6 +7,7 @@ import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
 import { assemble, hexOf, numbered } from './assemble.ts'
 
+/** One call that the driver makes. */
 export interface Item {
   readonly to: Hex
   readonly gas: number
@@ -14,6 +15,7 @@ export interface Item {
   readonly input: string
 }
 
+/** The driver's output for one item. */
 export interface Row {
   /** The whole row, which covers the gas, the status, the output and the callee's code hash. */
   readonly text: string
@@ -23,7 +25,10 @@ export interface Row {
   readonly word: bigint
 }
 
-/** Nobody has the keys of the addresses that begin so. Anyone can send them ether, so programs state their balances. */
+/**
+ * The prefix of the "spare" addresses, at which programs put their own accounts. Nobody has their keys, but
+ * anyone can send them ether, so programs override their balances.
+ */
 const SPARE_PREFIX = '0xd70e5c3f19b84a6e02d1c7b5a9384f60e1b2'
 const SPARE_BYTES = fromHex(SPARE_PREFIX)
 const spare = (index: number): Hex => `${SPARE_PREFIX}${hexOf(index, 2)}`
@@ -35,7 +40,7 @@ const HALTING = spare(0xfffa)
 const DELEGATING = spare(0xfff9)
 const REFUNDED = spare(0xfff8)
 
-/** The values that stand for a caller's own in a check. The sender's account never has this nonce. */
+/** The values that replace a caller's own in a check. The sender's account never has this nonce. */
 export const EXAMPLE = {
   sender: spare(0xfffb),
   balance: `0x${'ff'.repeat(16)}`,
@@ -52,8 +57,9 @@ export function isSpare(address: Uint8Array): boolean {
 }
 
 /**
- * Returns the gas at its own start, and then three words for each item: the gas used with the status, a hash of the
- * output and of the callee's code hash, and the first word of the output. It passes its value on, and ignores callbacks.
+ * The driver's bytecode. It returns the gas at its own start, and then three words for each item: the gas
+ * used with the status, a hash of the output and of the callee's code hash, and the first word of the output.
+ * It passes its call value on to each item, and stops at once if a callee calls back into it.
  */
 const DRIVER_CODE = assemble(`GAS 0 MSTORE CALLER ORIGIN EQ @start JUMPI STOP :start 32 0
   :loop DUP1 CALLDATASIZE GT ISZERO @end JUMPI
@@ -90,7 +96,10 @@ function encodeItems(items: readonly Item[]): Hex {
   return `0x${encoded.join('')}`
 }
 
-/** Splits the driver's output. */
+/**
+ * Splits the driver's output into rows of three words, after skipping the first word, which is its starting
+ * gas.
+ */
 export function rowsOf(output: string): Row[] {
   return (output.slice(66).match(/[\da-f]{192}/g) ?? []).map((text) => ({
     text,
@@ -103,25 +112,40 @@ export function rowsOf(output: string): Row[] {
 const KEEP = 'MSIZE MSTORE'
 const MAX = `0x${'ff'.repeat(32)}`
 const OPERANDS = ['0', '1', '31', '255', `0x80${'00'.repeat(31)}`, `0x${'0123456789abcdef'.repeat(4)}`, MAX]
+/** The opcodes that are pure functions of one, two and three operands. */
 const BY_ARITY = ['ISZERO NOT CLZ', 'ADD MUL SUB DIV SDIV MOD SMOD EXP SIGNEXTEND LT GT SLT SGT EQ AND OR XOR BYTE SHL SHR SAR', 'ADDMOD MULMOD'] // biome-ignore format: one table
+/** The opcodes that push a value and take no operand. */
 const PLAIN = 'NUMBER TIMESTAMP COINBASE PREVRANDAO GASLIMIT CHAINID BASEFEE BLOBBASEFEE ORIGIN GASPRICE ADDRESS CALLER CALLVALUE SELFBALANCE PUSH0 GAS' // biome-ignore format: one table
 
+/** Joins `count` pieces of assembly. */
 const times = (count: number, text: (i: number) => string): string =>
   Array.from({ length: count }, (_, i) => text(i)).join(' ')
+
+/** Returns assembly that applies an opcode to 14 combinations of `OPERANDS`, and outputs each result. */
 const pure = (name: string, arity: number): string =>
   times(
     14,
     (i) => `${times(arity, (k) => OPERANDS[(i + (k + 1) * (i < 7 ? 1 : 3)) % 7] as string)} ${name} ${KEEP}`,
   )
+
+/** Returns assembly that leaves the gas cost of `code` on the stack. */
 const price = (code: string): string => `GAS ${code} GAS SWAP1 SUB`
+
+/** Returns assembly that outputs how much more `code` costs the first time (cold) than the second (warm). */
 const surcharge = (code: string): string => `${price(code)} ${price(code)} SWAP1 SUB ${KEEP}`
+
+/** Returns assembly that calls `ECHO` with this call opcode, first with all gas and then with a limit. */
 const calling = (name: string, value = ''): string =>
   `128 0 0 0 ${value} ${ECHO} GAS ${name} ${KEEP} 128 0 0 0 ${value} ${ECHO} 5000 ${name} ${KEEP}`
-/** The probe has no state but its overrides, so of the coinbase only the price counts. */
+
+/**
+ * Returns assembly that applies an opcode to several kinds of account. It discards the result for the
+ * coinbase and tests only the gas, because the probe does not override that account and has no other state.
+ */
 const inspecting = (name: string): string =>
   `${[FUNDED, FUNDED, ECHO, EMPTY, 'ORIGIN'].map((at) => `${at} ${name} ${KEEP}`).join(' ')} COINBASE ${name}`
 
-/** Each returns one price, in the order of `add_to_prices` (crates/evm/src/guard.rs). */
+/** The snippets that each return one gas price, in the order of `add_to_prices` (crates/evm/src/guard.rs). */
 export const PRICES = {
   coldAccount: surcharge(`${FUNDED} BALANCE POP`),
   coldRead: surcharge('1 SLOAD POP'),
@@ -130,17 +154,23 @@ export const PRICES = {
   changedSlot: `1 SLOAD POP ${price('5 1 SSTORE')} ${KEEP}`,
 }
 
-/** The ways to halt that the guard allows in a subcall. The size of its input selects one, in a static call. */
+/**
+ * The ways to halt that the guard allows in a subcall. `HALTING_CODE` runs in a static call, and selects one
+ * by the size of its input.
+ */
 const HALTS = ['INVALID', ':loop @loop JUMP', '1 JUMP', 'POP', '1 0 0 RETURNDATACOPY', '1 1 SSTORE', '0 0 0 0 1 ADDRESS 0 CALL', '0xffffffff MLOAD'] // biome-ignore format: one table
 const HALTING_CODE = assemble(`${times(HALTS.length, (i) => `CALLDATASIZE ${i} EQ @halt${i} JUMPI`)}
   ${times(HALTS.length, (i) => `:halt${i} ${HALTS[i]} STOP`)}`)
 
-/** The key lists what a snippet confirms. Slots 1, 3 and the last have the value 1. */
+/**
+ * The snippets of the block probe. Each key lists the opcodes or features that its snippet confirms. In a
+ * snippet that uses storage, slots 1, 3 and 2^256 - 1 start with the value 1.
+ */
 const SNIPPETS: Readonly<Record<string, string>> = {
   [`base STOP POP JUMP JUMPI JUMPDEST PC MSIZE MLOAD MSTORE MSTORE8 RETURN REVERT INVALID ${numbered('PUSH', 32)} ${numbered('DUP', 16)} ${numbered('SWAP', 16)}`]: `
     ${times(32, (i) => `0x${'a5'.repeat(i + 1)}`)} ${times(16, (i) => `SWAP${i + 1} DUP${i + 1} XOR`)} ${KEEP} POP PC ${KEEP}
     0 @a JUMPI 1 @a JUMPI INVALID :a @b JUMP INVALID :b 7 33 MSTORE8 2 MLOAD ${KEEP} ${price('262144 MLOAD POP')} 96 MSTORE 128 0 REVERT`,
-  // It calls itself until its input has 64 bytes.
+  // This snippet calls itself with one more byte of input each time, until the input has 64 bytes.
   depth: 'CALLDATASIZE 0 MSTORE CALLDATASIZE 64 EQ @done JUMPI 32 0 CALLDATASIZE 1 ADD 0 0 ADDRESS GAS CALL POP :done 32 0 RETURN',
   ...Object.fromEntries(BY_ARITY.flatMap((names, i) => names.split(' ').map((name) => [name, pure(name, i + 1)]))),
   ...Object.fromEntries(PLAIN.split(' ').map((name) => [name, `${name} ${KEEP}`])),
@@ -152,7 +182,8 @@ const SNIPPETS: Readonly<Record<string, string>> = {
   MCOPY: `${OPERANDS[5]} 0 MSTORE 70 0 5 MCOPY`,
   'TLOAD TSTORE': `5 1 TSTORE 1 TLOAD ${KEEP} 2 TLOAD ${KEEP}`,
   'LOG0 LOG1 LOG2 LOG3 LOG4': times(5, (topics) => `${price(`${'1 '.repeat(topics)} 40 0 LOG${topics}`)} ${KEEP}`),
-  // The loop finds keys that share a slot with the last one. That would also change what a write costs.
+  // The loop flips each bit of the highest key, to detect a chain that maps several keys to the same slot.
+  // Such a mapping would also change what a write costs.
   'SLOAD SSTORE': `${[1, 1, 2].map((slot) => `${price(`${slot} SLOAD POP`)} ${KEEP}`).join(' ')} 1 SLOAD ${KEEP}
     0 1 :bit DUP1 DUP1 NOT SLOAD MUL DUP3 OR SWAP2 POP 1 SHL DUP1 @bit JUMPI POP ${KEEP}`,
   SSTORE: `${['5 1', '6 1', '1 1', '0 3', '1 3', '5 2', '0 2', '0 4'].map((write) => `${price(`${write} SSTORE`)} ${KEEP}`).join(' ')}
@@ -161,7 +192,7 @@ const SNIPPETS: Readonly<Record<string, string>> = {
   EXTCODESIZE: inspecting('EXTCODESIZE'),
   EXTCODEHASH: inspecting('EXTCODEHASH'),
   EXTCODECOPY: `70 1 0 ${ECHO} EXTCODECOPY`,
-  // Its first word is the parent's hash, which a replica compares with its own.
+  // The first word of the output is the parent's hash, which a replica compares with its own.
   BLOCKHASH: `1 NUMBER SUB BLOCKHASH ${KEEP} ${[0, 2, 256, 257].map((back) => `${back} NUMBER SUB BLOCKHASH ISZERO ${KEEP}`).join(' ')}`,
   BLOBHASH: `0 BLOBHASH ${KEEP}`,
   CALL: calling('CALL', '0'),
@@ -177,23 +208,38 @@ const SNIPPETS: Readonly<Record<string, string>> = {
   CREATE2: `0x60206000f3 0 MSTORE 9 5 27 0 CREATE2 DUP1 ${KEEP} EXTCODEHASH ${KEEP}`,
 } // biome-ignore format: one table
 
-/** The sizes of valid inputs of zeros, where 128 bytes are not one. BLAKE2F also gets 12 rounds. */
+/**
+ * The number of zero bytes that form a valid input, for each precompile that does not accept 128. BLAKE2F's
+ * input is also prefixed with a count of 12 rounds.
+ */
 const INPUT_BYTES: Readonly<Record<number, number>> = { 8: 0, 9: 209, 11: 256, 12: 160, 13: 512, 14: 288, 15: 384, 16: 64 } // biome-ignore format: one table
 
-/** The gas limit that the probe confirms. A higher one in a request needs a fact. */
+/**
+ * The gas limit that the probe confirms. A request with a higher limit needs a separate confirmation from the
+ * node.
+ */
 export const PROBED_GAS = 2_000_000n
 
-/** geth and reth both end the search for an estimate within 1.5 % of the least limit. */
+/**
+ * The fraction by which two estimates may differ. geth and reth both end their search within 1.5 % of the
+ * lowest sufficient limit.
+ */
 const ESTIMATE_TOLERANCE = 0.016
 
 export interface BlockProbe {
-  /** The first runs the items. The others show the gas that a call starts with, without and with a limit. */
+  /**
+   * The first program runs the items. The second and third show the gas that a call starts with, without and
+   * with a gas limit.
+   */
   readonly programs: readonly [Program, Program, Program]
-  /** For `eth_estimateGas`, each with the share by which the node's result may differ. */
+  /** The programs for `eth_estimateGas`, each with the fraction by which the node's result may differ. */
   readonly estimates: Readonly<
     Record<'transfer' | 'refund' | 'floor', Program & { readonly tolerance: number }>
   >
-  /** The snippets, and then the precompiles, which have no name. Those confirm nothing, but are in the fingerprint. */
+  /**
+   * The snippets, followed by the calls to precompiles. The latter have no name and confirm nothing, but
+   * their results are part of the profile's fingerprint.
+   */
   readonly items: readonly (Item & { readonly name?: string })[]
 }
 
@@ -201,7 +247,8 @@ let probe: BlockProbe | undefined
 
 /** Returns the block probe, which is the same for every block. */
 export function blockProbe(): BlockProbe {
-  return (probe ??= buildProbe())
+  probe ??= buildProbe()
+  return probe
 }
 
 function buildProbe(): BlockProbe {
@@ -217,9 +264,10 @@ function buildProbe(): BlockProbe {
     [EMPTY]: { code: '0x', balance: '0x0' },
     [HALTING]: { code: HALTING_CODE, balance: '0x1' },
     [DELEGATING]: { code: `0xef0100${ECHO.slice(2)}`, balance: '0x0' },
-    // This is the default sender, which a node might give ether for the call.
+    // Fix the balance of the default sender, because a node might otherwise give it ether for the call.
     '0x0000000000000000000000000000000000000000': { code: '0x', balance: '0x77' },
   }
+
   const snippets = Object.entries(SNIPPETS).map(([name, text], i) => {
     const hasStorage = /SLOAD|SSTORE/.test(text)
     accounts[spare(i)] = {
@@ -234,10 +282,12 @@ function buildProbe(): BlockProbe {
       input: 'c0ffee',
     }
   })
+
   const precompiles = [...Array.from({ length: 17 }, (_, i) => i + 1), 0x100].map((number): Item => {
     const input = (number === 9 ? '0000000c' : '') + '00'.repeat(INPUT_BYTES[number] ?? 128)
     return { to: `0x${hexOf(number, 20)}`, gas: 250_000, input }
   })
+
   const items = [...snippets, ...precompiles]
   const { call, overrides } = driverFor(items)
   const limited = driverFor([{ to: EMPTY, gas: 0, input: 'c0ffee00'.repeat(50) }], {
@@ -247,7 +297,10 @@ function buildProbe(): BlockProbe {
   return { programs, estimates: buildEstimates(), items }
 }
 
-/** The input does not compress, so that a fee for L1 shows. With `floor`, it alone decides the estimate. */
+/**
+ * Builds the probe's three estimates. Their input is incompressible, so that any fee for L1 data shows in the
+ * result. In `floor`, the input alone decides the estimate.
+ */
 function buildEstimates(): BlockProbe['estimates'] {
   const { sender, balance, value, nonce, feeCap, tip } = EXAMPLE
   const paid = { from: sender, value, nonce, maxFeePerGas: feeCap, maxPriorityFeePerGas: tip }

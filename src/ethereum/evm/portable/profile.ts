@@ -23,22 +23,30 @@ import { blockProbe, PRICES, type Row, rowsOf } from './probe.ts'
 import { type ProgramContext, runProgram } from './program.ts'
 
 const FORKS = ['osaka', 'amsterdam', 'prague', 'cancun'] as const
-/** Without these, no call can be trusted. */
+/** The snippets that must be confirmed for any call to be portable. */
 const ESSENTIAL = ['base', 'depth', 'CALL']
-/** A larger difference is the output of a snippet that failed. */
+/**
+ * The largest plausible difference between the node's price and ours. A larger one is the output of a snippet
+ * that failed.
+ */
 const SURCHARGE_MAX = 1_000_000n
+/** The gas limit of the local run from which the node's gas cap is derived. */
 const TRIAL_GAS = 1_000_000n
 
+/** The parameters that make Drover's EVM behave like the node's. */
 type Fit = Pick<CallProfile, 'fork' | 'surcharges' | 'environment'>
 
-/** The node's results for the programs of the probe. That of an estimate is undefined if it has failed. */
+/**
+ * The node's results for the programs of the probe. An entry of `estimates` is undefined if that estimate
+ * failed.
+ */
 export interface ProbeResults {
   readonly block: BlockRef
   readonly outputs: readonly string[]
   readonly estimates: readonly (string | undefined)[]
 }
 
-/** What else is known of the node. A change of its version, or a fork, changes the fingerprint. */
+/** The node's version and fork schedule. A new version or a newly reached fork changes the fingerprint. */
 export interface NodeIdentity {
   readonly version?: string | undefined
   readonly forks?: readonly ScheduledFork[] | undefined
@@ -50,7 +58,7 @@ type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'laterForks'>
 /**
  * Returns the profile of a block.
  *
- * @param last the previous profile, which usually fits and then saves the search
+ * @param last the previous profile. It usually still fits, which avoids trying every fork.
  * @throws Fault evm/not-portable
  */
 export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: CallProfile): CallProfile {
@@ -76,9 +84,9 @@ export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: Ca
 
   const attempt = (fit: Omit<Fit, 'environment'>) =>
     compare({ ...fit, environment, block }, outputs, identity)
-  const again = last && attempt({ fork: last.fork, surcharges: last.surcharges }).profile
-  const profile =
-    again !== undefined && again.fingerprint === last?.fingerprint ? again : bestFit(rows, attempt)
+  const withLastFit = last && attempt({ fork: last.fork, surcharges: last.surcharges }).profile
+  const stillFits = withLastFit !== undefined && withLastFit.fingerprint === last?.fingerprint
+  const profile = stillFits ? withLastFit : bestFit(rows, attempt)
 
   const equal = equalEstimates(profile, estimates)
   return {
@@ -89,7 +97,10 @@ export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: Ca
   }
 }
 
-/** Tries each fork, with the surcharges that make its prices equal to the node's. */
+/**
+ * Tries each fork, with the surcharges that make its prices equal to the node's, and returns the profile that
+ * matches the most rows.
+ */
 function bestFit(
   theirs: readonly Row[],
   attempt: (fit: Omit<Fit, 'environment'>) => ReturnType<typeof compare>,
@@ -121,22 +132,33 @@ function equalEstimates(profile: Compared, theirs: ProbeResults['estimates']): s
   return equal.map(([name]) => name)
 }
 
-/** The probe has no state but its overrides, and needs only the parent's hash. */
+/**
+ * Returns the context in which the probe runs locally. Its state is empty apart from the parent's hash,
+ * because the probe brings all accounts as overrides.
+ */
 function probeContext(fit: Fit): Omit<ProgramContext, 'gas'> {
   const parentHash = bigintTo(BigInt(fit.environment.BLOCKHASH), 32)
   const view: StateView = {
     account: () => Lookup.absent,
-    slot: (_address, _slot, out) => (out.fill(0, 0, 32), Lookup.absent),
+    slot(_address, _slot, out) {
+      out.fill(0, 0, 32)
+      return Lookup.absent
+    },
     code: () => undefined,
-    blockHash: (_number, out) => (out.set(parentHash), Lookup.found),
+    blockHash(_number, out) {
+      out.set(parentHash)
+      return Lookup.found
+    },
   }
   return { view, environment: environmentOf(fit), origin: originOf(fit), pace: unpaced }
 }
 
+/** Returns the first output word of the snippet with this name. */
 function wordOf(rows: readonly Row[], name: string): bigint {
   return rows[blockProbe().items.findIndex((item) => item.name === name)]?.word ?? 0n
 }
 
+/** Runs the probe locally with `fit`, and compares it with the node's outputs. Returns the resulting profile, the local rows, and how many rows are equal. */
 function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string[], identity: string) {
   const { programs, items } = blockProbe()
   const context = probeContext(fit)
@@ -145,26 +167,28 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
     return outcome.kind === 'returned' ? toHex(outcome.output) : '0x0'
   }
 
-  // The gas at the driver's start shows the node's cap.
+  // Derive the node's gas cap from the gas that its driver started with, compared with a local run at a known
+  // limit.
   const startGas = (output = '0x0'): bigint => BigInt(output.slice(0, 66))
   const gasCap = BigInt.asUintN(64, TRIAL_GAS + startGas(outputs[1]) - startGas(run(programs[1], TRIAL_GAS)))
 
   const output = run(programs[0], gasCap)
   const theirs = rowsOf(outputs[0] ?? '')
   const rows = rowsOf(output)
-  // A precompile's code hash depends on whether someone has sent it ether.
+
+  // Compare only the gas and the first word for a precompile, because its code hash depends on whether
+  // someone has sent it ether.
   const textOf = (row: Row | undefined, i: number) =>
     items[i]?.name ? row?.text : `${row?.gasUsed} ${row?.word}`
   const isEqual = items.map((_, i) => textOf(theirs[i], i) === textOf(rows[i], i))
-  const unconfirmed = [
-    // A failure that uses all its gas looks the same, whatever has caused it.
-    ...items.flatMap(({ name, to, gas }, i) => {
-      if (name === undefined) return isEqual[i] ? [] : `0x${BigInt(to).toString(16)}`
-      return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
-    }),
-    ...(startGas(output) === startGas(outputs[0]) ? [] : ['defaultGas']),
-    ...(startGas(run(programs[2], gasCap)) === startGas(outputs[2]) ? [] : ['givenGas']),
-  ]
+
+  const unconfirmed = items.flatMap(({ name, to, gas }, i) => {
+    if (name === undefined) return isEqual[i] ? [] : `0x${BigInt(to).toString(16)}`
+    // Do not confirm a snippet that used all its gas, because every such failure looks the same.
+    return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
+  })
+  if (startGas(output) !== startGas(outputs[0])) unconfirmed.push('defaultGas')
+  if (startGas(run(programs[2], gasCap)) !== startGas(outputs[2])) unconfirmed.push('givenGas')
 
   const precompiles = theirs.map(textOf).filter((_, i) => items[i]?.name === undefined)
   const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== context.environment.gasLimit
@@ -174,9 +198,13 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
   return { profile, rows, equalRows: isEqual.filter(Boolean).length }
 }
 
-/** Builds the EVM's environment from what the node's opcodes returned. The header may say otherwise. */
+/**
+ * Builds the EVM's environment from the values that the node's opcodes returned, which may differ from the
+ * header's.
+ */
 export function environmentOf({ fork, surcharges, environment: seen }: Fit): EvmEnvironment {
-  // A value that does not fit differs in the comparison, which leaves its opcode unconfirmed.
+  // Truncate a value that is too large. It then differs in the comparison, which leaves its opcode
+  // unconfirmed.
   const cut = (name: keyof typeof seen, bits: number): bigint => BigInt.asUintN(bits, BigInt(seen[name]))
   return {
     checks: 'call',

@@ -12,7 +12,7 @@ import { overrideState } from '#ethereum/evm/call/overrides.ts'
 import { messageFrom } from '#ethereum/evm/message.ts'
 import { isSpare } from './probe.ts'
 
-/** Where a program runs. `gas` is the cap, and `origin` the default sender. */
+/** The state and environment in which a program runs. `gas` is the cap, and `origin` the default sender. */
 export interface ProgramContext {
   readonly view: StateView
   readonly environment: EvmEnvironment
@@ -42,6 +42,7 @@ export function programOfCall(call: CallInput, state: StateOverrides): Program {
     address: toHex(address),
     storageKeys: storageKeys.map((key) => toHex(key)),
   }))
+
   const json: ProgramCall = {
     from: from && toHex(from),
     to: to && toHex(to),
@@ -50,6 +51,7 @@ export function programOfCall(call: CallInput, state: StateOverrides): Program {
     value: value ? quantityOf(value) : undefined,
     accessList: list?.length ? list : undefined,
   }
+
   if (state.size === 0) return { call: json }
 
   const accounts = [...state].map(([address, account]) => [address, accountJson(account)] as const)

@@ -26,7 +26,10 @@ export interface PreparedCall {
   readonly inputBytes: number
   /** The most wei that the call would pay for one unit of gas. */
   readonly feeCap: bigint
-  /** The fields beyond the sender, the recipient, the input and the gas, each with an example of its kind of value. */
+  /**
+   * The call's fields other than the sender, the recipient, the input and the gas, each mapped to its value
+   * from `EXAMPLES`.
+   */
   readonly fields: Readonly<Record<string, unknown>>
   readonly overridden: OverriddenState
 }
@@ -43,11 +46,14 @@ interface OverriddenState {
 
 const PLAIN_FIELDS: ReadonlySet<string> = new Set(['from', 'to', 'data', 'input', 'gas'])
 const OVERRIDE_FIELDS: ReadonlySet<string> = new Set(['balance', 'nonce', 'code', 'state', 'stateDiff'])
-/** What one overridden account or slot counts for. */
+/** The size that each overridden account or slot adds to `OverriddenState.bytes`. */
 const OVERRIDE_BYTES = 128
 /** The first byte of a delegation (EIP-7702). */
 const DELEGATION = 0xef
-/** These system accounts may be overridden although they have no code, as they may be called (crates/evm/src/guard.rs). */
+/**
+ * The placeholder addresses of token lists. Unlike other system accounts without code, they may be called and
+ * overridden (crates/evm/src/guard.rs).
+ */
 const PLACEHOLDERS: ReadonlySet<string> = new Set([
   `0x${'00'.repeat(20)}`,
   `0x${'ee'.repeat(20)}`,
@@ -56,8 +62,9 @@ const PLACEHOLDERS: ReadonlySet<string> = new Set([
 const NONE: ReadonlySet<string> = new Set()
 
 /**
- * Each returns the value with which a fact confirms that the node treats the field as geth does, or undefined if the
- * call's own value is not portable. One fact thus covers all amounts and nonces.
+ * Maps each optional field of a call to an example value, with which a check confirms that the node treats
+ * the field as geth does. One check thus covers all amounts and nonces. A function returns undefined if the
+ * call's own value is not portable.
  */
 const EXAMPLES: Readonly<Record<string, (call: CallInput, given: unknown) => unknown>> = {
   value: ({ value }) => (value ? EXAMPLE.value : '0x0'),
@@ -102,6 +109,7 @@ export function hasCode(address: Uint8Array, view: StateView): boolean | Missing
   return 'kind' in account ? account : account.hasCode
 }
 
+/** Returns the example values of the call's optional fields, or undefined if a field is not portable. */
 function fieldsOf({ json, call }: PortableRequest): PreparedCall['fields'] | undefined {
   const fields: Record<string, unknown> = {}
   for (const name of Object.keys(json)) {
@@ -125,6 +133,7 @@ function validFeeCap(call: CallInput, { environment, header }: GuardedBlock): bi
   return coversBaseFee && tip <= feeCap ? feeCap : undefined
 }
 
+/** Applies the state overrides and classifies their accounts. Returns undefined if they are not portable. */
 function applyOverrides(
   { state, overridesJson }: PortableRequest,
   { profile }: GuardedBlock,
@@ -156,7 +165,10 @@ function applyOverrides(
   return { view: overridden.view, ordinary, replaced, bytes }
 }
 
-/** Returns false for a moved precompile, on which clients disagree, and for a field that only the node may know. */
+/**
+ * Reports whether the overrides have only portable fields. That excludes moved precompiles, on which nodes
+ * disagree, and any field that only the node may know.
+ */
 function hasKnownFields(overrides: unknown): boolean {
   if (typeof overrides !== 'object' || overrides === null) return false
   return Object.values(overrides).every((account: object | null) =>
@@ -184,7 +196,11 @@ function readAccount(address: Uint8Array, view: StateView): Account | MissingOut
   return { nonce: bigintFrom(record.subarray(0, 8)), hasCode: toHex(record, 40) !== EMPTY_CODE_HASH }
 }
 
-/** Follows `kind_of` in crates/evm/src/guard.rs, which sees only the state after the overrides. */
+/**
+ * Reports whether an account is a system account: its address has four equal bytes in a row, or it has code
+ * and nonce 0. This mirrors `kind_of` in crates/evm/src/guard.rs, which sees only the state after the
+ * overrides.
+ */
 function isSystemAccount(address: Hex, account: Account): boolean {
   const isPatterned = /^0x(?:..)*?(..)\1{3}/.test(address)
   return isPatterned || (account.hasCode && account.nonce === 0n)

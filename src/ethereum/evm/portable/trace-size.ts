@@ -1,6 +1,7 @@
 /**
- * Bounds the trace of a caller's calls by running them under the guard. No parameter limits what a node's call tracer
- * holds, but a portable call runs the same there, so its size here is a bound for the node (P11).
+ * Bounds the size of a trace before the node is asked for it, by running the caller's calls under the guard.
+ * No parameter limits the memory of a node's call tracer, but a portable call runs the same way on the node,
+ * so the size measured here is a bound there too (P11).
  */
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
 import { complete } from '#base/lib/steps.ts'
@@ -22,7 +23,7 @@ import { type PortableRequest, type PreparedCall, prepareCall } from './request.
 const ENTRY_BYTES = 512
 /** The most that `erc7562Tracer` writes for one access to a slot or to code. It lists them anew in each frame. */
 const ACCESS_BYTES = 160
-/** What it writes for each opcode that a frame has used. */
+/** The JSON that `erc7562Tracer` writes for each opcode that a frame has used. */
 const OPCODE_BYTES = 20
 
 class TooLarge extends Error {
@@ -56,7 +57,7 @@ function runInSequence(...[requests, block, context]: Parameters<typeof runWithi
   let gasSpent = 0n
 
   for (const request of requests) {
-    // Not every tracing method lowers a limit to the cap.
+    // Refuse a limit above the node's cap, because not every tracing method lowers it to the cap.
     if ((request.call.gas ?? 0n) > block.gasCap) return REFUSALS.gas
 
     const own = prepareCall(request, block, context.view)
@@ -69,7 +70,8 @@ function runInSequence(...[requests, block, context]: Parameters<typeof runWithi
     const run = complete(runPrepared({ ...own, overridden: shared }, block, { ...context, watcher }))
     if (run.kind !== 'ran') return run
 
-    // In a list, the node may share one cap among the calls, and a call may notice the fees of an earlier one.
+    // With several calls, refuse any that depends on its gas or has fees. The node may share one gas cap
+    // among the calls, and a call may notice the fees that an earlier one paid.
     if (requests.length > 1 && (run.usage.readsGas || run.usage.halts)) return REFUSALS.gas
     if (requests.length > 1 && own.feeCap > 0n) return REFUSALS.value
     gasSpent += run.outcome.gasSpent
@@ -81,7 +83,10 @@ function runInSequence(...[requests, block, context]: Parameters<typeof runWithi
   return runs
 }
 
-/** Counts all that any of the built-in tracers records, whichever the caller has chosen. */
+/**
+ * Creates a meter whose watchers throw `TooLarge` once the trace exceeds `bytesMax`. It counts everything
+ * that any built-in tracer records, whichever tracer the caller has chosen.
+ */
 function createMeter(bytesMax: number) {
   let bytes = 0
   const add = (moreBytes: number): void => {

@@ -27,7 +27,7 @@ export interface SimulatedCall {
   readonly outcome: ExecutedOutcome
   /** Includes ether transfers if `traceTransfers` is set. */
   readonly logs: readonly EvmLog[]
-  /** The call's gas was lowered to what remained of the request's budget. */
+  /** True if the call's gas was lowered to what remained of the request's budget. */
   readonly isGasCapped: boolean
 }
 
@@ -53,10 +53,12 @@ export class BlockCalls {
   readonly receipts: Receipt[] = []
   readonly transactions: Transaction[] = []
   readonly senders: Uint8Array[] = []
+
   readonly #evm: Evm
   readonly #environment: EvmEnvironment
   readonly #simulation: SimulationOptions
   readonly #budget: Budget
+
   /**
    * Totals so far: the cumulative gas of the receipts, and the two block totals used from Amsterdam on
    * (EIP-8037).
@@ -76,7 +78,7 @@ export class BlockCalls {
     this.#budget = budget
   }
 
-  /** The header's `gasUsed`. */
+  /** The value for the header's `gasUsed`. */
   get gasUsed(): bigint {
     const { used, regular, state } = this.#gas
     if (this.#environment.spec < SPEC.amsterdam) return used
@@ -87,10 +89,13 @@ export class BlockCalls {
   run(input: CallInput): SimulationFailure | MissingOutcome | undefined {
     const nonce = nonceOf(input.from ?? ZERO_ADDRESS, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
+
+    // Choose the gas limit, which defaults to what is left of the block's.
     const left = this.#gasLeft()
-    // From Amsterdam on, the cap of EIP-7825 no longer applies to the gas limit.
+    // The cap of EIP-7825 limits the gas only in Osaka. From Amsterdam on, it applies to execution gas instead.
     const isCapped = this.#simulation.validation && this.#environment.spec === SPEC.osaka
-    const { gas: wanted = isCapped && left > TRANSACTION_GAS_MAX ? TRANSACTION_GAS_MAX : left } = input
+    const defaultGas = isCapped && left > TRANSACTION_GAS_MAX ? TRANSACTION_GAS_MAX : left
+    const { gas: wanted = defaultGas } = input
     if (isCapped && wanted > TRANSACTION_GAS_MAX)
       return failure(
         'invalidParams',
@@ -98,10 +103,12 @@ export class BlockCalls {
       )
     if (wanted > left)
       return failure('blockGas', `block gas limit reached: remaining: ${left}, required: ${wanted}`)
+
     const gas = wanted < this.#budget.gas ? wanted : this.#budget.gas
     const message = messageFrom(this.#withBlobFee(input), this.#environment, gas)
     if ('kind' in message) return failureOf(message)
     Object.assign(message, { nonce: input.nonce ?? nonce })
+
     const exhausted = this.#simulation.validation ? undefined : checkNonceLimit(message.from, nonce)
     if (exhausted !== undefined) return failure(exhausted.cause, exhausted.reason)
     const mode = this.#simulation.validation ? 'validated' : 'called'
@@ -123,6 +130,7 @@ export class BlockCalls {
     if (last !== undefined) this.receipts.push({ ...last, outcome: { stateRoot } })
   }
 
+  /** Executes a validated message, charges it to the budget and appends it to the block. */
   #transact(
     input: CallInput,
     message: Message,
@@ -130,17 +138,21 @@ export class BlockCalls {
   ): SimulationFailure | MissingOutcome | undefined {
     const nonce = creatorNonce(message, this.#environment, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
-    // From Amsterdam on, transfers are logs of their own (EIP-7708).
+
+    // From Amsterdam on, no watcher is needed, because the EVM itself emits a log for each transfer
+    // (EIP-7708).
     const isTraced = this.#simulation.traceTransfers && this.#environment.spec < SPEC.amsterdam
     const watcher = isTraced ? watchTransfers() : undefined
     const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
     const outcome = toCallOutcome(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'rejected') return failureOf(outcome, message.gas)
+
     const logs = watcher?.logs ?? (outcome.kind === 'returned' ? outcome.logs : [])
     const call = { outcome, logs, isGasCapped }
     this.#budget.bytes -= bytesOf(call)
     if (this.#budget.bytes < 0) return failure('resultSize', 'response too large')
+
     this.#spend(outcome)
     this.results.push(call)
     this.#include(input, message, outcome)
@@ -175,6 +187,7 @@ export class BlockCalls {
   #gasLeft(): bigint {
     const { gasLimit, spec } = this.#environment
     if (spec < SPEC.amsterdam) return gasLimit - this.#gas.used
+
     const execution = gasLimit - this.#gas.regular
     const state = gasLimit - this.#gas.state
     if (this.#simulation.validation && execution >= TRANSACTION_GAS_MAX) return state
@@ -182,7 +195,10 @@ export class BlockCalls {
   }
 }
 
-/** The overhead of a log apart from its data: half of its length as JSON. */
+/**
+ * The bytes that a log counts for apart from its data. This is half of its JSON length, because data also
+ * counts in bytes and not in hex digits.
+ */
 const LOG_BYTES = 300
 
 function bytesOf({ outcome, logs }: SimulatedCall): number {

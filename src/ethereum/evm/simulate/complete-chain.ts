@@ -38,12 +38,15 @@ export function completeChain(
     last = { number, timestamp }
     out.push({ block: block.block, state: block.state, calls: block.calls, number, timestamp })
   }
+
   for (const each of blocks) {
     const { number = last.number + 1 } = each.block
     if (number <= last.number)
       return failure('blockNumber', `block numbers must be in order: ${number} <= ${last.number}`)
     if (number - base.number > blocksMax) return failure('clientLimit', 'too many blocks')
+
     while (last.number + 1 < number) append(EMPTY, last.number + 1, last.timestamp + SLOT_SECONDS)
+
     const { timestamp = last.timestamp + SLOT_SECONDS } = each.block
     if (timestamp <= last.timestamp)
       return failure('blockTime', `block timestamps must be in order: ${timestamp} <= ${last.timestamp}`)

@@ -22,12 +22,14 @@ const ZEROS = new Uint8Array(32)
 /** Placeholder for fields that are set after the block has run. */
 const UNKNOWN = ZEROS
 
+/** A simulated block before its calls run. The roots in its header are still placeholders. */
 export interface Draft {
   readonly header: Header
   readonly rules: Rules
   readonly environment: EvmEnvironment
 }
 
+/** Prepares the block that follows `parent`. Returns a failure if its header exceeds what the EVM supports. */
 export function draftOf(
   wanted: NumberedBlock,
   parent: Header,
@@ -36,6 +38,7 @@ export function draftOf(
   const { header, rules } = draftHeader(wanted, parent, { config, validates: simulation.validation })
   const impossible = checkHeaderLimits({ header }, rules)
   if (impossible !== undefined) return impossible
+
   const { blobBaseFee } = wanted.block
   const isCapped = simulation.validation && isActive(rules, 'amsterdam')
   const environment = {
@@ -60,8 +63,10 @@ function draftHeader(
 ): Pick<Draft, 'header' | 'rules'> {
   const difficulty = block.difficulty ?? (isAfterMerge(config, number, timestamp) ? 0n : parent.difficulty)
   const rules = config.simulatedRules({ number, timestamp, merged: difficulty === 0n })
-  const baseFee =
-    block.baseFee ?? (isActive(rules, 'london') ? (validates ? nextBaseFee(parent) : 0n) : undefined)
+
+  let baseFee = block.baseFee
+  if (isActive(rules, 'london')) baseFee ??= validates ? nextBaseFee(parent) : 0n
+
   const header = headerFromFields({
     parentHash: parent.hash,
     ommersHash: ommersHash([]),
@@ -111,7 +116,10 @@ export function checkDifficulties(
   return undefined
 }
 
-/** Shanghai, the first fork by time, came after the Merge on every chain. */
+/**
+ * Reports whether a block comes after the Merge. Any block from Shanghai on does, because that first
+ * time-based fork followed the Merge on every chain.
+ */
 function isAfterMerge(config: ChainConfig, number: number, timestamp: number): boolean {
   const [shanghai] = config.schedule.times
   return (

@@ -21,8 +21,8 @@ import { type SimulationBase, SimulatedChain } from './simulated-chain.ts'
 /** Maximum number of entries. A base has separate entries with and without validation. */
 const ENTRIES_MAX = 8
 /**
- * Ethereum's system calls read five accounts. Every account that a user's call reads is compared with all of
- * them.
+ * The most accounts that the system calls of a cached block may read. Ethereum's read five. The limit is low
+ * because every account that a user's call reads is compared with each of them.
  */
 const READ_ACCOUNTS_MAX = 16
 
@@ -30,8 +30,11 @@ type RunOptions = Pick<SimulationRun, 'config' | 'simulation' | 'pace'>
 
 /** Caches the result of running an empty block on each recently used base. */
 export class EmptyBlockCache {
-  /** A block is computed on the second use of its base, because most old blocks are used only once. */
-  readonly #entries = new Map<string, CachedEmptyBlock | 'namedOnce' | 'unfit'>()
+  /**
+   * A base is `usedOnce` after its first use, and its block is computed only on the second, because most old
+   * blocks are used only once. It is `uncacheable` if that block cannot be cached.
+   */
+  readonly #entries = new Map<string, CachedEmptyBlock | 'usedOnce' | 'uncacheable'>()
   /** The config of the cached entries. It changes if a master announces a new fork. */
   #config: object | undefined
 
@@ -43,33 +46,42 @@ export class EmptyBlockCache {
    */
   find(first: NumberedBlock, base: SimulationBase, options: RunOptions): CachedEmptyBlock | undefined {
     if (Object.keys(first.block).length > 0) return undefined
+
     if (options.config.json !== this.#config) this.#entries.clear()
     this.#config = options.config.json
+
     // The key includes the state root, because a re-derived frame may change a block's state.
     const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${options.simulation.validation}`
     const known = this.#entries.get(key)
     if (known === undefined && this.#entries.size === ENTRIES_MAX)
       this.#entries.delete(this.#entries.keys().next().value as string)
-    const found = known === 'namedOnce' ? (runEmpty(first, base, options) ?? 'unfit') : (known ?? 'namedOnce')
+
+    let found = known ?? 'usedOnce'
+    if (known === 'usedOnce') found = runEmpty(first, base, options) ?? 'uncacheable'
+
     base.endIfGuessed?.()
     if (found !== known) this.#entries.set(key, found)
     return typeof found === 'string' ? undefined : found
   }
 }
 
+/** Runs the first block without its calls and overrides. Returns undefined if the result cannot be cached. */
 function runEmpty(
   first: NumberedBlock,
   base: SimulationBase,
   options: RunOptions,
 ): CachedEmptyBlock | undefined {
   const draft = draftOf(first, base.header, options)
-  // From Amsterdam on, one session must list the accesses of all calls (EIP-7928).
+  // Cache only from Cancun until Amsterdam. From Amsterdam on, the system calls must share a session with the
+  // user's calls, because the block's access list covers them all (EIP-7928).
   if ('reason' in draft || !isActive(draft.rules, 'cancun') || isActive(draft.rules, 'amsterdam'))
     return undefined
+
   const read: Address[] = []
   const chain = new SimulatedChain({ ...base, view: recordReads(base.view, read) }, options.pace)
   const run = { ...options, chain, budget: { gas: 0n, bytes: 0 } }
   const empty = simulateBlock({ ...first, state: new Map(), calls: [] }, run)
+
   if ('kind' in empty || read.length > READ_ACCOUNTS_MAX) return undefined
   return { draft, changes: chain.changes(), requests: empty.requests, read }
 }

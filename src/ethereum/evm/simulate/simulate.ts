@@ -45,10 +45,13 @@ export function simulate(simulation: Simulation, context: SimulationContext): Ou
   if ('kind' in blocks) return blocks
   const invalid = checkDifficulties(blocks, base.header, config)
   if (invalid !== undefined) return invalid
+
   const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, simulation, pace })
   const outcome = simulateAll(blocks, { simulation, cached }, context)
-  const needsAll = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'
-  return needsAll ? simulateAll(blocks, { simulation, cached: undefined }, context) : outcome
+
+  // State may be missing only because the cached block hides some accounts, so try again without it.
+  const needsRetry = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'
+  return needsRetry ? simulateAll(blocks, { simulation, cached: undefined }, context) : outcome
 }
 
 function simulateAll(
@@ -61,6 +64,7 @@ function simulateAll(
 ): Outcome {
   const chain = new SimulatedChain(base, pace, cached?.changes)
   const run = { chain, config, simulation, budget: { gas: gasMax, bytes: bytesMax }, pace }
+
   const out: SimulatedBlock[] = []
   for (const block of blocks) {
     pace()

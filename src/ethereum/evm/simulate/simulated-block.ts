@@ -73,14 +73,18 @@ export function simulateBlock(
   const drafted = cached?.draft ?? draftOf(wanted, chain.head, run)
   if ('reason' in drafted) return failed(drafted)
   const { header, rules } = drafted
+
   const view = cached === undefined ? chain.state : hideAccounts(chain.state, cached.read)
   const environment = applyOverrides(wanted.state, drafted.environment, { view, chain })
   if ('kind' in environment) return environment
-  // A system call may reach a precompile that has moved, and the DAO fork may drain an overridden balance.
+
+  // Give up the cached block if its system calls could have run differently: they may reach a precompile that
+  // has moved, and the DAO fork may drain an overridden balance. `missing` makes the caller retry without it.
   const isDaoFork = rules.isDaoFork === true
   if (cached !== undefined && (environment.precompiles !== undefined || isDaoFork))
     return { kind: 'missing', keys: [] }
   if (isDaoFork) chain.change(daoTransition(view, rules))
+
   const evm = threadEvm()
   evm.bind(view, environment, run.pace)
   const calls = new BlockCalls({ environment, simulation: run.simulation }, { evm, budget: run.budget })
@@ -88,13 +92,14 @@ export function simulateBlock(
   if (isActive(rules, 'shanghai')) Object.assign(draft, { withdrawals: wanted.block.withdrawals ?? [] })
   const ended = runSession(evm, wanted.calls, { draft, rules, calls, run, cached })
   if ('kind' in ended) return ended
+
   const { transactions, senders } = calls
   const block = { ...draft, header: finalizeHeader(header, calls, ended), transactions, senders }
   chain.extend(block.header)
   return { block, calls: calls.results, requests: ended.requests }
 }
 
-/** Changes the chain's state, and returns the environment for the calls. */
+/** Applies the overrides to the chain's state, and returns the environment for the calls. */
 function applyOverrides(
   overrides: StateOverrides,
   environment: EvmEnvironment,
@@ -108,6 +113,7 @@ function applyOverrides(
   return precompiles.length === 0 ? environment : { ...environment, precompiles }
 }
 
+/** Returns a view in which these accounts are missing. */
 function hideAccounts(view: StateView, hidden: readonly Address[]): StateView {
   return {
     account: (address, out) =>
@@ -134,6 +140,7 @@ interface SessionResult {
   readonly accessList: Uint8Array | undefined
 }
 
+/** Runs the system calls, the calls and the end of the block in an EVM session, which is abandoned on failure. */
 function runSession(
   evm: Evm,
   inputs: readonly CallInput[],
@@ -143,12 +150,16 @@ function runSession(
   evm.begin()
   let isComplete = false
   try {
-    const before = cached === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
-    const rejected = before === undefined ? runCalls(evm, inputs, session) : failed(before)
+    const openingFailure = cached === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
+    if (openingFailure !== undefined) return failed(openingFailure)
+
+    const rejected = runCalls(evm, inputs, session)
     if (rejected !== undefined) return rejected
+
     evm.accessIndex(inputs.length + 1)
     const requests = endBlock(evm, session)
     if (requests !== undefined && 'reason' in requests) return failed(requests)
+
     isComplete = true
     const { stateRoot, accessList } = commitSession(evm, session)
     return { stateRoot, accessList, requests }
@@ -168,6 +179,8 @@ function runCalls(
     evm.accessIndex(i + 1)
     const rejected = calls.run(input)
     if (rejected !== undefined) return rejected
+
+    // Before Byzantium, each receipt holds the state root, so commit after each call and start a new session.
     if (isActive(rules, 'byzantium')) continue
     calls.commitTo(commitSession(evm, session).stateRoot)
     evm.begin()
@@ -176,17 +189,19 @@ function runCalls(
 }
 
 /**
- * Applies withdrawals or rewards, then collects requests. However, revm drops a credit from the access list
- * (EIP-7928) if a system call to that account follows, so from Amsterdam on credits come last, as in real
- * blocks. No system contract reads a balance.
+ * Applies withdrawals or rewards, and collects the requests. From Amsterdam on the credits come last, as in
+ * real blocks, because revm drops a credit from the access list (EIP-7928) if a system call to that account
+ * follows. The order changes nothing else, because no system contract reads a balance.
  */
 function endBlock(evm: Evm, { draft, rules, calls, cached }: Session): Requests | Failure {
   if (cached !== undefined) return cached.requests && withDeposits(cached.requests, calls.receipts, rules)
+
   // A block with zero difficulty pays no reward, even under pre-Merge rules.
   const isCredited = draft.header.difficulty !== 0n || isActive(rules, 'merge')
   const credit = (): Failure | undefined => (isCredited ? creditBlock(evm, draft, rules) : undefined)
   const collect = (): Requests | Failure =>
     isActive(rules, 'prague') ? collectRequests(evm, calls.receipts, rules) : undefined
+
   if (!isActive(rules, 'amsterdam')) return credit() ?? collect()
   const requests = collect()
   return credit() ?? requests
@@ -212,6 +227,7 @@ function finalizeHeader(
 ): Header {
   const { root, bloom } = receiptsRootAndBloom(receipts)
   const blobs = transactions.reduce((n, t) => n + (t.type === 3 ? t.blobVersionedHashes.length : 0), 0)
+
   const fields = {
     ...header,
     stateRoot,
@@ -220,6 +236,7 @@ function finalizeHeader(
     logsBloom: bloom,
     gasUsed,
   }
+
   if (blobs > 0) fields.blobGasUsed = BigInt(blobs) * GAS_PER_BLOB
   if (requests) fields.requestsHash = requestsHash(requests)
   if (accessList) fields.blockAccessListHash = keccak256(accessList)

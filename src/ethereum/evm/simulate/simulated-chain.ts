@@ -18,7 +18,10 @@ import { fromHex } from '#base/lib/bytes.ts'
 import type { Pace } from '#base/lib/pace.ts'
 
 export interface SimulationBase {
-  /** Throws if `view` may have returned guesses, from which nothing must be cached (decision 96). */
+  /**
+   * Throws if `view` may have returned placeholder values for pages that are still being prefetched (decision
+   * 96). Call it before caching a result.
+   */
   readonly endIfGuessed?: () => void
   readonly header: Header
   /** The state after the base block, and its trie. */
@@ -47,9 +50,12 @@ export class SimulatedChain {
     this.#head = header
     this.state = new StagedState(withBlockHashes(view, this.#hashes))
     if (earlier !== undefined) this.state.apply(earlier.state)
+
     const rows = stagedRows(trie, earlier?.tries)
     this.#tries = rows.tries
     this.#branches = earlier?.branches ?? new BranchRows()
+
+    // Call `pace` for each trie row, so that a long update of the trie can be aborted.
     this.#rows = {
       remove: rows.remove,
       drop: rows.drop,
@@ -74,10 +80,12 @@ export class SimulatedChain {
     return updateHashedState(this.#rows, hashChanges(changes), this.#branches)
   }
 
+  /** Returns all changes so far, from which another chain on the same base can continue. */
   changes(): ChainChanges {
     return { state: this.state.net(), tries: this.#tries, branches: this.#branches }
   }
 
+  /** Makes this header the head, and its hash available to BLOCKHASH. */
   extend(header: Header): void {
     this.#hashes.set(header.number, fromHex(header.hash))
     this.#head = header

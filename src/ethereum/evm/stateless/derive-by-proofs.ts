@@ -24,7 +24,7 @@ export interface Proofs extends Witness {
   readonly after?: readonly Uint8Array[]
 }
 
-/** How the keys were found: `bal` by the block's access list. */
+/** How the block's keys were found: from its access list (`bal`), or by executing it on proofs (`proofs`). */
 type KeySource = 'bal' | 'proofs'
 
 /**
@@ -41,19 +41,26 @@ export function deriveByProofs(
 ): { readonly frame: Frame } | Mismatch | { readonly missing: MissingState } {
   const { after, source = 'proofs', ...before } = proofs
   const state = after === undefined ? before.state : [...before.state, ...after.flatMap(nodesBeforeCollapse)]
-  const begun = stateBefore(block, { ...before, state })
-  if ('difference' in begun) return begun
-  const { parent, view } = begun
+  const parentState = stateBefore(block, { ...before, state })
+  if ('difference' in parentState) return parentState
+  const { parent, view } = parentState
+
   const speculative = new SpeculativeState(view)
   const checked = checkBlock(block, rules, { parent, view: speculative })
-  // The frame also needs the replaced values, so record those that are missing.
+  // Read the values that the block replaces, which the frame also needs, so that any missing ones are
+  // recorded.
   if (checked.kind !== 'different' && checked.delta.preimages) valuesBefore(checked.delta, speculative)
+
   const missing = speculative.missing()
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
+
   const frame = frameOf(block, checked, { view, source })
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
+
+  // The root may be wrong only because a deletion needs a sibling node that no proof contained. Request the
+  // post-state proofs of those keys, unless an earlier round already did.
   const removed = deletedKeysWithUnknownSibling(view)
   if (after === undefined && removed.size > 0) return { missing: { keys: new KeySet(), codes: [], removed } }
   return { difference, deltaHash: checked.deltaHash }

@@ -19,7 +19,10 @@ import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 
 /** Parent state without proofs, as plain values that can be sent between threads. */
 export interface UnprovenState {
-  /** `ACCOUNT_BYTES` each; undefined where there is no such account. */
+  /**
+   * Account records of `ACCOUNT_BYTES` each, by address. The value is undefined if the account does not
+   * exist.
+   */
   readonly accounts: ReadonlyMap<Hex, Uint8Array | undefined>
   /** Words of 32 bytes by address and slot. */
   readonly slots: ReadonlyMap<Hex, ReadonlyMap<Hex, Uint8Array>>
@@ -43,21 +46,28 @@ export function deriveUnproven(
   const { number, parentHash } = block.header
   const view = new SpeculativeState(viewOf(state))
   const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
+
+  // Build the frame before checking for missing state, because building it reads the values that the block
+  // replaces.
   const frame = checked.kind === 'different' ? undefined : frameOf(block, checked, { view, source: 'trace' })
   const missing = view.missing()
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
+
   const changes = state.publishesCodes ? withCodes(checked.delta, state.codes) : undefined
   return { frame: { ...(frame as Frame), ...changes, level: 'receipts' } }
 }
 
+/** Returns the delta with the code of each changed account added from `known`, unless it already has that code. */
 function withCodes(given: Delta, known: readonly Uint8Array[]): Pick<Frame, 'delta' | 'deltaHash'> {
   const { count, codeHashes } = given.accounts
   const unlisted = new Set(Array.from({ length: count }, (_, i) => toHex(row(codeHashes, i, 32))))
   for (const { hash } of given.codes) unlisted.delete(toHex(hash))
+
   const added = known
     .map((code) => ({ hash: keccak256(code), code }))
     .filter(({ hash, code }) => code.length > 0 && unlisted.delete(toHex(hash)))
+
   const delta = { ...given, codes: [...given.codes, ...added].sort((a, b) => compareBytes(a.hash, b.hash)) }
   return { delta, deltaHash: deltaHash(delta) }
 }
@@ -68,6 +78,7 @@ function viewOf({ accounts, slots, codes, blockHashes }: UnprovenState): StateVi
     if (bytes !== undefined) out.set(bytes)
     return bytes === undefined ? Lookup.absent : Lookup.found
   }
+
   return {
     account(address: Address, out) {
       const key = toHex(address)

@@ -15,8 +15,8 @@ import { Fault } from '#base/lib/fault.ts'
 import type { UnprovenState } from './derive-unproven.ts'
 
 /**
- * The length of a key identifies its kind: an address (20 bytes), an address and a slot (52), a code hash
- * (32) or a block number (shorter). The value of an absent account is empty.
+ * The rows of a prestate. The length of a key identifies its kind: an address (20 bytes), an address and a
+ * slot (52), a code hash (32) or a block number (shorter). The value of an absent account is empty.
  */
 export type Prestate = readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
 
@@ -36,6 +36,7 @@ export function recordPrestate(
 ): { readonly rows: Prestate; readonly delta: Delta } {
   const noted = new Map<Hex, Uint8Array>()
   const view = recordReads(state, (key, value) => noted.set(toHex(key), value))
+
   const { number, parentHash } = block.header
   const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
   if (checked.kind === 'different') {
@@ -45,6 +46,7 @@ export function recordPrestate(
       `block ${number} does not match local state: header has ${field} ${expected}, computed ${computed}`,
     )
   }
+
   valuesBefore(checked.delta, view) // records the replaced values, which a frame also needs
   return { delta: checked.delta, rows: [...noted].map(([key, value]) => ({ key: fromHex(key), value })) }
 }
@@ -54,6 +56,7 @@ function recordReads(state: StateView, note: (key: Uint8Array, value: Uint8Array
     account(address, out) {
       const found = state.account(address, out)
       note(address, out.slice(0, found === Lookup.found ? ACCOUNT_BYTES : 0))
+
       // Record the code now, because the EVM does not request code that it has cached.
       const codeHash = out.slice(CODE_HASH_AT, ACCOUNT_BYTES)
       const code = found === Lookup.found ? state.code(codeHash) : undefined
@@ -85,16 +88,21 @@ export function decodePrestate(rows: Prestate): UnprovenState {
   const slots = new Map<Hex, Map<Hex, Uint8Array>>()
   const blockHashes = new Map<number, BlockHash>()
   const codes: Uint8Array[] = []
+
   for (const { key, value } of rows) {
-    if (key.length === WORD_BYTES) codes.push(value)
-    else if (key.length === ADDRESS_BYTES && [0, ACCOUNT_BYTES].includes(value.length))
+    const isAccount = key.length === ADDRESS_BYTES && [0, ACCOUNT_BYTES].includes(value.length)
+    if (key.length === WORD_BYTES) {
+      codes.push(value)
+    } else if (isAccount) {
       accounts.set(toHex(key), value.length === 0 ? undefined : value)
-    else if (value.length !== WORD_BYTES)
+    } else if (value.length !== WORD_BYTES) {
       throw new Fault('chain/malformed', 'prestate value has an invalid length')
-    else if (key.length === ADDRESS_BYTES + WORD_BYTES) {
+    } else if (key.length === ADDRESS_BYTES + WORD_BYTES) {
       const address = toHex(key, 0, ADDRESS_BYTES)
       slots.set(address, (slots.get(address) ?? new Map()).set(toHex(key, ADDRESS_BYTES), value))
-    } else blockHashes.set(rlpNumber(key, "a block's number"), toBlockHash(value))
+    } else {
+      blockHashes.set(rlpNumber(key, "a block's number"), toBlockHash(value))
+    }
   }
   return { accounts, slots, codes, blockHashes }
 }

@@ -25,10 +25,14 @@ const CODE_HASH_AT = 40
 export class SpeculativeState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>
+
   readonly #known: StateView
   readonly #keys = new KeySet()
   readonly #codes = new Set<Hex>()
-  /** An account for each code hash, because code is requested by address. */
+  /**
+   * The address of an account with each code hash, because missing code must be requested from the node by
+   * address.
+   */
   readonly #ownerOf = new Map<Hex, Hex>()
   #blockHash: number | undefined
 
@@ -57,6 +61,7 @@ export class SpeculativeState implements StateView {
       if (codeHash !== EMPTY_CODE_HASH) this.#ownerOf.set(codeHash, toHex(address))
     }
     if (found !== Lookup.missing) return found
+
     this.#keys.add(toHex(address))
     return Lookup.absent
   }
@@ -64,6 +69,7 @@ export class SpeculativeState implements StateView {
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const found = this.#known.slot(address, slot, out)
     if (found !== Lookup.missing) return found
+
     this.#keys.add(toHex(address), [toHex(slot)])
     out.fill(0, 0, 32)
     return Lookup.absent
@@ -79,6 +85,7 @@ export class SpeculativeState implements StateView {
   blockHash(number: number, out: Uint8Array): Lookup {
     const found = this.#known.blockHash(number, out)
     if (found !== Lookup.missing) return found
+
     this.#blockHash = Math.min(number, this.#blockHash ?? number)
     out.fill(0, 0, 32)
     return Lookup.found

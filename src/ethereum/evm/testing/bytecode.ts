@@ -7,12 +7,12 @@ export function code(text: string): Uint8Array {
   return fromHex(assemble(text.replace(/\b0x0+(?=[\da-fA-F])/g, '0x')))
 }
 
-/** Returns the one item that `body` leaves on the stack. */
+/** Assembles code that runs `body`, and returns the one item that it leaves on the stack. */
 export function returning(body: string): Uint8Array {
   return code(`${body} 0 MSTORE 32 0 RETURN`)
 }
 
-/** Init code that deploys `runtime`. */
+/** Returns init code that deploys `runtime`. */
 export function deploying(runtime: Uint8Array): Uint8Array {
   // PUSH2 length, DUP1, PUSH1 offset of the runtime, 0, CODECOPY, 0, RETURN: 12 bytes before it.
   const length = bigintTo(BigInt(runtime.length), 2)

@@ -28,11 +28,13 @@ export class MapState implements StateView {
   applyDelta(delta: Delta): void {
     const { cleared } = preimagesOf(delta)
     for (let i = 0; i < cleared.length; i += 20) this.slots.delete(toHex(cleared, i, i + 20))
+
     for (let i = 0; i < delta.accounts.count; i++) {
       const { address, after } = accountAt(delta, i)
       if (after === undefined) this.accounts.delete(toHex(address))
       else this.accounts.set(toHex(address), { ...after, codeHash: Uint8Array.from(after.codeHash) })
     }
+
     for (let i = 0; i < delta.slots.count; i++) this.#put(slotAt(delta, i))
     for (const { hash, code } of delta.codes) this.codes.set(toHex(hash), code)
   }
@@ -55,22 +57,27 @@ export class MapState implements StateView {
     out.set(found.codeHash, 40)
     return Lookup.found
   }
+
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const found = this.slots.get(toHex(address))?.get(toHex(slot))
     if (found === undefined) out.fill(0, 0, 32)
     else out.set(found)
     return found === undefined ? Lookup.absent : Lookup.found
   }
+
   hasStorage(address: Address): boolean {
     return (this.slots.get(toHex(address))?.size ?? 0) > 0
   }
+
   *slotKeys(address: Address): Iterable<{ hash: Hash32; key: Hash32 }> {
     for (const key of this.slots.get(toHex(address))?.keys() ?? [])
       yield { hash: keccak256(fromHex(key)), key: fromHex(key) }
   }
+
   code(codeHash: Hash32): Uint8Array | undefined {
     return this.codes.get(toHex(codeHash))
   }
+
   blockHash(number: number, out: Uint8Array): Lookup {
     const hash = this.hashes.get(number)
     if (hash === undefined) out.fill(0, 0, 32)

@@ -7,6 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 export interface SizeCase {
   /** Assembly for `code` in bytecode.ts. */
   readonly program: string
+  /** geth's error message. */
   readonly words: string
 }
 

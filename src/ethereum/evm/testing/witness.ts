@@ -45,6 +45,7 @@ export function proofNodes(state: MapState, keys: StateKeys): Uint8Array[] {
   ])
 }
 
+/** Returns the trie nodes on the path to a key, which is given unhashed. */
 function nodesTo(plain: Uint8Array, entries: readonly TrieEntry[]): Uint8Array[] {
   const nibbles = nibblesOf(keccak256(plain))
   const leads = ({ path }: NodeAtPath): boolean => path.every((nibble, i) => nibble === nibbles[i])
@@ -75,6 +76,7 @@ export function sealBlock(block: Block, { rules, view }: World): Block {
   const executed = executeBlock(block, rules, view)
   assert(executed.kind === 'executed', 'test block must be executable')
   view.applyDelta(executed.delta)
+
   const { accounts, slots } = view.contents()
   const { root, bloom } = receiptsRootAndBloom(executed.receipts)
   const header = headerFromFields({
@@ -87,6 +89,7 @@ export function sealBlock(block: Block, { rules, view }: World): Block {
     logsBloom: bloom,
     stateRoot: stateRoot(accounts, slots),
   })
+
   view.hashes.set(header.number, header.hash)
   return { ...block, header }
 }

@@ -46,6 +46,7 @@ export function address(n: number): Uint8Array {
 export function createWorld(accounts: Readonly<Record<number, WorldAccount>>, fork: Fork = 'osaka'): World {
   const last = SCHEDULE.findLastIndex(([name]) => name === fork)
   const config = Object.fromEntries(SCHEDULE.slice(0, last + 1).map(([, key]) => [key, 0]))
+
   const alloc = Object.entries(accounts).map(([n, { balance = 0n, nonce = 0, code, storage = {} }]) => [
     toHex(address(Number(n))),
     {
@@ -53,15 +54,14 @@ export function createWorld(accounts: Readonly<Record<number, WorldAccount>>, fo
       nonce: `0x${nonce.toString(16)}`,
       ...(code && { code: toHex(code) }),
       storage: Object.fromEntries(
-        Object.entries(storage)
-          .map(([slot, value]) => [BigInt(slot), value])
-          .map(([slot, value]) => [
-            `0x${(slot as bigint).toString(16)}`,
-            `0x${(value as bigint).toString(16)}`,
-          ]),
+        Object.entries(storage).map(([slot, value]) => [
+          `0x${BigInt(slot).toString(16)}`,
+          `0x${value.toString(16)}`,
+        ]),
       ),
     },
   ])
+
   const genesis = parseGenesis(
     JSON.stringify({
       config: { chainId: 1, ...config },
@@ -71,6 +71,7 @@ export function createWorld(accounts: Readonly<Record<number, WorldAccount>>, fo
       alloc: Object.fromEntries(alloc),
     }),
   )
+
   const { header } = genesis
   return {
     header,

@@ -31,14 +31,17 @@ export function watchAccess(given: readonly AccessListItem[], excluded: Readonly
     slots.set(address, known)
     return known
   }
+
   for (const { address, storageKeys } of given) {
     if (excluded.has(toHex(address))) continue
     const keys = slotsOf(toHex(address))
     for (const key of storageKeys) keys.add(toHex(key))
   }
+
   return {
     touched: {
       account({ address, isNamed, slots }) {
+        // `isNamed` means that an instruction has referenced the account or slot.
         const name = toHex(address)
         const named = slots.filter((slot) => slot.isNamed)
         if (named.length === 0 && (!isNamed || excluded.has(name))) return

@@ -72,6 +72,7 @@ export function stateBeforeTransaction(
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
+
   let failure = begin(evm, { ...replay, view })
   let isComplete = false
   let logs = 0
@@ -86,15 +87,18 @@ export function stateBeforeTransaction(
       hasInvalid ||= outcome.kind === 'invalid'
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
+
     if (index === 'end' && failure === undefined && isActive(rules, 'prague')) {
       const requests = collectRequests(evm, [], rules)
       if (requests !== undefined && 'reason' in requests) failure = requests
     }
+
     isComplete = failure === undefined
     if (failure !== undefined) return failure
   } finally {
     if (!isComplete) evm.abandon()
   }
+
   const state = new StagedState(view)
   const changes = changesFrom(evm.finish(), view, rules)
   state.apply(changes)
@@ -109,6 +113,7 @@ function startState({ view, rules, startIndex }: Replay): StateView {
   return state
 }
 
+/** Opens the EVM session, and runs the opening system calls unless the replay starts within the block. */
 function begin(evm: Evm, { block, rules, view, pace, startIndex }: Replay): Failure | undefined {
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()

@@ -23,6 +23,7 @@ export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChan
   )
   const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
   const kept = accounts.filter(({ after }) => exists(after))
+
   return {
     accounts: changed.map(({ address, after }) => ({ address, after: exists(after) ? after : undefined })),
     slots: kept.flatMap(({ address, slots }) =>

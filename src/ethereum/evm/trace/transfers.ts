@@ -21,6 +21,7 @@ export function watchTransfers(): TransferWatcher {
   const logs: EvmLog[] = []
   /** For each open frame, the number of logs before it. */
   const starts: number[] = []
+
   return {
     logs,
     frames: {
@@ -32,7 +33,9 @@ export function watchTransfers(): TransferWatcher {
         const start = starts.pop() ?? 0
         if (kind !== 'success') logs.length = start
       },
-      log: (log) => void logs.push(log),
+      log(log) {
+        logs.push(log)
+      },
     },
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Decodes the parameters of `eth_callMany`. geth has no such method, so callers write them for reth, and its forms of
- * values and its names of block overrides are accepted without `--lenient-params`.
+ * Decodes the parameters of `eth_callMany`. geth has no such method, so callers write these requests for
+ * reth. Drover therefore accepts reth's value formats and block override names here, even without
+ * `--lenient-params`.
  */
 import type { Bundle, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { canonicalParams } from '#ethereum/rpc/dialect/lenient-params.ts'
@@ -51,10 +52,12 @@ export function callManyParams(given: unknown): CallManyRequest {
     optional(stateContext, stateContext({}, 1)),
     optional<StateOverrides>(stateOverrides, new Map()),
   )
+
   if (bundles.length === 0) throw failed('invalidParams', 'bundles are empty.')
   const max = rpcLimits.simulatedCallsMax.value
   if (bundles.reduce((sum, { calls }) => sum + calls.length, 0) > max)
     throw failed('clientLimit', `too many calls: one request may have ${max}`)
+
   return { bundles, ...context, overrides, rawOverrides: (params as unknown[])[2] }
 }
 
@@ -69,12 +72,15 @@ function bundle(value: unknown, index: number): RawBundle {
     call.maxFeePerBlobGas,
   ])
   if (prices.some((price = 0n) => price > PRICE_MAX)) throw invalidArgument(index, 'a price exceeds 128 bits')
+
   const { blockHash, ...block } = fieldsIn(blockOverride ?? {}, index, 'an object as blockOverride')
   const { beaconRoot: _root, withdrawals: _withdrawals, ...overrides } = blockOverrides(block, index)
+
   const hashes = Object.entries(fieldsIn(blockHash ?? {}, index, 'an object as blockHash'))
   if (hashes.some(([number]) => !/^\d{1,20}$/.test(number)))
     throw invalidArgument(index, 'expected decimal block numbers as the keys of blockHash')
   const blockHashes = new Map(hashes.map(([number, hash]) => [Number(number), hash32(hash, index)]))
+
   return { calls, block: overrides, blockHashes, raw: { calls: rawCalls, block } }
 }
 
@@ -87,6 +93,7 @@ function stateContext(value: unknown, index: number): Pick<CallManyRequest, 'whe
   const position = transactionIndex ?? -1
   if (typeof position !== 'number' || !Number.isInteger(position) || position < -1)
     throw invalidArgument(index, 'expected -1 or a non-negative JSON number as transactionIndex')
+
   return {
     where: blockNumber == null ? LATEST : blockSelector(blockNumber, index),
     transactionIndex: position === -1 ? undefined : position,

@@ -35,18 +35,29 @@ export interface CallObject extends CallInput {
   readonly blobs?: true
 }
 
+/**
+ * Decodes the value of one field.
+ *
+ * @param into returns the field's location for an error message, given its Go type
+ */
 type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
 
 const bytes20: Read = (value, into) => fixedBytes(value, 20, into('common.Address'))
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
 const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
 const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shortLived)
-/** Decodes one field of a blob sidecar. geth decodes it in calls but does not use it. */
+
+/**
+ * Returns the decoder for one list of a blob sidecar, which only validates its items. geth also decodes these
+ * lists in calls without using them.
+ *
+ * @param result the value that the field gets in the call object
+ */
 const sidecar =
-  (size: number, type: string, read?: true): Read =>
+  (size: number, type: string, result?: true): Read =>
   (value, into, state) => {
     for (const one of listOf(value, into(`[]${type}`), state) ?? []) fixedBytes(one, size, into(type))
-    return read
+    return result
   }
 
 const FIELDS = {
@@ -90,10 +101,12 @@ export function transactionArgs(value: object, location: StructLocation, state: 
   const json = value as Readonly<Record<string, unknown>>
   const out: Record<string, unknown> = {}
   const struct = fieldName('TransactionArgs', '', location)
+
   let data: unknown
   for (const key of Object.keys(json)) {
     const name = nameOf(NAMES, key)
     if (name === undefined) continue
+
     const given = json[key]
     const read =
       given === null
@@ -103,6 +116,8 @@ export function transactionArgs(value: object, location: StructLocation, state: 
     else if (read !== undefined) out[name] = read
     else delete out[name]
   }
+
+  // `data` is the legacy name of `input`, so it keeps its own name only if the request has both.
   if (data !== undefined) out[out['input'] === undefined ? 'input' : 'data'] = data
   return out
 }
@@ -138,6 +153,7 @@ function authorization(value: unknown, into: (type: string) => DecodeTarget): Au
     (name: string, type: string, bits: number) =>
     (one: unknown): bigint =>
       quantity(one, bits, inside(into(type), name))
+
   const fields = requiredFields(value, AUTHORIZATION, into('types.SetCodeAuthorization'), {
     chainId: read('chainId', '*uint256.Int', 256),
     address: (one) => fixedBytes(one, 20, inside(into('common.Address'), 'address')),
@@ -162,11 +178,12 @@ function requiredFields<Name extends string>(
 ): Readonly<Record<Name, unknown>> {
   return unmarshal((state) => {
     const out: Partial<Record<Name, unknown>> = {}
-    // null decodes as a struct without fields.
+    // As in Go, decode null as a struct without fields.
     const json = value === null ? {} : objectOf(value, into, state)
     for (const [name, given] of structFields(json ?? {}, names))
       out[name] = given === null ? undefined : read[name](given, state)
     if (state.error !== undefined) throw state.error
+
     const missing = (Object.keys(read) as Name[]).find((name) => out[name] === undefined)
     if (missing === undefined) return out as Record<Name, unknown>
     throw invalidArgument(
@@ -176,6 +193,7 @@ function requiredFields<Name extends string>(
   })
 }
 
+/** Returns the location of the field `name` within `into`. */
 function inside(into: DecodeTarget, name: string): DecodeTarget {
   return { ...into, field: `${into.field}.${name}` }
 }

@@ -13,6 +13,7 @@ export interface CursorOption {
   readonly cursor: true | string | undefined
 }
 
+/** The subscriptions that accept the option. */
 const WITH_CURSORS: readonly unknown[] = [
   'newHeads',
   'logs',
@@ -29,9 +30,12 @@ export function splitCursorOption(params: unknown): CursorOption {
   const [name, options, ...more] = Array.isArray(params) ? (params as readonly unknown[]) : []
   if (!WITH_CURSORS.includes(name) || !isPlainObject(options) || !Object.hasOwn(options, 'cursor'))
     return { params, cursor: undefined }
+
   const { cursor, ...rest } = options as { readonly cursor: unknown }
   if (cursor !== true && typeof cursor !== 'string')
     throw invalidArgument(1, 'cursor must be true or a cursor string')
-  const isAll = name === 'newHeads' && Object.keys(rest).length === 0
-  return { params: [name, ...(isAll ? [] : [rest]), ...more], cursor }
+
+  // `newHeads` takes no options in geth, so drop the object if it had only the cursor.
+  const dropsOptions = name === 'newHeads' && Object.keys(rest).length === 0
+  return { params: dropsOptions ? [name, ...more] : [name, rest, ...more], cursor }
 }

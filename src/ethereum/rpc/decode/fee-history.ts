@@ -14,9 +14,10 @@ export const EMPTY_FEE_HISTORY = { oldestBlock: '0x0', gasUsedRatio: null }
  * @throws RpcFailure
  */
 export function feeHistoryParams(params: unknown) {
-  const read = readParams(params, required(blockCount), required(numberSelector), required(floats))
-  if (read[0] > 0) checkPercentiles(read[2])
-  return read
+  const decoded = readParams(params, required(blockCount), required(numberSelector), required(floats))
+  const [blocks, , percentiles] = decoded
+  if (blocks > 0) checkPercentiles(percentiles)
+  return decoded
 }
 
 /**
@@ -27,6 +28,7 @@ function blockCount(value: unknown, index: number): number {
   const written = JSON.stringify(value)
   const text = typeof value === 'string' ? written.slice(1, -1) : written
   if (text === '') return 0
+
   const number = /^(0[xX][0-9a-fA-F]+|\d+)$/.test(text) ? bigintOf(text) : undefined
   if (number === undefined || number > UINT64_MAX)
     throw invalidArgument(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
@@ -34,17 +36,21 @@ function blockCount(value: unknown, index: number): number {
 }
 const UINT64_MAX = 2n ** 64n - 1n
 
-/** Parses an integer, ignoring leading zeros. Without them, no 64-bit number exceeds 20 characters. */
+/**
+ * Parses a hex or decimal integer. Returns undefined if it has more than 20 characters without its leading
+ * zeros, because no 64-bit number does.
+ */
 function bigintOf(text: string): bigint | undefined {
   const short = text.replace(/^(0[xX])?0*(?=.)/, (prefix) => (/x/i.test(prefix) ? '0x' : ''))
   return short.length > 20 ? undefined : BigInt(short)
 }
 
+/** Decodes a list of numbers. As in Go, null becomes 0. */
 function floats(value: unknown, index: number): readonly number[] {
-  return unmarshal((remembered) =>
-    (listOf(value, { index, type: '[]float64' }, remembered) ?? []).map((one) => {
+  return unmarshal((state) =>
+    (listOf(value, { index, type: '[]float64' }, state) ?? []).map((one) => {
       if (typeof one === 'number') return one
-      if (one !== null) remembered.error ??= cannotUnmarshal(goKind(one), { index, type: 'float64' })
+      if (one !== null) state.error ??= cannotUnmarshal(goKind(one), { index, type: 'float64' })
       return 0
     }),
   )
@@ -53,6 +59,7 @@ function floats(value: unknown, index: number): readonly number[] {
 function checkPercentiles(percentiles: readonly number[]): void {
   if (percentiles.length > PERCENTILES_MAX)
     throw failed('server', `invalid reward percentile: over the query limit ${PERCENTILES_MAX}`)
+
   for (const [i, one] of percentiles.entries()) {
     if (one < 0 || one > 100) throw failed('server', `invalid reward percentile: ${fixed(one)}`)
     const before = percentiles[i - 1]

@@ -40,6 +40,7 @@ export function logFilter(value: unknown, index: number): LogFilter {
       index,
       'cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other',
     )
+
   return {
     where: hash === undefined ? { kind: 'range', from, to } : { kind: 'block', hash },
     addresses: addressesOf(address, index),
@@ -56,8 +57,8 @@ export function rawFilter(json: object): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Strips a valid filter of the values that decoding skips, which can occupy twenty times their text size in
- * memory.
+ * Returns a valid filter without the values that decoding skips: unknown fields, and the alternatives of a
+ * topic that also allows null. Such values can occupy twenty times their text size in memory.
  */
 export function minimalFilter(json: object): Readonly<Record<string, unknown>> {
   const { topics, ...rest } = rawFilter(json)
@@ -106,6 +107,7 @@ function addressesOf(value: unknown, index: number): Uint8Array[] {
   if (value === undefined) return []
   if (typeof value === 'string') return [sized(value, 20, 'address', index, 'invalid address: ')]
   if (!Array.isArray(value)) throw invalidArgument(index, 'invalid addresses in query')
+
   return value.map((one, i) => {
     if (typeof one !== 'string') throw invalidArgument(index, `non-string address at index ${i}`)
     return sized(one, 20, 'address', index, `invalid address at index ${i}: `)
@@ -121,6 +123,7 @@ function alternatives(topic: unknown, index: number): Uint8Array[] {
   if (topic === null) return []
   const list: readonly unknown[] = Array.isArray(topic) ? topic : [topic]
   if (list.length > ALTERNATIVES_MAX) throw invalidArgument(index, 'exceed max topics')
+
   const read: Uint8Array[] = []
   for (const one of list) {
     // A null alternative matches any topic, so the whole position does. As in geth, later alternatives are
@@ -143,15 +146,17 @@ export function checkAlternatives({ addresses, topics }: LogFilter, logQueryLimi
     throw failed('server', 'exceed max addresses or topics per search position')
 }
 
-function sized(text: string, length: number, what: string, index: number, before: string): Uint8Array {
+/** Decodes hex of exactly `length` bytes. `what` and `errorPrefix` are parts of geth's error messages. */
+function sized(text: string, length: number, what: string, index: number, errorPrefix: string): Uint8Array {
   const bytes = decodeBytes(text)
-  if (typeof bytes === 'string') throw invalidArgument(index, before + bytes)
+  if (typeof bytes === 'string') throw invalidArgument(index, errorPrefix + bytes)
   if (bytes.length === length) return bytes
   throw invalidArgument(
     index,
-    `${before}hex has invalid length ${bytes.length} after decoding; expected ${length} for ${what}`,
+    `${errorPrefix}hex has invalid length ${bytes.length} after decoding; expected ${length} for ${what}`,
   )
 }
+
 /** Tests a filter against a block's logs bloom. False means that no log of the block matches. */
 export function mayMatch({ addresses, topics }: LogFilter, bloom: Uint8Array): boolean {
   const any = (values: readonly Uint8Array[]): boolean =>

@@ -43,6 +43,8 @@ export function fixedBytes(value: unknown, length: number, into: DecodeTarget): 
     const bytes = tryFromHex(text)
     if (bytes !== undefined) return bytes
   }
+
+  // The value is invalid. Find the error that geth would report first.
   const size = jsonLength(text)
   if (value !== '' && !text.startsWith('0x')) throw cannotUnmarshal('hex string without 0x prefix', into)
   if (size % 2 !== 0) throw cannotUnmarshal('hex string of odd length', into)
@@ -65,9 +67,11 @@ export function anyBytes(
 ): Uint8Array {
   if (typeof value !== 'string') throw cannotUnmarshal('non-string', into)
   if (value === '') return new Uint8Array(0)
+
   const text = withLowerCasePrefix(value)
   const bytes = tryFromHex(text, allocate)
   if (bytes !== undefined) return bytes
+
   if (!text.startsWith('0x')) throw cannotUnmarshal('hex string without 0x prefix', into)
   throw cannotUnmarshal(jsonLength(text) % 2 !== 0 ? 'hex string of odd length' : 'invalid hex string', into)
 }
@@ -90,8 +94,9 @@ export function tryQuantity(value: unknown, bits: number): bigint | string {
 }
 
 /**
- * Like hexutil.DecodeUint64. Returns the error message for invalid input. The text is read from left to
- * right, so the first error counts.
+ * Decodes a 64-bit quantity as hexutil.DecodeUint64 does, and returns the error message for invalid input.
+ * geth reads from left to right, so text that is too long gets the syntax error if one of its first 17 digits
+ * is invalid.
  */
 export function decodeNumber(text: string): bigint | string {
   if (text === '') return 'empty hex string'
@@ -105,29 +110,31 @@ const SYNTAX = 'invalid hex string'
 /** Like hexutil.Decode. Returns the error message for invalid input. */
 export function decodeBytes(text: string): Uint8Array | string {
   if (text === '') return 'empty hex string'
-  const small = withLowerCasePrefix(text)
-  if (!small.startsWith('0x')) return 'hex string without 0x prefix'
-  if (!/^0x[0-9a-fA-F]*$/.test(small)) return 'invalid hex string'
-  return tryFromHex(small) ?? 'hex string of odd length'
+  const hex = withLowerCasePrefix(text)
+  if (!hex.startsWith('0x')) return 'hex string without 0x prefix'
+  if (!/^0x[0-9a-fA-F]*$/.test(hex)) return 'invalid hex string'
+  return tryFromHex(hex) ?? 'hex string of odd length'
 }
 
 function readNumber(text: string, bits: number): bigint | string {
-  const small = withLowerCasePrefix(text)
-  if (!small.startsWith('0x')) return 'hex string without 0x prefix'
-  if (small.length === 2) return 'hex string "0x"'
-  if (small.length > 3 && small[2] === '0') return 'hex number with leading zero digits'
-  // The length is checked before parsing, because parsing a million digits would be slow.
-  if (jsonLength(small) > 2 + bits / 4) return `hex number > ${bits} bits`
-  return /^0x[0-9a-fA-F]+$/.test(small) ? BigInt(small) : SYNTAX
+  const hex = withLowerCasePrefix(text)
+  if (!hex.startsWith('0x')) return 'hex string without 0x prefix'
+  if (hex.length === 2) return 'hex string "0x"'
+  if (hex.length > 3 && hex[2] === '0') return 'hex number with leading zero digits'
+
+  // Check the length before parsing, because parsing a million digits would be slow.
+  if (jsonLength(hex) > 2 + bits / 4) return `hex number > ${bits} bits`
+  return /^0x[0-9a-fA-F]+$/.test(hex) ? BigInt(hex) : SYNTAX
 }
 
 /**
- * The length that geth reports: the bytes between the quotes, including escapes. The original JSON text is
- * not available here, so the usual escapes are assumed.
+ * Returns a string's length as geth reports it: the bytes between the quotes, including escapes. The original
+ * JSON text is not available here, so the usual escapes are assumed.
  */
 function jsonLength(text: string): number {
   return PLAIN.test(text) ? text.length : utf8(JSON.stringify(text)).length - 2
 }
+/** Matches printable ASCII that needs no escape in JSON. */
 const PLAIN = /^[ !#-[\]-~]*$/
 
 function withLowerCasePrefix(text: string): string {

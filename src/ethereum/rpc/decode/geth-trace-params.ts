@@ -1,6 +1,7 @@
 /**
- * Decodes the parameters of trace_* in geth's format, with its errors. It is stricter than geth's other methods: the
- * fields of a call are case-sensitive, and a filter has no unknown fields. Fields are checked in order of name.
+ * Decodes the parameters of trace_* in geth's format, with geth's errors. These methods are stricter than
+ * geth's others: the fields of a call are case-sensitive, and a filter may have no unknown fields. Fields are
+ * checked in order of name.
  */
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type CallObject, callObject } from './call-object.ts'
@@ -34,16 +35,21 @@ export function knownCallFields(call: unknown): unknown {
   return Object.fromEntries(entries.filter(([, value]) => value != null))
 }
 
-/** Returns a filter with each field under its own name, and with its first block. Unknown fields are kept. */
+/**
+ * Returns a filter with its keys in their canonical spelling, and with an explicit `fromBlock` unless it has
+ * a `blockHash`. Unknown fields are kept.
+ */
 export function explicitFilter(filter: unknown): unknown {
   if (!isPlainObject(filter)) return filter
   const fields = Object.fromEntries(filterEntries(filter))
   return 'blockHash' in fields ? fields : { fromBlock: LATEST.tag, ...fields }
 }
 
+/** Decodes the call object of `trace_call`. */
 export function gethCall(value: unknown, index: number): CallObject {
   if (value === null) throw invalidArgument(index, 'call must be an object')
   const fields = knownCallFields(object(value, index)) as Fields
+
   const type = string(fields['type'] ?? '0x0', index)
   if (!/^(0x[\da-fA-F]|0[xX][\da-fA-F]{2})$/.test(type))
     throw invalidArgument(index, 'type must be a hex-encoded byte')
@@ -52,9 +58,11 @@ export function gethCall(value: unknown, index: number): CallObject {
       index,
       `unsigned trace calls support transaction types 0 through ${TRANSACTION_TYPE_MAX}`,
     )
+
   return callObject(fields, index)
 }
 
+/** Decodes a list of trace types, which may have no duplicates. */
 export function gethTypes(value: unknown, index: number): readonly TraceType[] {
   if (value === null) throw invalidArgument(index, 'trace types must be an array')
   return strings(list(value, index), index).map((name, i, names) => {
@@ -92,6 +100,7 @@ export function gethFilter(value: unknown, index: number): TraceFilter {
     after: 0,
     count: Infinity,
   }
+
   unmarshal((state) => {
     for (const [name, given] of filterEntries(object(value, index))) {
       const into = (type: string) => ({ index, type, field: `plain.${name}` })
@@ -130,20 +139,25 @@ export function gethFilter(value: unknown, index: number): TraceFilter {
   return filter
 }
 
-/** Rejects a filter of `gethFilter` that has both a hash and an end. An end that was given is never `LATEST` itself. */
+/**
+ * Rejects a filter from `gethFilter` that has both a block hash and `fromBlock` or `toBlock`. Comparing with
+ * `LATEST` by identity finds the omitted bounds, because an explicit "latest" decodes to a new object.
+ */
 export function checkOneSelector({ blockHash: hash, from, to }: TraceFilter): void {
   if (hash !== undefined && (from !== LATEST || to !== LATEST))
     throw failed('invalidParams', 'blockHash is mutually exclusive with fromBlock and toBlock')
 }
 
+/** Returns a filter's entries sorted by key, under their canonical names. Known fields that are null are left out. */
 function filterEntries(filter: object): (readonly [string, unknown])[] {
-  return Object.keys(filter)
-    .sort()
-    .flatMap((key) => {
-      const name = nameOf(FILTER_FIELDS, key)
-      const value = (filter as Fields)[key]
-      return name !== undefined && value === null ? [] : [[name ?? key, value] as const]
-    })
+  const entries: (readonly [string, unknown])[] = []
+  for (const key of Object.keys(filter).sort()) {
+    const name = nameOf(FILTER_FIELDS, key)
+    const value = (filter as Fields)[key]
+    if (name !== undefined && value === null) continue
+    entries.push([name ?? key, value])
+  }
+  return entries
 }
 
 function object(value: unknown, index: number): object {

@@ -15,7 +15,10 @@ export interface DecodeState {
 
 /** Location of a struct: a parameter itself or, with `field`, a field of another struct. */
 export interface StructLocation extends Omit<DecodeTarget, 'type'> {
-  /** The struct is decoded inside a type's own UnmarshalJSON, so errors name the struct around that type. */
+  /**
+   * True if the struct is decoded inside a type's own UnmarshalJSON. Errors then name the struct around that
+   * type.
+   */
   readonly isInUnmarshaler?: boolean
 }
 
@@ -26,7 +29,9 @@ export function fieldName(
   { field: outer, isInUnmarshaler }: StructLocation,
 ): string {
   if (outer === undefined) return `${struct}.${name}`
-  return `${isInUnmarshaler === true ? outer : struct + outer.slice(outer.indexOf('.'))}.${name}`
+
+  const path = isInUnmarshaler === true ? outer : struct + outer.slice(outer.indexOf('.'))
+  return `${path}.${name}`
 }
 
 /**
@@ -67,9 +72,9 @@ export function nameOf<Name extends string>(names: ReadonlyMap<string, Name>, ke
  * its case-folded form.
  */
 export function fieldNames<Name extends string>(...names: readonly Name[]): ReadonlyMap<string, Name> {
-  const sent = (name: string): string => name.charAt(0).toLowerCase() + name.slice(1)
+  const lowerCamelCase = (name: string): string => name.charAt(0).toLowerCase() + name.slice(1)
   return new Map(
-    names.flatMap((name) => [name, sent(name), foldCase(name)].map((key) => [key, name] as const)),
+    names.flatMap((name) => [name, lowerCamelCase(name), foldCase(name)].map((key) => [key, name] as const)),
   )
 }
 

@@ -21,6 +21,7 @@ import {
   type StructLocation,
 } from './go-struct.ts'
 
+/** Decodes the value of one field. `into` returns the field's location for an error message, given its Go type. */
 type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
 
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
@@ -49,7 +50,10 @@ const ACCOUNT = struct('OverrideAccount', {
   stateDiff: { ours: 'stateDiff', read: slots },
   movePrecompileToAddress: { ours: 'movePrecompileTo', read: address },
 })
-/** The keys are the fields of geth's struct, because geth's error messages contain them. */
+/**
+ * The fields of block overrides. The keys are spelt as in geth's struct, because geth's error messages
+ * contain them.
+ */
 const BLOCK = struct('BlockOverrides', {
   Number: { ours: 'number', read: big },
   Difficulty: { ours: 'difficulty', read: big },
@@ -123,6 +127,8 @@ export function strictAccountOverride(
 export function strictHeaderOverrides(value: unknown, location: StructLocation): RawBlockOverrides {
   checkKeys(value, BLOCK, { ...location, what: () => 'block override' })
   const overrides = unmarshal((state) => headerOverrides(value, location, state))
+
+  // Reject a null withdrawal, which `headerOverrides` decodes as zeros.
   const [, withdrawals] =
     structFields(value ?? {}, BLOCK.names).find(([name]) => name === 'Withdrawals') ?? []
   const at = Array.isArray(withdrawals) ? withdrawals.indexOf(null) : -1
@@ -137,6 +143,7 @@ function checkKeys(
   { index, what }: { readonly index: number; readonly what: () => string },
 ): void {
   if (!isPlainObject(value)) return
+
   const seen = new Map<string, string>()
   for (const key of Object.keys(value).sort()) {
     const name = nameOf(names, key)
@@ -186,6 +193,7 @@ export function checkBlockOverrides(given: RawBlockOverrides): HeaderOverrides {
   const timestamp = checkBits(given.timestamp, 'Time')
   checkBits(given.baseFee, 'BaseFeePerGas')
   checkBits(given.blobBaseFee, 'BlobBaseFee')
+
   const { number: _number, timestamp: _timestamp, ...rest } = given
   return {
     ...rest,
@@ -204,6 +212,7 @@ function withdrawal(value: unknown, into: (type: string) => DecodeTarget, state:
     address: new Uint8Array(20),
     amount: 0n,
   }
+
   const json = value === null ? {} : objectOf(value, into('types.Withdrawal'), state)
   for (const [name, given] of structFields(json ?? {}, WITHDRAWAL)) {
     const at = (type: string): DecodeTarget => ({ ...into(type), field: `${into(type).field}.${name}` })
@@ -214,6 +223,7 @@ function withdrawal(value: unknown, into: (type: string) => DecodeTarget, state:
   return out
 }
 
+/** Decodes a struct's fields into an object with Drover's names. As in Go, null unsets a field. */
 function readFields(json: object, struct: Struct, location: StructLocation, state: DecodeState): object {
   const out: Record<string, unknown> = {}
   for (const [name, given] of structFields(json, struct.names)) {
@@ -229,6 +239,7 @@ function readFields(json: object, struct: Struct, location: StructLocation, stat
   return out
 }
 
+/** Decodes a map from storage keys to values. */
 function slots(
   value: unknown,
   into: (type: string) => DecodeTarget,
@@ -245,8 +256,8 @@ function slots(
 }
 
 /**
- * Limits in bits. Block numbers and times are exact only up to 2^53, and the WebAssembly module uses fixed
- * sizes for fees. No real chain reaches these values.
+ * The size limits of block overrides, in bits. Block numbers and times are exact only up to 2^53, and the
+ * WebAssembly module uses fixed sizes for fees. No real chain reaches these values.
  */
 const BITS = { Number: 53n, Time: 53n, BaseFeePerGas: 64n, BlobBaseFee: 128n } as const
 

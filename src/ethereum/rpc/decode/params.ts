@@ -38,6 +38,7 @@ export function readParams<const S extends readonly Param<unknown>[]>(
 ): Values<S> {
   if (params !== undefined && params !== null && !Array.isArray(params))
     throw failed('invalidParams', 'non-array args')
+
   const given = (params ?? []) as readonly unknown[]
   const values: unknown[] = []
   let unsupported: UnsupportedInput | undefined
@@ -46,13 +47,16 @@ export function readParams<const S extends readonly Param<unknown>[]>(
     const value = given[index] ?? undefined
     if (value === undefined && absent === undefined)
       throw failed('invalidParams', `missing value for required argument ${index}`)
+
     try {
       values.push(value === undefined ? absent?.value : read(value, index))
     } catch (error) {
       if (!(error instanceof UnsupportedInput)) throw error
-      unsupported = error // a node gets the call only if the rest is valid
+      // Throw this error last, because it forwards the call to a node, which requires that the rest is valid.
+      unsupported = error
     }
   }
+
   if (given.length > shape.length)
     throw failed('invalidParams', `too many arguments, want at most ${shape.length}`)
   if (unsupported !== undefined) throw unsupported
@@ -65,8 +69,8 @@ export type Tag = 'latest' | 'safe' | 'finalized' | 'earliest' | 'pending'
 export type BlockSelector =
   | { readonly kind: 'tag'; readonly tag: Tag }
   /**
-   * No chain has a block above 2^53. For such a request `number` is 2^53-1 and `exact` has the requested
-   * number.
+   * A block number. If the request has one above 2^53-1, which no chain reaches, `number` is 2^53-1 and
+   * `exact` has the requested number.
    */
   | { readonly kind: 'number'; readonly number: number; readonly exact?: bigint }
   | { readonly kind: 'hash'; readonly hash: BlockHash; readonly requireCanonical: boolean }
@@ -114,13 +118,17 @@ export function blockSelector(value: unknown, index: number): BlockSelector {
   if (typeof value === 'object') return eip1898(value as Record<string, unknown>, index)
   if (typeof value !== 'string') throw cannotUnmarshal(goKind(value), { index, type: 'string' })
   if (!isAsLongAsHash(value)) return decodeTagOrNumber(value, index, 'blocknumber too high')
-  // geth's messages do not name the type in this case.
+
+  // Check the hex here instead of in `blockHash`, because geth's messages do not name the type in this case.
   if (!/^0x/i.test(value)) throw invalidArgument(index, 'hex string without 0x prefix')
   if (!/^..[0-9a-f]*$/i.test(value)) throw invalidArgument(index, 'invalid hex string')
   return { kind: 'hash', hash: blockHash(value, index), requireCanonical: false }
 }
 
-/** Compares the length in UTF-8 bytes, as geth does. A UTF-16 code unit takes up to three bytes. */
+/**
+ * Reports whether the text has the length of a hash in UTF-8 bytes, which is how geth measures it. It encodes
+ * the text only if that is possible, given that a UTF-16 code unit takes one to three bytes.
+ */
 function isAsLongAsHash(text: string): boolean {
   const { length } = text
   return length <= HASH_CHARACTERS && 3 * length >= HASH_CHARACTERS && utf8(text).length === HASH_CHARACTERS
@@ -132,6 +140,7 @@ function eip1898(value: Record<string, unknown>, index: number): BlockSelector {
   let number: NumberSelector | undefined
   let hash: BlockHash | undefined
   let requireCanonical = false
+
   try {
     if (Array.isArray(value)) throw cannotUnmarshal('array', { index, type: 'string' })
     for (const [name, given] of structFields(value, EIP1898)) {
@@ -144,6 +153,7 @@ function eip1898(value: Record<string, unknown>, index: number): BlockSelector {
     // error.
     throw cannotUnmarshal(goKind(value), { index, type: 'string' })
   }
+
   if (number !== undefined && hash !== undefined)
     throw invalidArgument(index, 'cannot specify both BlockHash and BlockNumber, choose one or the other')
   if (number !== undefined) return number
@@ -158,6 +168,7 @@ function eip1898(value: Record<string, unknown>, index: number): BlockSelector {
 function decodeTagOrNumber(value: unknown, index: number, tooHigh: string): NumberSelector {
   const text = typeof value === 'string' ? value : JSON.stringify(value)
   if (TAGS.includes(text)) return { kind: 'tag', tag: text as Tag }
+
   const number = decodeNumber(text)
   if (typeof number === 'string') throw invalidArgument(index, number)
   if (number > INT64_MAX) throw invalidArgument(index, tooHigh)
@@ -214,7 +225,7 @@ export function storageKey(text: string): Uint8Array {
 /** A storage key of `eth_getProof`, and its spelling in the response. */
 export interface ProofKey {
   readonly key: Uint8Array
-  /** 32 bytes of hex if the request had that many, else a quantity. */
+  /** The key as 32 bytes of hex if the request had that many, and otherwise as a quantity. */
   readonly text: Hex
 }
 
@@ -242,6 +253,7 @@ export function proofKeys(texts: readonly string[]): readonly ProofKey[] {
       'invalidParams',
       `too many storage keys requested (max ${PROOF_KEYS_MAX}, got ${texts.length})`,
     )
+
   return texts.map((text) => {
     const key = storageKey(text)
     const isFullLength = text.replace(/^0[xX]/, '').length > 62

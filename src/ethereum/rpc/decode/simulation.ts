@@ -50,7 +50,7 @@ export function simulationRequest(value: unknown, index: number): SimulationRequ
   try {
     return { ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })) }
   } catch (unsupported) {
-    // The limits also hold for a simulation that is left to a node.
+    // Check the size limits first, because they also apply to a simulation that is forwarded to a node.
     checkSimulationSize({ ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: {} })) })
     throw unsupported
   }
@@ -74,22 +74,26 @@ function requestFields(
   state: DecodeState,
 ): Omit<SimulationRequest, 'blocks'> & { readonly blocks: readonly RawBlockOfCalls[] } {
   let blocks: readonly RawBlockOfCalls[] = []
-  const is = { TraceTransfers: false, Validation: false, ReturnFullTransactions: false }
+  const flags = { TraceTransfers: false, Validation: false, ReturnFullTransactions: false }
+
   const json = objectOf(value, { index, type: 'ethapi.simOpts' }, state)
   for (const [name, given] of structFields(json ?? {}, REQUEST)) {
     const location = { index, field: fieldName('simOpts', name, { index }) }
-    if (name === 'BlockStateCalls')
-      blocks = itemsOf(given, { ...location, type: '[]ethapi.simBlock' }, state).map((one) =>
-        blockOfCalls(one, { ...location, isInUnmarshaler: true }),
-      )
-    else if (typeof given === 'boolean') is[name] = given
-    else if (given !== null) state.error ??= cannotUnmarshal(goKind(given), { ...location, type: 'bool' })
+    if (name === 'BlockStateCalls') {
+      const items = itemsOf(given, { ...location, type: '[]ethapi.simBlock' }, state)
+      blocks = items.map((one) => blockOfCalls(one, { ...location, isInUnmarshaler: true }))
+    } else if (typeof given === 'boolean') {
+      flags[name] = given
+    } else if (given !== null) {
+      state.error ??= cannotUnmarshal(goKind(given), { ...location, type: 'bool' })
+    }
   }
+
   return {
     blocks,
-    traceTransfers: is.TraceTransfers,
-    validation: is.Validation,
-    fullTransactions: is.ReturnFullTransactions,
+    traceTransfers: flags.TraceTransfers,
+    validation: flags.Validation,
+    fullTransactions: flags.ReturnFullTransactions,
   }
 }
 
@@ -102,28 +106,26 @@ function blockOfCalls(value: unknown, outer: StructLocation): RawBlockOfCalls {
   let block: unknown = null
   let calls: readonly CallObject[] = []
   const accounts = new Map<Hex, { readonly address: Uint8Array; readonly json: unknown }>()
+
   unmarshal((state) => {
     for (const [name, given] of structFields(fieldsOf(value, { ...outer, type: RAW_BLOCK }, state), BLOCK)) {
       const location = { ...outer, field: fieldName('simBlock', name, outer) }
-      if (name === 'BlockOverrides') block = given
-      else if (name === 'Calls')
-        calls = itemsOf(given, { ...location, type: '[]ethapi.TransactionArgs' }, state).map((one) =>
-          transactionArgs(
-            fieldsOf(one, { ...location, type: 'ethapi.TransactionArgs' }, state),
-            location,
-            state,
-          ),
-        )
-      else if (given === null) accounts.clear()
-      else
-        for (const [key, json] of Object.entries(
-          fieldsOf(given, { ...location, type: RAW_ACCOUNTS }, state),
-        )) {
+      if (name === 'BlockOverrides') {
+        block = given
+      } else if (name === 'Calls') {
+        calls = callsOf(given, location, state)
+      } else if (given === null) {
+        accounts.clear()
+      } else {
+        const overrides = fieldsOf(given, { ...location, type: RAW_ACCOUNTS }, state)
+        for (const [key, json] of Object.entries(overrides)) {
           const address = fixedBytes(key, 20, { ...location, type: 'common.Address' })
           accounts.set(toHex(address), { address, json })
         }
+      }
     }
   })
+
   return {
     calls,
     block: block === null ? {} : strictHeaderOverrides(block, outer),
@@ -131,6 +133,13 @@ function blockOfCalls(value: unknown, outer: StructLocation): RawBlockOfCalls {
       [...accounts].map(([key, { address, json }]) => [key, strictAccountOverride(json, address, outer)]),
     ),
   }
+}
+
+function callsOf(value: unknown, location: StructLocation, state: DecodeState): CallObject[] {
+  return itemsOf(value, { ...location, type: '[]ethapi.TransactionArgs' }, state).map((call) => {
+    const fields = fieldsOf(call, { ...location, type: 'ethapi.TransactionArgs' }, state)
+    return transactionArgs(fields, location, state)
+  })
 }
 
 /** Returns the items of a list. As in Go, null is an empty list. */
@@ -147,6 +156,7 @@ function fieldsOf(value: unknown, into: DecodeTarget, state: DecodeState): objec
 export function checkSimulationSize({ blocks }: SimulationRequest): void {
   if (blocks.length === 0) throw failed('invalidParams', 'empty input')
   if (blocks.length > rpcLimits.simulatedBlocksMax.value) throw failed('clientLimit', 'too many blocks')
+
   const inBlock = rpcLimits.simulatedBlockCallsMax.value
   const inAll = rpcLimits.simulatedCallsMax.value
   let count = 0

@@ -30,19 +30,23 @@ const FIELDS = ['address', 'slots', 'fromBlock', 'toBlock']
  */
 export function stateQuery(value: unknown, index: number): StateQuery {
   if (!isPlainObject(value)) throw invalidArgument(index, 'expected a filter such as {"address": "0x…"}')
+
   const unknown = Object.keys(value).find((name) => !FIELDS.includes(name))
   if (unknown !== undefined)
     throw invalidArgument(
       index,
       `unknown field ${JSON.stringify(unknown.slice(0, 64))}: a filter of state changes has ${FIELDS.join(', ')}`,
     )
+
   const { where, addresses } = logFilter(value, index)
   const { slots = null } = value as { readonly slots?: unknown }
   if (slots !== null && !(Array.isArray(slots) && slots.every((slot) => /^0x/i.test(textOf(slot)))))
     throw invalidArgument(index, 'slots must be a list of hex storage keys, such as ["0x0"]')
+
   const { from, to } = where as Extract<typeof where, { kind: 'range' }>
   if ([from, to].some((end) => end?.kind === 'tag' && end.tag === 'pending'))
     throw invalidArgument(index, 'the pending block has no state changes: use "latest"')
+
   const filter = {
     ...(addresses.length > 0 && { address: sortedHex(addresses) }),
     ...(slots !== null && { slots: sortedHex((slots as string[]).map(storageKey)) }),
@@ -62,7 +66,7 @@ export function stateOptions(value: unknown, index: number): StateQuery & { read
 }
 
 /**
- * Applies the limit of a log filter's lists.
+ * Checks the filter's lists against the same limit as those of a log filter.
  *
  * @throws RpcFailure if a list exceeds it
  */
@@ -78,7 +82,7 @@ function textOf(value: unknown): string {
   return typeof value === 'string' ? value : ''
 }
 
-/** Equal filters then have equal JSON. */
+/** Converts keys to sorted hex without duplicates, so that equal filters have equal JSON. */
 function sortedHex(keys: readonly Uint8Array[]): Hex[] {
   return [...new Set(keys.map((key) => toHex(key)))].sort()
 }

@@ -47,6 +47,7 @@ export interface NewLogsCriteria {
   readonly toBlock: number | undefined
 }
 
+/** The decoder of each subscription's parameters. */
 const KINDS: Readonly<
   Record<SubscriptionRequest['kind'], (params: unknown, logQueryLimit: number) => SubscriptionRequest>
 > = {
@@ -90,6 +91,7 @@ const KINDS: Readonly<
     return { kind: 'syncing' }
   },
 }
+/** The first parameter, which is the subscription's name. */
 const NAME = required(string)
 
 /**
@@ -106,6 +108,7 @@ export function decodeSubscribe(
   if (!Array.isArray(params)) throw failed('invalidParams', 'non-array args')
   const name: unknown = params[0]
   if (typeof name !== 'string') throw failed('invalidParams', 'expected subscription name as first argument')
+
   const namespace = method.slice(0, method.indexOf('_'))
   if (namespace === 'debug' && name === 'traceChain') {
     const [, start, end] = readParams(
@@ -117,6 +120,7 @@ export function decodeSubscribe(
     )
     return { kind: 'traceChain', start, end, config: params[3] }
   }
+
   if (namespace !== 'eth' || !isOwnSubscription(name)) throw noSubscription(name, namespace)
   return KINDS[name as SubscriptionRequest['kind']](params, logQueryLimit)
 }
@@ -139,6 +143,7 @@ function noSubscription(name: string, namespace: string): RpcFailure {
 export function decodeUnsubscribe(params: unknown): string {
   return readParams(params, subscriptionId)[0]
 }
+
 /** Decodes the id of a subscription or filter. */
 export const subscriptionId: Param<string> = required((value, index) => {
   if (typeof value === 'string') return value
@@ -164,9 +169,11 @@ export function newLogsCriteria(filter: LogFilter, logQueryLimit: number): NewLo
   }
 }
 
+/** Converts a filter's range to block numbers, where `latest` means no bound. Throws for a range that geth rejects. */
 function boundsOf(from: NumberSelector, to: NumberSelector): { fromBlock?: number; toBlock?: number } {
   if (isTag(from, 'pending') || isTag(to, 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
+
   const fromBlock = numberOf(from)
   const toBlock = numberOf(to)
   const isOpen = isTag(to, 'latest')

@@ -34,6 +34,7 @@ export interface TraceCallConfig extends TraceConfig {
 
 type Read = (value: unknown, into: DecodeTarget, state: DecodeState) => unknown
 
+/** This table and the next two map each field of geth's struct to Drover's name for it and to its decoder. */
 const STEP_FIELDS = {
   EnableMemory: ['enableMemory', kind('boolean', 'bool')],
   DisableStack: ['disableStack', kind('boolean', 'bool')],
@@ -110,6 +111,7 @@ function read(
   })
 }
 
+/** Returns the decoder for a primitive, given its JavaScript and Go types. A number must be an integer. */
 function kind(js: 'boolean' | 'number' | 'string', go: string): Read {
   return (value, into, state) => {
     if (typeof value === js && (js !== 'number' || Number.isSafeInteger(value))) return value
@@ -123,7 +125,10 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   ns: 1e-6, us: 1e-3, µs: 1e-3, μs: 1e-3, ms: 1, s: 1_000, m: 60_000, h: 3_600_000,
 } // biome-ignore format: one table
 
-/** No real duration is longer, and splitting a string takes a hundred times its size in memory. */
+/**
+ * The longest duration that is parsed. No real one is longer, and splitting a string takes a hundred times
+ * its size in memory.
+ */
 const DURATION_CHARACTERS_MAX = 1_000
 
 /**
@@ -134,11 +139,15 @@ const DURATION_CHARACTERS_MAX = 1_000
 export function durationMs(text: string): number {
   const quoted = JSON.stringify(text)
   if (text.length > DURATION_CHARACTERS_MAX) throw failed('server', `time: invalid duration ${quoted}`)
+
   const [, sign, rest = ''] = /^([-+]?)(.*)$/s.exec(text) ?? []
   if (rest === '0') return 0
+
+  // Split the text into pairs of a number and a unit, which must cover all of it.
   const parts = [...rest.matchAll(/(\d+\.?\d*|\.\d+)([^\d.]*)/gy)]
   if (parts.length === 0 || parts.reduce((sum, [part]) => sum + part.length, 0) !== rest.length)
     throw failed('server', `time: invalid duration ${quoted}`)
+
   let ms = 0
   for (const [, number, unit = ''] of parts) {
     if (unit === '') throw failed('server', `time: missing unit in duration ${quoted}`)

@@ -31,7 +31,7 @@ export function traceBlockSelector(value: unknown, index: number): BlockSelector
 export interface TraceFilter {
   readonly from: NumberSelector
   readonly to: NumberSelector
-  /** Replaces the range. Only geth's format has it. */
+  /** The one block to search instead of the range. Only geth's format has it. */
   readonly blockHash?: BlockHash
   /** Senders and recipients of a call frame. An empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
@@ -56,9 +56,11 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
       (listOf(json[name] ?? [], { ...into, field: `TraceFilter.${name}` }, state) ?? []).map((one) =>
         address(one, index),
       )
+
     const { mode = 'union' } = json
     if (mode !== 'union' && mode !== 'intersection')
       throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
+
     return {
       from: numberSelector(toBlockQuantity(json['fromBlock']) ?? '0x0', index),
       to: numberSelector(toBlockQuantity(json['toBlock']) ?? LATEST.tag, index),

@@ -1,4 +1,7 @@
-/** The decoder of each trace_* method's parameters, in both formats. Each throws an `RpcFailure` for invalid ones. */
+/**
+ * The decoders of each trace_* method's parameters, in reth's and in geth's format. Each throws an
+ * `RpcFailure` for invalid parameters.
+ */
 import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
@@ -43,12 +46,13 @@ export const TRACE_PARAMS = { reth: decodersOf('reth'), geth: decodersOf('geth')
 
 function decodersOf(format: TraceFormat) {
   const isGeth = format === 'geth'
-  // geth takes no JSON number here, but Ape sends one.
+  // Accept a JSON number as the block in both formats. geth itself does not, but the Ape framework sends one.
   const block = required<BlockSelector>((value, index) =>
     (isGeth ? numberSelector : blockSelector)(toBlockQuantity(value), index),
   )
   const at = optional<BlockSelector>(isGeth ? blockSelector : traceBlockSelector, LATEST)
   const types = required(isGeth ? gethTypes : traceTypes)
+
   return {
     trace_block: (params: unknown) => readParams(params, block),
     trace_transaction: (params: unknown) => readParams(params, HASH),
@@ -65,6 +69,7 @@ function decodersOf(format: TraceFormat) {
       readParams(params, required(isGeth ? gethCall : callObject), types, at, ...OVERRIDES),
     trace_callMany(params: unknown) {
       if (!isGeth) return readParams(params, required(callsWithTypes), at)
+
       const read = readParams(params, required(gethCalls), at, ...OVERRIDES)
       if (read[0].length > CALLS_MAX) throw failed('clientLimit', `too many calls (limit ${CALLS_MAX})`)
       return read

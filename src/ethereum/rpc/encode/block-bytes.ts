@@ -13,7 +13,10 @@ import { type TransactionContext, createTransactionContext, writeTransaction } f
 /** A block with only the hashes of its transactions. */
 export interface BlockWithHashes {
   readonly header: Header
-  /** An element may be several hashes in a row, because a view of each costs as much as encoding it. */
+  /**
+   * The transaction hashes. An element may hold several in a row, because creating a view of each costs as
+   * much as encoding it.
+   */
   readonly hashes: readonly Uint8Array[]
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
@@ -37,10 +40,12 @@ export interface RawBlockData extends BlockWithHashes {
 export function encodedBlock(block: BlockWithHashes | RawBlockData, pace: Pace = unpaced): EncodedResult {
   const { header, hashes, ommers, size, withdrawals } = block
   return encodedJson((out) => {
+    // Write the header without its closing brace, and the tail without its opening one, to form one object.
     out.text(JSON.stringify(headerJson(header)).slice(0, -1))
     out.put(N.size).integer(size).put(N.transactions).put(JSON_TEXT.openList)
     if ('transactions' in block) writeTransactions(out, block, pace)
     else writeHashes(out, hashes)
+
     const tail = {
       uncles: ommers.map(({ hash }) => hash),
       ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
@@ -70,11 +75,10 @@ function writeTransactions(
   for (let index = 0; index < transactions.length; index++) {
     pace()
     if (index > 0) out.put(JSON_TEXT.comma)
-    const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]] as [
-      Uint8Array,
-      Uint8Array,
-      Uint8Array,
-    ]
+
+    const raw = transactions[index] as Uint8Array
+    const hash = hashes[index] as Uint8Array
+    const sender = senders[index] as Uint8Array
     writeTransaction(out, context, { raw, hash, sender, index })
   }
 }

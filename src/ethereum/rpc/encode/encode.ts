@@ -60,20 +60,19 @@ export interface BlockData {
 /** Encodes a block as the result of `eth_getBlockBy*`, with full transactions or their hashes. */
 export function blockJson(block: BlockData, transactions: 'full' | 'hashes'): Json {
   const { header } = block
-  // Not a spread, which costs several times as much where fields follow it.
+  const transactionsJson =
+    transactions === 'hashes'
+      ? block.transactions.map(({ hash }) => toHex(hash))
+      : block.transactions.map((t, i) => transactionJson(t, block.senders[i] as Uint8Array, header, i))
+
+  // Use `Object.assign`, because a spread followed by more fields is several times slower.
   const json = Object.assign(headerJson(header), {
     size: quantityText(block.size),
-    transactions:
-      transactions === 'hashes'
-        ? block.transactions.map(({ hash }) => toHex(hash))
-        : block.transactions.map((transaction, i) =>
-            transactionJson(transaction, block.senders[i] as Uint8Array, header, i),
-          ),
+    transactions: transactionsJson,
     uncles: block.ommers.map(({ hash }) => hash),
   })
-  return block.withdrawals
-    ? Object.assign(json, { withdrawals: block.withdrawals.map(withdrawalJson) })
-    : json
+  if (!block.withdrawals) return json
+  return Object.assign(json, { withdrawals: block.withdrawals.map(withdrawalJson) })
 }
 
 /**
@@ -98,6 +97,7 @@ export function headerJson(h: Header): { [key: string]: Json } {
     transactionsRoot: toHex(h.transactionsRoot),
     receiptsRoot: toHex(h.receiptsRoot),
   }
+
   if (h.baseFeePerGas !== undefined) json['baseFeePerGas'] = quantityText(h.baseFeePerGas)
   if (h.withdrawalsRoot !== undefined) json['withdrawalsRoot'] = toHex(h.withdrawalsRoot)
   if (h.blobGasUsed !== undefined) json['blobGasUsed'] = quantityText(h.blobGasUsed)
@@ -111,8 +111,8 @@ export function headerJson(h: Header): { [key: string]: Json } {
 
 /** Encodes an ommer as geth does: as a block that consists only of its header. */
 export function ommerJson(ommer: Header): Json {
-  // Two bytes for the empty lists, and three for the list prefix. Every header is long enough for a prefix of
-  // three bytes.
+  // The block's size is the header's, plus three bytes for the list prefix and two for the empty lists of
+  // transactions and ommers. Every header is long enough to need a prefix of three bytes.
   return { ...headerJson(ommer), size: quantityText(3 + ommer.rlp.length + 2), uncles: [] }
 }
 
@@ -167,6 +167,7 @@ export function systemFields(t: Transaction, extra: readonly bigint[] = []): Rec
   return fieldsJson({ nonce: effectiveNonce(t, extra), ...systemTypeOf(t.type)?.rpcFields?.(t.raw, extra) })
 }
 
+/** Encodes chain-specific fields, with each bigint as a quantity. */
 export function fieldsJson(fields: RpcFields): Record<string, Json> {
   const json: Record<string, Json> = {}
   for (const [name, value] of Object.entries(fields))
@@ -187,10 +188,13 @@ export function typedFields(t: Transaction): { [key: string]: Json } {
   const out: { [key: string]: Json } = {}
   if (t.chainId !== undefined) out['chainId'] = quantityText(t.chainId)
   if (t.type === 0 || isSystem(t)) return out
+
   out['accessList'] = accessListJson(t.accessList)
   if (t.type === 1) return out
+
   out['maxFeePerGas'] = quantityText(t.maxFeePerGas)
   out['maxPriorityFeePerGas'] = quantityText(t.maxPriorityFeePerGas)
+
   if (t.type === 3) {
     out['maxFeePerBlobGas'] = quantityText(t.maxFeePerBlobGas)
     out['blobVersionedHashes'] = t.blobVersionedHashes.map((hash) => toHex(hash))
@@ -234,6 +238,7 @@ export function receiptJson({
   const transactionHash = toHex(transaction.hash)
   const block = blockInfoOf(header)
   const names = systemTypeOf(receipt.type)?.receiptExtra ?? []
+
   return {
     blockHash: header.hash,
     blockNumber: quantityText(header.number),
@@ -253,12 +258,11 @@ export function receiptJson({
     ...('status' in receipt.outcome
       ? { status: quantityText(receipt.outcome.status) }
       : { root: toHex(receipt.outcome.stateRoot) }),
-    ...(transaction.type === 3 && blobGasPrice !== undefined
-      ? {
-          blobGasUsed: quantityText(BigInt(transaction.blobVersionedHashes.length) * GAS_PER_BLOB),
-          blobGasPrice: quantityText(blobGasPrice),
-        }
-      : {}),
+    ...(transaction.type === 3 &&
+      blobGasPrice !== undefined && {
+        blobGasUsed: quantityText(BigInt(transaction.blobVersionedHashes.length) * GAS_PER_BLOB),
+        blobGasPrice: quantityText(blobGasPrice),
+      }),
     ...Object.fromEntries((receipt.extra ?? []).map((value, i) => [names[i], quantityText(value)])),
   }
 }

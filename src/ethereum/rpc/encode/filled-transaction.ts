@@ -9,10 +9,13 @@ import { type Json, quantityText, typedFields } from './encode.ts'
  * `types.Transaction`.
  */
 export function filledTransactionJson(t: Transaction, dialect: Dialect): Json {
+  // geth writes null for the fee fields that a type does not use, and omits the chain id of a legacy transaction.
   const unset = inDialect(dialect, 'noNullFees') ? undefined : null
   const typed = t.type === 0 && unset === null ? {} : typedFields(t)
-  // Unlike in a mined transaction, this list may be empty, and Go then omits it.
+
+  // Omit an empty authorization list, as Go does. Only a transaction that is not mined can have one.
   if (t.type === 4 && t.authorizationList.length === 0) delete typed['authorizationList']
+
   return {
     raw: toHex(t.raw),
     tx: {

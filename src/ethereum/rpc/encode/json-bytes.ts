@@ -7,15 +7,19 @@ import { assert } from '#base/lib/assert.ts'
 import { release, shortLivedCopy, shortLivedUtf8, utf8 } from '#base/lib/bytes.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 
+/** The smallest initial size of a buffer. */
 const FIRST_BYTES = 4_096
 /** Arrays up to this size are reused, because allocating a large array costs more than filling it. */
 const POOLED_BYTES_MAX = 1024 * 1024
 const POOL_SIZE_MAX = 8
-/** Shorter results are copied, rather than borrowing a pooled buffer. */
+/** The shortest result that may borrow a pooled buffer. Shorter results are copied. */
 const BORROWED_BYTES_MIN = 16 * 1024
 /** Up to this length, a loop is faster than `set`. */
 const LOOPED_BYTES_MAX = 32
-/** Whole words are written, even past the end of their content. The next write overwrites the excess. */
+/**
+ * Spare bytes at the end of a buffer. Whole words are written, even past the end of their content, and the
+ * next write overwrites the excess.
+ */
 const SLACK_BYTES = 8
 const ZERO = 48
 const QUOTE = 34
@@ -26,24 +30,29 @@ const DIGITS = utf8('0123456789abcdef')
 const PAIRS = new Uint16Array(256)
 for (let i = 0; i < 256; i++) PAIRS[i] = (DIGITS[i >> 4] as number) | ((DIGITS[i & 15] as number) << 8)
 
-/** Splits a safe integer into two halves: the last seven hex digits, and up to seven before them. */
+/**
+ * The divisor that splits a safe integer into two halves: the last seven hex digits, and up to seven before
+ * them.
+ */
 const TWO_TO_28 = 2 ** 28
 
-/** Hex digits of an integer below 2^28; zero has one. */
+/** Returns the number of hex digits of an integer below 2^28. Zero has one. */
 function digitsOf(value: number): number {
   return value === 0 ? 1 : (35 - Math.clz32(value)) >> 2
 }
 
 /**
  * A constant ASCII string as little-endian words of eight bytes; the last word may end in zeros. The words
- * are stored as floating-point numbers, because each is then a single write. Printable ASCII never forms a
- * NaN, whose bits could change on the way (its highest byte is 0x7f or 0xff).
+ * are stored as floating-point numbers, so that each takes a single write. That is safe although a NaN's bits
+ * may change when it is copied, because a NaN's highest byte is 0x7f or 0xff, which printable ASCII never
+ * has.
  */
 export interface Literal {
   readonly length: number
   readonly words: readonly number[]
 }
 
+/** Precomputes a printable ASCII string for `JsonBytes.put`. */
 export function literal(text: string): Literal {
   const { length } = text
   const words: number[] = []
@@ -115,7 +124,8 @@ export function encodedJson(write: (out: JsonBytes) => void): EncodedResult {
 function borrowedResult(out: JsonBytes): EncodedResult {
   let isFreed = false
   return new EncodedResult(out.view(), () => {
-    // Two responses in one buffer would leak one user's data to another.
+    // Guard against a double free, which would put two responses in one buffer and leak one caller's data to
+    // another.
     assert(!isFreed, 'pooled buffer must be freed only once')
     isFreed = true
     out.erase()
@@ -145,7 +155,7 @@ export class JsonBytes {
     this.#view = new DataView(this.#bytes.buffer)
   }
 
-  /** Includes drained bytes, so that every write increases it. */
+  /** The number of bytes written. It includes drained bytes, so that every write increases it. */
   get length(): number {
     return this.#drainedBytes + this.#length
   }
@@ -164,6 +174,7 @@ export class JsonBytes {
   text(text: string): this {
     const { length } = text
     if (length > LOOPED_BYTES_MAX) return this.raw(shortLivedUtf8(text))
+
     const at = this.#grow(length)
     const out = this.#bytes
     for (let i = 0; i < length; i++) {
@@ -177,6 +188,7 @@ export class JsonBytes {
     return this
   }
 
+  /** Writes a precomputed literal. */
   put({ length, words }: Literal): this {
     let at = this.#grow(length)
     const view = this.#view
@@ -196,8 +208,10 @@ export class JsonBytes {
   quantity(bytes: Uint8Array, from = 0, to = bytes.length): this {
     let first = from
     while (first < to && bytes[first] === 0) first++
+
     const start = this.#grow(5 + 2 * (to - first))
     this.#view.setUint32(start, HEX_START, true)
+
     let at = start + 3
     const out = this.#bytes
     if (first === to) out[at++] = ZERO
@@ -217,6 +231,7 @@ export class JsonBytes {
       const word = (PAIRS[bytes[i] as number] as number) | ((PAIRS[bytes[i + 1] as number] as number) << 16)
       view.setUint32(at, word, true)
     }
+
     if (i === to) return at
     view.setUint16(at, PAIRS[bytes[i] as number] as number, true)
     return at + 2
@@ -230,6 +245,7 @@ export class JsonBytes {
     const low = number - high * TWO_TO_28
     const highDigits = high === 0 ? 0 : digitsOf(high)
     const lowDigits = high === 0 ? digitsOf(low) : 7
+
     const at = this.#grow(4 + highDigits + lowDigits)
     this.#view.setUint32(at, HEX_START, true)
     this.#halfDigits(high, at + 3, highDigits)
@@ -238,6 +254,7 @@ export class JsonBytes {
     return this
   }
 
+  /** Writes the last `digits` hex digits of a value below 2^28 at position `at`. */
   #halfDigits(value: number, at: number, digits: number): void {
     const out = this.#bytes
     let left = value
@@ -276,15 +293,17 @@ export class JsonBytes {
   #grow(count: number): number {
     const at = this.#length
     this.#length += count
-    return this.#length + SLACK_BYTES > this.#bytes.length ? this.#makeRoom(at, count) : at
+    return this.#length + SLACK_BYTES > this.#bytes.length ? this.#drainOrEnlarge(at, count) : at
   }
 
-  #makeRoom(kept: number, count: number): number {
+  /** Frees `count` bytes after the first `kept`, by draining or else enlarging the buffer. Returns their position. */
+  #drainOrEnlarge(kept: number, count: number): number {
     if (kept > 0 && this.#drain?.(this.#bytes.subarray(0, kept))) {
       this.#drainedBytes += kept
       this.#length = 0
       return this.#grow(count)
     }
+
     // Add headroom after a long value, or the short members that follow it would double the array.
     const wider = new Uint8Array(Math.max(this.#length + FIRST_BYTES, 2 * this.#bytes.length))
     wider.set(this.#bytes.subarray(0, kept))

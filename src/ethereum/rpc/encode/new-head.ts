@@ -15,8 +15,11 @@ const FIELDS = [
  */
 export function newHeadJson(json: Readonly<Record<string, unknown>>): string {
   const { size: _size, totalDifficulty: _total, ...header } = json
+
+  // A header of an Ethereum fork has exactly a prefix of `FIELDS`, and the hash.
   const count = Object.keys(header).length
   const isEthereum = [...FIELDS.slice(0, count - 1), 'hash'].every((name) => Object.hasOwn(header, name))
   if (!isEthereum || count > FIELDS.length) return JSON.stringify(header)
+
   return JSON.stringify({ ...Object.fromEntries(FIELDS.map((name) => [name, null])), ...header })
 }

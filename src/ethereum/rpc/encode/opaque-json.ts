@@ -1,9 +1,11 @@
 /**
- * The JSON of a block without rules: Drover's own encoding, changed as the frame's `clientJson` says.
+ * Encodes the JSON of a block whose chain rules Drover does not know: Drover's own encoding, changed as the
+ * frame's `clientJson` specifies.
  *
  * Each encoder here returns an object's JSON together with the fields that a node may change, which are those
- * that no root proves. A master compares its node's JSON with it (`changesFrom`), and a replica applies the result
- * (`withChanges`). Both skip what is not allowed, so a proven field is never overridden.
+ * that no root proves. A master compares its node's JSON with that encoding (`changesFrom`), and a replica
+ * applies the differences (`withChanges`). Both skip changes that are not allowed, so a proven field is never
+ * overridden.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { FieldChanges } from '#ethereum/chain/block/client-json.ts'
@@ -41,9 +43,12 @@ export interface OwnJson {
 /** Applies the changes that `own` allows. */
 export function withChanges(own: OwnJson, { set, omit = [] }: FieldChanges = {}): JsonObject {
   if (set === undefined && omit.length === 0) return own.json
-  // An undefined value is left out of the JSON text.
+
+  // Omit a field by setting it to undefined, which leaves it out of the JSON text.
   const changed: Record<string, unknown> = { ...own.json, ...set }
   for (const name of omit) if (Object.hasOwn(changed, name)) changed[name] = undefined
+
+  // Restore Drover's value for each change that is not allowed.
   const refused = [...Object.keys(set ?? {}), ...omit].filter((name) => !own.allows(name, changed))
   for (const name of refused) if (Object.hasOwn(changed, name)) changed[name] = fieldOf(own.json, name)
   return changed
@@ -60,6 +65,7 @@ export function changesFrom(own: OwnJson, client: JsonObject, ignore: (name: str
     ignore(name)
     return false
   }
+
   const set = Object.keys(client)
     .filter((name) => !isSameJson(fieldOf(own.json, name), client[name]) && isAllowed(name))
     .map((name) => [name, client[name]])
@@ -73,6 +79,7 @@ export function isSameJson(one: unknown, other: unknown): boolean {
   if (typeof one !== 'object' || typeof other !== 'object' || one === null || other === null) return false
   if (Array.isArray(one) && Array.isArray(other))
     return one.length === other.length && one.every((value, i) => isSameJson(value, other[i]))
+
   const entries = Object.entries(one)
   return (
     Array.isArray(one) === Array.isArray(other) &&
@@ -98,6 +105,7 @@ export function ownBlock(
     uncles: ommers.map(({ hash }) => hash),
     ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
   }
+
   const { allows } = withMovableFields(
     header,
     ownJson(json, {
@@ -107,7 +115,9 @@ export function ownBlock(
     }),
   )
   if (withdrawals !== undefined || block.extraElements === undefined) return { json, allows }
-  // Only a root can have proven withdrawals of an unknown layout. The node says which field of the header it is.
+
+  // The block has elements of an unknown layout, which may be withdrawals. Allow the node to add them only if
+  // its JSON also has a valid `withdrawalsRoot`, because only that root can have proven them.
   const namesRoot = (changed: JsonObject): boolean => {
     const root = changed['withdrawalsRoot']
     if (typeof root !== 'string') return false
@@ -125,8 +135,10 @@ export function ownTransaction(
   extra: Receipt['extra'],
 ): OwnJson {
   const json = transactionJson(transaction, sender, header, index)
+
   if (!isSystem(transaction))
     return ownJson(json, 'gasPrice' in transaction ? SIGNED : { ...SIGNED, unproven: ['gasPrice'] })
+
   if (isOpaque(transaction)) {
     const { blockHash, blockNumber, blockTimestamp, from, hash, transactionIndex } = json
     const type = quantityText(envelopeType(transaction.raw))
@@ -135,6 +147,7 @@ export function ownTransaction(
       { unproven: ['from', 'type'], optional: ['blockTimestamp'] },
     )
   }
+
   const unproven = [
     'gasPrice',
     'nonce',
@@ -143,6 +156,7 @@ export function ownTransaction(
     's',
     ...(systemTypeOf(transaction.type)?.receiptExtra ?? []),
   ]
+
   return ownJson(
     { ...json, ...systemFields(transaction, extra) },
     {
@@ -152,21 +166,27 @@ export function ownTransaction(
   )
 }
 
-/** The blob fee is a rule, so a node supplies it. */
+/**
+ * A receipt's data without the blob gas price, which depends on the chain's rules and so comes from the node.
+ */
 export type OpaqueReceiptData = Omit<ReceiptData, 'blobGasPrice'>
 
 /** Encodes a receipt as the result of `eth_getTransactionReceipt`, with `logs` as Drover encodes them. */
 export function ownReceipt(data: OpaqueReceiptData): OwnJson {
   const { transaction, receipt } = data
   const json = receiptJson({ ...data, blobGasPrice: undefined }) as JsonObject
+
   const unproven = ['gasUsed', 'effectiveGasPrice', 'contractAddress']
   if (!hasMessage(transaction)) unproven.push('from', 'to', 'type')
   const reserved = ['status', 'root']
+
   if (receipt.raw === undefined) return ownJson(json, { unproven, optional: ['type'], reserved })
+
+  // The receipt has a layout that Drover does not know, so fewer of its fields may be proven.
   const bloom = bloomIn(receipt.raw)
   if (bloom === undefined)
     return ownJson(json, { unproven: [...unproven, 'type', 'status', 'cumulativeGasUsed', 'logsBloom'] })
-  // A node computes the bloom for its JSON if the receipt has none.
+  // Leave the bloom unproven if the receipt has no full one, because the node then computes it for its JSON.
   if (bloom.length !== BLOOM_BYTES) return ownJson(json, { unproven: [...unproven, 'logsBloom'], reserved })
   return ownJson({ ...json, logsBloom: toHex(bloom) }, { unproven, reserved })
 }
@@ -183,6 +203,7 @@ export function ownLog(json: JsonObject): OwnJson {
 export function changedLogFields(timestamp: number, changes: FieldChanges): string {
   const block = { blockHash: '0x' as BlockHash, blockNumber: 0, timestamp }
   const own = logJson({ address: NO_BYTES, topics: [], data: NO_BYTES }, block, '0x', 0, 0) as JsonObject
+
   return Object.entries(withChanges(ownLog(own), changes))
     .filter(
       ([name, value]) => value !== undefined && (name === 'blockTimestamp' || !Object.hasOwn(own, name)),
@@ -195,14 +216,18 @@ const NO_BYTES = new Uint8Array(0)
 
 /** What a node may change in an object. Any other field of Drover's is proven, and any new field may be added. */
 interface Freedom {
-  /** Fields that follow from a rule, or from nothing in the block. */
+  /**
+   * Fields that the block does not prove, because they depend on the chain's rules or on data outside the
+   * block.
+   */
   readonly unproven?: readonly string[]
-  /** Proven fields that some execution clients leave out. So may any field that is null. */
+  /** Proven fields that a node may leave out. Any field that is null may be left out too. */
   readonly optional?: readonly string[]
   /** Fields that would be proven if the object had them. They may be added only as null or empty. */
   readonly reserved?: readonly string[]
 }
 
+/** What a node may change in a signed transaction. */
 const SIGNED: Freedom = {
   optional: ['blockTimestamp', 'chainId', 'type', 'v', 'yParity'],
   reserved: ['accessList', 'authorizationList', 'blobVersionedHashes', 'chainId'],
@@ -218,7 +243,11 @@ function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): O
       if (Object.hasOwn(json, name))
         return value === undefined && (optional?.includes(name) === true || json[name] === null)
       if (reserved?.includes(name)) return isEmpty(value)
+
       if (isNewName(name)) return true
+
+      // The name is one that Drover uses elsewhere. Require the exact spelling, and that an alias copies its
+      // original.
       const spelling = KNOWN_NAMES.get(foldCase(name)) as string
       const original = ALIASES.get(spelling)?.find((known) => Object.hasOwn(json, known))
       return (
@@ -239,8 +268,8 @@ const ALIASES: ReadonlyMap<string, readonly string[]> = new Map([
 ])
 
 /**
- * The names in Drover's encodings, by their folded case. Go and .NET match names in any case and take the last, so a
- * field `Value` would replace the proven `value` for their callers.
+ * The field names in Drover's encodings, by their case-folded form. Go and .NET match names in any case and
+ * take the last match, so a field `Value` would replace the proven `value` for callers in those languages.
  */
 const KNOWN_NAMES: ReadonlyMap<string, string> = new Map(
   [
@@ -288,19 +317,24 @@ const BLOOM_POSITION = 6
 const MIX_HASH_POSITION = 13
 
 /**
- * Lets a node name the movable fields of a header. Their values must still be in the header's RLP. A field that
- * Drover has read keeps its value, unless the node's JSON accounts for the whole header in another layout.
+ * Extends `allows` to the `MOVABLE` fields of a header, which a node may assign differently as long as their
+ * values are in the header's RLP. A field that Drover has decoded keeps its value, unless the node's JSON
+ * accounts for the whole header in another layout.
  */
 function withMovableFields(header: Header, { json, allows }: OwnJson): OwnJson {
   return {
     json,
     allows(name, changed) {
       if (!MOVABLE.includes(name)) return allows(name, changed)
+
       const value = fieldOf(changed, name)
       if (value === null && json[name] === undefined) return true
+
       const items = movableItems(header)
       if (value !== undefined && !items.includes(itemOf(value))) return false
+      // Allow the change if Drover's own value is not in the RLP, and so was not decoded from it.
       if (header.hasUnknownFields && !items.includes(itemOf(json[name]))) return true
+
       const lacksKnownField = MOVABLE.some(
         (known) => json[known] !== undefined && changed[known] === undefined,
       )
@@ -321,7 +355,10 @@ function itemOf(value: unknown): string | undefined {
   return bytes && toHex(bytes)
 }
 
-/** Returns whether every movable field of `changed` has an item of its own, and its unknown fields have the rest. */
+/**
+ * Reports whether `changed` uses up the header's items exactly: each movable field matches a different item,
+ * and the fields that Drover does not know match the remaining ones.
+ */
 function accountsFor(
   items: readonly (string | undefined)[],
   { json, changed }: { readonly json: JsonObject; readonly changed: JsonObject },
@@ -329,8 +366,11 @@ function accountsFor(
   const left = [...items]
   const take = (name: string): boolean => {
     const at = left.indexOf(itemOf(changed[name]))
-    return at >= 0 && left.splice(at, 1).length > 0
+    if (at < 0) return false
+    left.splice(at, 1)
+    return true
   }
+
   if (!MOVABLE.every((name) => (changed[name] ?? null) === null || take(name))) return false
   for (const name of Object.keys(changed))
     if (!MOVABLE.includes(name) && !Object.hasOwn(json, name)) take(name)

@@ -69,9 +69,11 @@ export function createLogContext({
 }: Pick<Header, 'hash' | 'number' | 'timestamp'> & {
   readonly changes?: LogChanges | undefined
 }): LogContext {
-  const [block, time] = [number, timestamp].map((n) => `"0x${n.toString(16)}"`)
+  const block = `"0x${number.toString(16)}"`
+  const time = `"0x${timestamp.toString(16)}"`
   const around = (fields: string): Literal => literal(`,"blockHash":"${hash}"${fields},"logIndex":`)
   const each = changes?.eachLog
+
   return {
     block: literal(`,"blockNumber":${block},"transactionHash":`),
     time: around(changes ? changedLogFields(timestamp, changes.logs) : `,"blockTimestamp":${time}`),
@@ -105,6 +107,7 @@ interface LogPosition {
   readonly isRemoved?: boolean
 }
 
+/** Writes a decoded log as JSON. */
 export function writeLog(
   out: JsonBytes,
   context: LogContext,
@@ -163,7 +166,7 @@ export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
   /** The transaction's canonical bytes, and their hash. */
   readonly raw: Uint8Array
   readonly hash: Uint8Array
-  /** Further JSON members, each after a comma. Not for a system transaction. */
+  /** Further JSON members, each preceded by a comma. They are ignored for a system transaction. */
   readonly added?: string
 }
 
@@ -172,11 +175,13 @@ export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
  */
 export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source
-  const own = context.fieldsOf?.(raw)
+  const chainFields = context.fieldsOf?.(raw)
   if (systemTypeOf(receipt.type)) {
     const parts = { ...source, header: context.header, transaction: decodeTransaction(raw) }
-    return void out.text(JSON.stringify({ ...(receiptJson(parts) as object), ...fieldsJson(own ?? {}) }))
+    out.text(JSON.stringify({ ...(receiptJson(parts) as object), ...fieldsJson(chainFields ?? {}) }))
+    return
   }
+
   out.put(context.receipt).hex(hash).put(N.transactionIndex).integer(index)
   out.put(N.from).hex(sender).put(N.to)
   writeRecipientOf(out, raw)
@@ -184,19 +189,24 @@ export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: Re
   out.put(N.contractAddress)
   if (receipt.contractAddress === undefined) out.put(JSON_TEXT.null)
   else out.hex(receipt.contractAddress)
+
   writeLogs(out, context, source)
   addLogs(bloom.fill(0), receipt.logs)
   out.put(N.logsBloom).hex(bloom).put(N.type).integer(receipt.type)
+
   out.put(N.effectiveGasPrice)
   writePriceOf(out, raw, context.baseFee)
   if ('status' in receipt.outcome) out.put(N.status).integer(receipt.outcome.status)
   else out.put(N.root).hex(receipt.outcome.stateRoot)
+
   const blobs = blobCount(raw)
   if (blobGasPrice !== undefined && blobs !== undefined) {
     out.put(N.blobGasUsed).integer(BigInt(blobs) * GAS_PER_BLOB)
     out.put(N.blobGasPrice).integer(blobGasPrice)
   }
-  if (own !== undefined) out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(own)).slice(1, -1))
+
+  if (chainFields !== undefined)
+    out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(chainFields)).slice(1, -1))
   if (source.added) out.text(source.added)
   out.put(JSON_TEXT.close)
 }

@@ -4,9 +4,11 @@
 import { bigintFrom, equalBytes, toHex, utf8 } from '#base/lib/bytes.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 
+/** The selectors of `Error(string)` and `Panic(uint256)`. */
 const ERROR = '0x08c379a0'
 const PANIC = '0x4e487b71'
 
+/** geth's description of each panic code, by the code in decimal. */
 const PANICS: Record<string, string> = {
   '0': 'generic panic',
   '1': 'assert(false)',
@@ -43,6 +45,7 @@ export function revertReason(output: Uint8Array): string | undefined {
   return selector === ERROR && body.length >= 64 ? stringIn(body) : undefined
 }
 
+/** reth's description of each panic code, by the code in hex. */
 const RETH_PANICS: Record<string, string> = {
   '00': 'generic/unspecified error',
   '01': 'assertion failed',
@@ -65,8 +68,10 @@ export function rethRevertMessage(output: Uint8Array): string {
     const known = RETH_PANICS[code.padStart(2, '0')]
     return `execution reverted: panic: ${known ?? 'unknown code'} (0x${code.padStart(known ? 2 : 0, '0')})`
   }
+
   const reason = selector === ERROR ? stringIn(body) : undefined
   if (reason !== undefined) return `execution reverted: ${(reason || '<empty>').replace(/^(revert: )+/, '')}`
+
   const text = decodeUtf8Lossy(output)
   return text !== '' && equalBytes(utf8(text), output) ? `execution reverted: ${text}` : 'execution reverted'
 }
@@ -75,6 +80,7 @@ export function rethRevertMessage(output: Uint8Array): string {
 function stringIn(body: Uint8Array): string | undefined {
   const at = bigintFrom(body.subarray(0, 32))
   if (at + 32n > BigInt(body.length)) return undefined
+
   const length = bigintFrom(body.subarray(Number(at), Number(at) + 32))
   const from = Number(at) + 32
   if (BigInt(from) + length > BigInt(body.length)) return undefined

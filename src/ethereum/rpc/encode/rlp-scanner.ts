@@ -5,7 +5,7 @@
  */
 import { assert } from '#base/lib/assert.ts'
 
-/** A blob transaction's list is the longest: 14 fields. */
+/** The number of fields of a blob transaction, which has the most. */
 const FIELDS_MAX = 14
 
 /**
@@ -15,7 +15,8 @@ export class RlpScanner {
   readonly from = new Uint32Array(FIELDS_MAX)
   readonly to = new Uint32Array(FIELDS_MAX)
   bytes: Uint8Array = new Uint8Array()
-  /** Start and end of the payload after the last prefix. */
+
+  /** The start and end of the payload of the item that `#header` last read. */
   #start = 0
   #end = 0
 
@@ -24,6 +25,7 @@ export class RlpScanner {
     this.bytes = bytes
     this.#header(at)
     const end = this.#end
+
     let next = this.#start
     for (let i = 0; next < end; i++) {
       assert(i < FIELDS_MAX, 'transaction RLP list has more than 14 fields')
@@ -49,14 +51,17 @@ export class RlpScanner {
       this.#end = at + 1
       return this.#end
     }
+
     const code = prefix - (prefix >= 0xc0 ? 0xc0 : 0x80)
     let length = code
     let start = at + 1
     if (code > 55) {
+      // In the long form, the next `code - 55` bytes hold the payload's length.
       length = 0
       for (const end = start + code - 55; start < end; start++)
         length = length * 256 + (this.bytes[start] as number)
     }
+
     this.#start = start
     this.#end = start + length
     return this.#end

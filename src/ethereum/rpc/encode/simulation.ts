@@ -51,7 +51,7 @@ function callJson({ outcome, isGasCapped }: SimulatedCallData, logs: readonly Js
     returnData: kind === 'returned' ? toHex(outcome.output) : '0x',
     logs,
     gasUsed: quantityText(gasUsed),
-    // The floor of EIP-7623 may be above what the code spent.
+    // Report the larger of the two, because the floor of EIP-7623 may be above what the code spent.
     maxUsedGas: quantityText(gasSpent > gasUsed ? gasSpent : gasUsed),
     status: kind === 'returned' ? '0x1' : '0x0',
     ...errorOf(outcome, isGasCapped),

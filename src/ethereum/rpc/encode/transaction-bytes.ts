@@ -30,7 +30,8 @@ export function createTransactionContext(
   extraOf?: TransactionContext['extraOf'],
   dialect = GETH_DIALECT,
 ): TransactionContext {
-  const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
+  const number = `"0x${header.number.toString(16)}"`
+  const time = `"0x${header.timestamp.toString(16)}"`
   const timestamp = inDialect(dialect, 'noTransactionTimestamp') ? '' : `,"blockTimestamp":${time}`
   return {
     start: literal(`{"blockHash":"${header.hash}","blockNumber":${number}${timestamp},"from":`),
@@ -101,16 +102,18 @@ const LAYOUTS: Readonly<Record<number, Layout>> = {
   },
   4: { nonce: 1, tip: 2, fee: 3, gas: 4, to: 5, value: 6, data: 7, accessList: 8, authorizations: 9, v: 10 },
 }
+
 /** A transaction's canonical bytes, with its hash, sender and index from the store. */
 export interface StoredTransaction {
   readonly raw: Uint8Array
   readonly hash: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
-  /** Further JSON members, each after a comma. Not for a system transaction. */
+  /** Further JSON members, each preceded by a comma. They are ignored for a system transaction. */
   readonly added?: string
 }
 
+/** The offsets of the fields of the transaction that was scanned last. */
 const fields = new RlpScanner()
 
 /** Writes a stored transaction as JSON, with the same output as `transactionJson` in encode.ts. */
@@ -121,6 +124,7 @@ export function writeTransaction(
 ): void {
   if (systemTypeOf(raw[0] as number))
     return writeSystemTransaction(out, context, { raw, hash, sender, index })
+
   const { type, layout } = scanTransaction(raw)
   out.put(context.start).hex(sender).put(N.gas)
   writeField(out, raw, layout.gas).put(N.gasPrice)
@@ -135,6 +139,7 @@ export function writeTransaction(
   writeRecipient(out, raw, layout)
   out.put(N.transactionIndex).integer(index).put(N.value)
   writeField(out, raw, layout.value).put(N.type).integer(type)
+
   const { v } = layout
   if (type === 0) writeLegacyChainId(out, raw, v)
   else {
@@ -142,7 +147,8 @@ export function writeTransaction(
     writeField(out, raw, 0)
     writeTypedFields(out, raw, layout)
   }
-  // `each` does not change the positions in `fields`, so they are still valid.
+
+  // Write the signature. The offsets in `fields` are still valid, because `fields.each` does not change them.
   out.put(N.v)
   writeField(out, raw, v).put(N.r)
   writeField(out, raw, v + 1).put(N.s)
@@ -151,11 +157,12 @@ export function writeTransaction(
     out.put(N.yParity)
     writeField(out, raw, v)
   }
+
   if (added) out.text(added)
   out.put(JSON_TEXT.close)
 }
 
-/** Uses the reference encoder, because a block has few system transactions. */
+/** Writes a system transaction with the slower reference encoder, because a block has few of them. */
 function writeSystemTransaction(
   out: JsonBytes,
   { header, dialect, extraOf }: TransactionContext,
@@ -173,6 +180,7 @@ function writeSystemTransaction(
   out.text(JSON.stringify(json))
 }
 
+/** Scans the transaction at offset `at` into `fields`, and returns its type and layout. */
 function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layout } {
   const first = raw[at] as number
   const type = first >= 0xc0 ? 0 : first
@@ -188,10 +196,12 @@ function writeTypedFields(out: JsonBytes, raw: Uint8Array, layout: Layout): void
     writeAccessList(out, raw, startOf(layout.accessList), endOf(layout.accessList))
   }
   if (layout.tip === undefined) return
+
   out.put(N.maxFeePerGas)
   writeField(out, raw, layout.fee)
   out.put(N.maxPriorityFeePerGas)
   writeField(out, raw, layout.tip)
+
   if (layout.blobFee !== undefined && layout.blobs !== undefined) {
     out.put(N.maxFeePerBlobGas)
     writeField(out, raw, layout.blobFee)
@@ -232,14 +242,15 @@ function writePrice(out: JsonBytes, raw: Uint8Array, layout: Layout, baseFee: bi
 
 /** Returns the effective gas price: a number if all inputs are small, otherwise a bigint. */
 function priceIn(raw: Uint8Array, { fee, tip }: Layout, baseFee: bigint): number | bigint {
-  const paid = tip === undefined ? 0 : smallInteger(raw, tip)
-  const most = smallInteger(raw, fee)
-  if (paid !== undefined && most !== undefined && baseFee < SMALL_END)
-    return tip === undefined ? most : Math.min(Number(baseFee) + paid, most)
+  const smallTip = tip === undefined ? 0 : smallInteger(raw, tip)
+  const smallFeeCap = smallInteger(raw, fee)
+  if (smallTip !== undefined && smallFeeCap !== undefined && baseFee < SMALL_END)
+    return tip === undefined ? smallFeeCap : Math.min(Number(baseFee) + smallTip, smallFeeCap)
+
   const bigint = (i: number): bigint => bigintFrom(raw.subarray(fields.from[i], fields.to[i]))
-  const limit = bigint(fee)
-  const price = tip === undefined ? limit : baseFee + bigint(tip)
-  return price < limit ? price : limit
+  const feeCap = bigint(fee)
+  const price = tip === undefined ? feeCap : baseFee + bigint(tip)
+  return price < feeCap ? price : feeCap
 }
 
 const SMALL_BYTES = 6
@@ -258,7 +269,10 @@ function smallInteger(raw: Uint8Array, field: number): number | undefined {
   return value
 }
 
-/** EIP-155: v is 35 or 36 plus twice the chain id. */
+/**
+ * Writes the chain id of a legacy transaction if it has one. Its v is then 35 or 36 plus twice the chain id
+ * (EIP-155).
+ */
 function writeLegacyChainId(out: JsonBytes, raw: Uint8Array, v: number): void {
   const value = bigintFrom(raw.subarray(fields.from[v], fields.to[v]))
   if (value >= 35n) out.put(N.chainId).integer((value - 35n) / 2n)
@@ -281,9 +295,11 @@ function writeAccessList(out: JsonBytes, raw: Uint8Array, from: number, to: numb
   fields.each(from, to, (start, end) => {
     if (!isFirst) out.put(JSON_TEXT.comma)
     isFirst = false
+
     const parts: number[] = []
-    fields.each(start, end, (a, b) => void parts.push(a, b))
+    fields.each(start, end, (partFrom, partTo) => parts.push(partFrom, partTo))
     const [addressFrom, addressTo, keysFrom, keysTo] = parts as [number, number, number, number]
+
     out.put(JSON_TEXT.address).hex(raw, addressFrom, addressTo).put(N.storageKeys)
     writeHashes(out, raw, keysFrom, keysTo)
     out.put(JSON_TEXT.close)
@@ -297,9 +313,11 @@ function writeAuthorizations(out: JsonBytes, raw: Uint8Array, from: number, to: 
   fields.each(from, to, (start, end) => {
     if (!isFirst) out.put(JSON_TEXT.comma)
     isFirst = false
+
     const parts: (readonly [number, number])[] = []
-    fields.each(start, end, (a, b) => void parts.push([a, b]))
+    fields.each(start, end, (partFrom, partTo) => parts.push([partFrom, partTo]))
     const [chain, address, nonce, parity, r, s] = parts as [Part, Part, Part, Part, Part, Part]
+
     out
       .put(CHAIN_ID)
       .quantity(raw, ...chain)
@@ -326,6 +344,7 @@ export function writeRecipientOf(out: JsonBytes, raw: Uint8Array): void {
   writeRecipient(out, raw, scanTransaction(raw).layout)
 }
 
+/** Writes the effective gas price, for a receipt. */
 export function writePriceOf(out: JsonBytes, raw: Uint8Array, baseFee: bigint): void {
   writePrice(out, raw, scanTransaction(raw).layout, baseFee)
 }
@@ -345,6 +364,6 @@ export function blobCount(raw: Uint8Array): number | undefined {
   const { blobs } = scanTransaction(raw).layout
   if (blobs === undefined) return undefined
   let count = 0
-  fields.each(fields.from[blobs] as number, fields.to[blobs] as number, () => void count++)
+  fields.each(fields.from[blobs] as number, fields.to[blobs] as number, () => count++)
   return count
 }
