@@ -55,12 +55,16 @@ import {
 
 /** The longest time for which transactions are processed without yielding to other tasks. */
 const SLICE_MS = 5
-/** Yellow Paper §11.1. */
+/** The most ommers that a block may have (Yellow Paper §11.1). */
 const OMMERS_MAX = 2
+/** The number of a receipt's logs that are processed between two chances to yield. */
 const LOGS_PER_PAUSE = 256
-/** Contradicting fields that are reported. */
+/** The most contradicting fields that are reported for one block. */
 const IGNORED_MAX = 100
-/** Comparing and serializing JSON recurses. */
+/**
+ * The deepest nesting that is accepted in the node's JSON, because comparing and serializing it are
+ * recursive.
+ */
 const DEPTH_MAX = 64
 const HASH = /^0x[\da-f]{64}$/i
 const NO_SENDER = new Uint8Array(20)
@@ -95,8 +99,11 @@ export async function fetchOpaqueBlock(
   ])
   const [blockResult, receiptsResult, headerResult, rawBlock] = results
   if (isAbsent(blockResult)) return undefined
+
   if (isDeeperThan(results, DEPTH_MAX))
     throw new Fault('chain/malformed', `JSON has more than ${DEPTH_MAX} levels of nesting`)
+
+  // Prove the body, and pair each of its transactions with the node's JSON for it and for its receipt.
   const json = jsonObject(blockResult, 'a block')
   const { body, lacksWithdrawals } = await provenBody(hash, { json, raw: rawBlock }, deps)
   if (isAbsent(receiptsResult) && body.transactions.length > 0) return undefined
@@ -114,6 +121,8 @@ export async function fetchOpaqueBlock(
 
   const pause = createPause(deps.clock)
   const { block, senders } = await withSenders(body, client.transactions, pause)
+
+  // Record how the node's JSON differs from the JSON that the proven data yields.
   const ignored = new Set<string>()
   const ignore: Ignore = (what) => (name) => {
     if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
@@ -127,6 +136,7 @@ export async function fetchOpaqueBlock(
     ...(uncommitted.length > 0 && { uncommitted }),
     ...((lacksWithdrawals || omitsWithdrawals) && { lacksWithdrawals: true }),
   }
+
   checkClientJsonSize(clientJson)
   return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }
 }
@@ -138,8 +148,11 @@ function hasRenamedRoot(block: SenderlessBlock, json: JsonObject): boolean {
 }
 
 /**
- * Pairs the node's transactions or receipts with those of the body, and returns the hashes of any others. Their
- * unproven fields would go to the wrong transaction if they were of another block, or in another order.
+ * Pairs the node's transactions or receipts with the transactions of the body. Returns them as `own`, and the
+ * hashes of any that the body lacks as `others`.
+ *
+ * @throws Fault chain/malformed if they are of another block or in another order, because their unproven
+ * fields would then be attached to the wrong transaction
  */
 function listedFor(
   { header, transactions }: SenderlessBlock,
@@ -151,8 +164,11 @@ function listedFor(
   if (own.length < transactions.length)
     throw new Fault('chain/malformed', `JSON has ${own.length} ${what}, not ${transactions.length}`)
   for (const one of own) checkIsOfBlock(one['blockHash'], header.hash, what)
+
   const hashes = transactions.map(({ hash }) => toHex(hash))
   const committed = new Set(hashes)
+
+  // Remove the surplus entries, which no root commits to, starting from the end.
   const others: Hex[] = []
   for (let i = own.length - 1; i >= 0 && own.length > hashes.length; i--) {
     const hash = jsonHash(own[i]?.[hashName], hashName)
@@ -160,13 +176,18 @@ function listedFor(
     others.unshift(hash)
     own.splice(i, 1)
   }
+
+  // Check the order of the remaining entries. A hash that the body lacks is allowed once, because a node may hash a
+  // transaction of an unknown type differently.
   const seen = new Set<Hex>()
   for (const [i, one] of own.entries()) {
     const hash = hashIn(one[hashName])
-    if (i >= hashes.length || (hash && hash !== hashes[i] && (committed.has(hash) || seen.has(hash))))
+    const isMisplaced = hash && hash !== hashes[i] && (committed.has(hash) || seen.has(hash))
+    if (i >= hashes.length || isMisplaced)
       throw new Fault('chain/malformed', `JSON has the ${what} in another order, or one of them twice`)
     if (hash !== undefined) seen.add(hash)
   }
+
   return { own, others }
 }
 
@@ -181,6 +202,7 @@ function hashIn(value: unknown): Hex | undefined {
 
 /** Returns the function that reports a contradicting field of a kind of object. */
 type Ignore = (what: string) => (name: string) => void
+/** Returns a promise to await if the current time slice is used up, and otherwise undefined. */
 type Pause = () => Promise<void> | undefined
 
 function isAbsent(result: unknown): boolean {
@@ -194,10 +216,18 @@ function isDeeperThan(value: unknown, levels: number): boolean {
 
 function createPause(clock: OpaqueBlockDeps['clock']): Pause {
   let untilMs = clock.nowMs() + SLICE_MS
-  return () =>
-    clock.nowMs() < untilMs ? undefined : clock.sleep(0).then(() => void (untilMs = clock.nowMs() + SLICE_MS))
+  return () => {
+    if (clock.nowMs() < untilMs) return undefined
+    return clock.sleep(0).then(() => {
+      untilMs = clock.nowMs() + SLICE_MS
+    })
+  }
 }
 
+/**
+ * Decodes the block's body and proves it against the header. If the chain has redefined `withdrawalsRoot`, the body is
+ * proven without its withdrawals, and `lacksWithdrawals` is set.
+ */
 async function provenBody(
   hash: BlockHash,
   { json, raw }: { readonly json: JsonObject; readonly raw: unknown },
@@ -208,6 +238,7 @@ async function provenBody(
   const ommers = await Promise.all(
     named.map((_, i) => call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
   )
+
   const prove = (kept: (body: SenderlessBlock) => SenderlessBlock, lacks?: { lacksWithdrawals: true }) =>
     firstProven(
       'debug_getRawBlock',
@@ -221,9 +252,11 @@ async function provenBody(
         compareField('hash', body.header.hash, hash) ??
         opaqueBodyDifference(body, { block: blockChanges(body, json, () => {}), ...lacks }),
     )
+
   try {
     return { body: prove((body) => body) }
   } catch (error) {
+    // Try again without the withdrawals. Accept that only if an adjacent block shows the same mismatch.
     const lacks = { lacksWithdrawals: true } as const
     const body = unlessFault(() =>
       prove(({ header, transactions, ommers }) => ({ header, transactions, ommers }), lacks),
@@ -234,13 +267,15 @@ async function provenBody(
 }
 
 /**
- * Returns whether the withdrawals of the block before or after this one do not have their root either. In a single
- * block, a root with another meaning looks the same as false withdrawals, but a fork lasts.
+ * Returns whether the withdrawals of the previous or the next block also fail to match their root. In a
+ * single block, a redefined root cannot be told from wrong withdrawals, but a fork affects consecutive
+ * blocks.
  */
 async function hasRedefinedWithdrawals(number: number, call: OpaqueBlockDeps['call']): Promise<boolean> {
   for (const neighbour of [number - 1, number + 1]) {
     const json = neighbour < 1 ? null : await call('eth_getBlockByNumber', [quantityText(neighbour), false])
     if (isAbsent(json)) continue
+
     const { withdrawals, withdrawalsRoot: root } = jsonObject(json, 'a block')
     if (isAbsent(root) && isAbsent(withdrawals)) continue
     const list = unlessFault(() => jsonList(withdrawals ?? [], 'withdrawals').map(withdrawalFromJson))
@@ -249,6 +284,7 @@ async function hasRedefinedWithdrawals(number: number, call: OpaqueBlockDeps['ca
   return false
 }
 
+/** Decodes the receipts, and proves them against the header. */
 function provenReceipts(
   body: SenderlessBlock,
   { json, raw }: { readonly json: readonly JsonObject[]; readonly raw: unknown },
@@ -288,6 +324,7 @@ function firstProven<T>(
       problems.push(`by ${name}, ${error.message}`)
     }
   }
+
   throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
 }
 
@@ -304,21 +341,28 @@ async function withSenders(
     await pause()
     const claimed = (name: string, length: number) =>
       unlessFault(() => jsonFixed(client[i]?.[name], length, name))
+
     // Frontier rules accept every signature that a later fork does.
     const recovered = recoverSender(transaction, 'frontier')
     isClaimed ||= recovered === undefined
     senders.push(recovered ?? claimed('from', 20) ?? NO_SENDER)
+
     const hash = hasMessage(transaction) ? undefined : claimed('hash', 32)
     transactions.push(hash === undefined ? transaction : { ...transaction, hash })
   }
+
   return { block: { ...body, transactions, senders }, senders: isClaimed ? 'claimed' : 'recovered' }
 }
 
+/** Returns how the node's JSON for the block differs from ours, apart from the transactions. */
 function blockChanges(body: SenderlessBlock, json: JsonObject, ignore: (name: string) => void): FieldChanges {
   return changesFrom(ownBlock({ ...body, size: blockSize(body) }), { ...json, transactions: [] }, ignore)
 }
 
-/** Compares the node's header or, if it serves none, its block without the fields of the body. */
+/**
+ * Returns how the node's JSON for the header differs from ours. If the node serves no headers, its JSON for
+ * the block is used, without the fields of the body.
+ */
 function headerChanges(
   { header }: Block,
   results: { readonly header: unknown; readonly block: JsonObject },
@@ -331,6 +375,7 @@ function headerChanges(
   return changesFrom(ownHeader(header), fields, ignore)
 }
 
+/** Returns how the node's JSON for each transaction, receipt and log differs from ours. */
 async function transactionChanges(
   { block, receipts }: BlockFrame,
   client: Readonly<Record<'transactions' | 'receipts', readonly JsonObject[]>>,
@@ -338,6 +383,7 @@ async function transactionChanges(
 ): Promise<Pick<ClientJson, 'transactions' | 'receipts' | keyof LogChanges>> {
   const changes = { transactions: new Array<FieldChanges>(), receipts: new Array<FieldChanges>() }
   const eachLog: FieldChanges[] = []
+
   for (const [index, receipt] of receipts.entries()) {
     await pause()
     const transaction = block.transactions[index] as Transaction
@@ -347,6 +393,7 @@ async function transactionChanges(
     changes.transactions.push(
       changesFrom(ownTransaction(position, receipt.extra), theirs.transaction, ignore('transaction')),
     )
+
     const contractAddress = contractAddressOf(transaction, sender, receipt)
     const gasUsed = receipt.cumulativeGasUsed - (receipts[index - 1]?.cumulativeGasUsed ?? 0n)
     const own = ownReceipt({
@@ -358,6 +405,7 @@ async function transactionChanges(
         ...(contractAddress && { contractAddress }),
       },
     })
+
     const ownLogs = own.json['logs'] as readonly JsonObject[]
     changes.receipts.push(changesFrom(own, { ...theirs.receipt, logs: ownLogs }, ignore('receipt')))
     const contradict = receipt.raw && bloomIn(receipt.raw) === undefined ? rejectLogs(index) : ignore('log')
@@ -369,11 +417,16 @@ async function transactionChanges(
       eachLog.push(isPaired ? changesFrom(ownLog(log), jsonObject(theirLogs[i], 'a log'), contradict) : {})
     }
   }
+
   const [logs = {}] = eachLog
-  return { ...changes, ...(eachLog.every((one) => isSameJson(logs, one)) ? { logs } : { logs: {}, eachLog }) }
+  const areLogsAlike = eachLog.every((one) => isSameJson(logs, one))
+  return areLogsAlike ? { ...changes, logs } : { ...changes, logs: {}, eachLog }
 }
 
-/** In a receipt of unknown layout, logs are recognised by their shape. They count only if the node agrees. */
+/**
+ * Returns a handler for contradicting log fields that rejects the block. It is for a receipt of unknown
+ * layout, in which logs are recognised only by their shape, so the node's JSON must confirm them.
+ */
 function rejectLogs(index: number): (name: string) => never {
   return (name) => {
     throw new Fault(

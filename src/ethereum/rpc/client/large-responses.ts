@@ -7,13 +7,20 @@ import type { MessageSink } from '#base/io/net/http.ts'
 import { joinParts } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** A forwarded response above this size is streamed. With geth's limit on a batch, it fits a gateway's budget for a body. */
+/**
+ * A forwarded response above this size is streamed. This size plus geth's limit on a batch response fits a
+ * gateway's memory budget for one body.
+ */
 export const STREAMED_BYTES_MIN = 40 * 1024 * 1024
 
-/** The response, its result and the lists in that are built here. JSON.parse reads the values in them. */
+/**
+ * The levels of nesting that `parseInPieces` assembles itself: the response, its result, and the lists in the
+ * result. JSON.parse reads the values below them.
+ */
 const BUILT_DEPTH = 3
-/** The members of a response other than its result are short. */
+/** The size limit for the members of a response other than its result. */
 const ENVELOPE_BYTES_MAX = 4_096
+/** The growth of a response after which free memory is checked again. */
 const CHECK_EVERY_BYTES = 16 * 1024 * 1024
 const QUOTE = 0x22
 const BACKSLASH = 0x5c
@@ -28,20 +35,28 @@ const decoder = new TextDecoder()
 /** How large a response may grow. */
 export interface SizeLimits {
   readonly responseBytesMax: number
-  /** Set if the response stays in memory. */
+  /** Checks for free memory. It is set only if the response stays in memory. */
   readonly hasRoom?: RoomCheck | undefined
 }
 
-/** Makes a sink throw Fault net/response-too-large above the limits. As much memory as it has taken must stay free. */
+/**
+ * Wraps a sink so that it throws Fault net/response-too-large if the response exceeds its size limit, or if
+ * less memory is free than the response has already taken.
+ */
 export function withinLimits({ responseBytesMax, hasRoom }: SizeLimits, sink: MessageSink): MessageSink {
   let length = 0
   let checked = 0
   return {
     write(piece) {
-      if ((length += piece.length) > responseBytesMax)
+      length += piece.length
+      if (length > responseBytesMax)
         throw tooLarge(`it exceeds --max-response-size (${responseBytesMax} bytes)`)
-      if (length > checked + CHECK_EVERY_BYTES && hasRoom?.((checked = length)) === false)
-        throw tooLarge(`there is not enough memory for more than ${length} bytes`)
+
+      if (hasRoom !== undefined && length > checked + CHECK_EVERY_BYTES) {
+        checked = length
+        if (!hasRoom(length)) throw tooLarge(`there is not enough memory for more than ${length} bytes`)
+      }
+
       sink.write(piece)
     },
     end: () => sink.end(),
@@ -53,20 +68,29 @@ export function parseInPieces(onValue: (value: unknown) => void): MessageSink {
   /** The values so far of each open container. Those of an object alternate between names and values. */
   const open: unknown[][] = [[]]
   const pieces: Uint8Array[] = []
+
   return splitJson(BUILT_DEPTH, {
     write: (piece) => void pieces.push(piece),
     punctuation(byte) {
       const values = open.at(-1) as unknown[]
       const value = parse(pieces.splice(0))
       if (value !== undefined) values.push(value)
+
       if (byte === OPEN_LIST || byte === OPEN_OBJECT) open.push([])
       if (byte !== CLOSE_LIST && byte !== CLOSE_OBJECT) return
+
       open.pop()
-      const entries = () => values.flatMap((name, i) => (i % 2 === 0 ? [[name, values[i + 1]]] : []))
-      open.at(-1)?.push(byte === CLOSE_LIST ? values : Object.fromEntries(entries()))
+      open.at(-1)?.push(byte === CLOSE_LIST ? values : objectOf(values))
     },
     end: () => onValue(open[0]?.[0]),
   })
+}
+
+/** Builds an object from a list in which names and values alternate. */
+function objectOf(namesAndValues: readonly unknown[]): unknown {
+  const entries: [unknown, unknown][] = []
+  for (let i = 0; i < namesAndValues.length; i += 2) entries.push([namesAndValues[i], namesAndValues[i + 1]])
+  return Object.fromEntries(entries)
 }
 
 /**
@@ -78,10 +102,13 @@ export function extractResult(result: MessageSink): MessageSink {
   let envelopeBytes = 0
   let results = 0
   let name: unknown
+
   return splitJson(1, {
     write(piece) {
       if (name === 'result') return result.write(piece)
-      if ((envelopeBytes += piece.length) > ENVELOPE_BYTES_MAX) throw tooLarge('it is not a result')
+
+      envelopeBytes += piece.length
+      if (envelopeBytes > ENVELOPE_BYTES_MAX) throw tooLarge('it is not a result')
       pieces.push(piece)
     },
     punctuation(byte) {
@@ -99,16 +126,21 @@ export function extractResult(result: MessageSink): MessageSink {
 
 /** Splits JSON at the brackets, commas and colons of the containers up to `depthMax`, and writes what lies between. */
 function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: number): void }): MessageSink {
+  // `escaped` is 1 if the previous piece ended in a backslash, so that the first byte of the next one is skipped.
   const state = { depth: 0, isInString: false, escaped: 0 }
+
   return {
     write(piece) {
       let { depth, isInString, escaped: at } = state
       let from = 0
       let quote = -1
       let backslash = -1
+      // Returns the next index of a byte, or the piece's length if there is none: `>>> 0` turns -1 into a huge number.
       const find = (byte: number): number => Math.min(piece.indexOf(byte, at) >>> 0, piece.length)
+
       for (; at < piece.length; at++) {
         if (isInString) {
+          // Jump to the next quote or backslash. Each position is reused until the scan has passed it.
           if (backslash < at) backslash = find(BACKSLASH)
           if (quote < at) quote = find(QUOTE)
           at = Math.min(quote, backslash)
@@ -117,6 +149,7 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
           else isInString = false
           continue
         }
+
         const byte = piece[at] as number
         const opens = byte === OPEN_LIST || byte === OPEN_OBJECT
         const closes = byte === CLOSE_LIST || byte === CLOSE_OBJECT
@@ -130,6 +163,7 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
         }
         if (closes) depth--
       }
+
       if (from < piece.length) out.write(piece.subarray(from))
       Object.assign(state, { depth, isInString, escaped: at - piece.length })
     },
@@ -140,7 +174,7 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
   }
 }
 
-/** Returns undefined for white space. */
+/** Parses the pieces as one JSON value. Returns undefined if they are only white space. */
 function parse(pieces: readonly Uint8Array[]): unknown {
   try {
     const text = decoder.decode(pieces.length === 1 ? pieces[0] : joinParts(pieces))

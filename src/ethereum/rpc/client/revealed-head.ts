@@ -1,9 +1,10 @@
 /**
  * Finds the newest block that a response of a node, an upstream or a relay may reveal.
  *
- * No response says at which head it was computed, and a subscription may report that head later than the response
- * arrives. So the server is asked for its head afterwards. That is skipped if the response cannot depend on a recent
- * block: an accepted transaction, a malformed one, or a lookup that found nothing or something old.
+ * A response does not name the head at which it was computed, and a subscription may report that head only
+ * after the response has arrived. So the server is asked for its head afterwards. That is skipped if the
+ * response cannot depend on a recent block: an accepted transaction, a malformed one, or a lookup that found
+ * nothing or something old.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -11,7 +12,7 @@ import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import { hasTrait, isSend } from '#ethereum/rpc/methods/method-table.ts'
 import { type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
 
-/** A JSON-RPC response, with its error in geth's words. */
+/** A JSON-RPC response, with its error translated to geth's wording. */
 export interface Outcome {
   readonly result?: unknown
   readonly error?: RpcError
@@ -34,11 +35,17 @@ export async function mayRevealBlock(
 ): Promise<boolean> {
   if (error !== undefined && isIndependentOfHead(error)) return false
   if (isSend(method)) return error !== undefined
+
   const { named } = needOf({ method, params })
   if (named === undefined) return true
-  if (error === undefined ? result === null : isMissingData(classifyError(error))) return false
+
+  const foundNothing = error === undefined ? result === null : isMissingData(classifyError(error))
+  if (foundNothing) return false
+
+  // If the block's number cannot be found, assume that a result is from a recent block, but an error is not.
   const number = numberNamedBy(method, result) ?? (await lookUp(named, request))
-  return number === undefined ? error === undefined : number >= from
+  if (number === undefined) return error === undefined
+  return number >= from
 }
 
 /**
@@ -51,6 +58,7 @@ export async function requestHead(request: Request): Promise<BlockRef | undefine
   const number = numberIn(block)
   const hash = (block as { readonly hash?: unknown } | null | undefined)?.hash
   if (number === undefined || typeof hash !== 'string' || !HASH.test(hash)) return undefined
+
   return { number, hash: hash.toLowerCase() as BlockHash }
 }
 
@@ -63,6 +71,7 @@ export function numberNamedBy(method: string, result: unknown): number | undefin
 export function blockNamedBy(method: string, result: unknown, head: number): BlockRef | undefined {
   const number = numberNamedBy(method, result)
   if (number === undefined) return undefined
+
   const { hash, blockHash = hash, parentHash } = Array.isArray(result) ? result[0] : result
   if (blockHash && number <= head) return { number, hash: blockHash }
   return parentHash && number > 0 ? { number: number - 1, hash: parentHash } : undefined

@@ -8,7 +8,7 @@ import { needOf, withoutTags } from '#ethereum/rpc/methods/need.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import { traceOptionsOf } from '#ethereum/rpc/node-load/trace-options.ts'
 
-/** The code of a reply that stands for a failure of the transport. */
+/** The error code of a reply that represents a failure of the transport. */
 export const NO_RESPONSE = 0
 
 export interface Call {
@@ -27,7 +27,10 @@ export interface Reply {
   readonly error?: RpcError
 }
 
-/** Other methods whose result depends on the moment or the server, whatever the parameters are. */
+/**
+ * The methods whose result depends on the moment or the server whatever the parameters are, besides those
+ * that `isUnpinnable` finds by their traits.
+ */
 const UNPINNABLE =
   /^(net_(peerCount|listening)$|rpc[_.]|txpool_|debug_printBlock$|eth_(blockNumber|syncing|maxPriorityFeePerGas|accounts)$)/
 
@@ -37,7 +40,10 @@ export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', stri
 export interface Mode {
   readonly sendsTransactions: boolean
   readonly untrustedRules?: boolean
-  /** Set if no caller has made the requests, so that a gateway may refuse what is off by default. */
+  /**
+   * Set if Drover has generated the requests itself, in which case a gateway may refuse what is off by
+   * default.
+   */
   readonly isGenerated?: boolean
 }
 
@@ -55,11 +61,13 @@ export function whyNotSent({ method, params }: Call, allowed: Mode): string | un
   if (allowed.untrustedRules && !runsWithNearestRules(method)) return '--untrusted-rules compares only calls'
   if (isSubmission(method))
     return allowed.sendsTransactions ? undefined : 'it needs --file and --send-transactions'
+
   const known = methodOf(method)
   if (known?.where === 'filter' || /_(un)?subscribe$/.test(method)) return 'it keeps state in the server'
   if (hasTrait(method, 'signs')) return "it uses the node's keys, which a gateway never does"
   if (known === undefined)
     return 'Drover does not know it, so it may have side effects; a gateway rejects it by default'
+
   const isPlainRead = Array.isArray(params)
     ? !hasForbiddenParams(method, params)
     : PASS_THROUGH.get(method)?.paramsMax === undefined || params == null
@@ -86,17 +94,22 @@ export async function hasSameInputs(
   sides: readonly ((call: Call) => Promise<Reply | undefined>)[],
 ): Promise<boolean> {
   if (!dependsOnHead(call)) return true
+
   const read = (method: string, ...params: unknown[]) =>
     Promise.all(sides.map(async (send) => (await send({ method, params }))?.result))
-  // Each node suggests a tip of its own, and an operator can set a floor.
+  // Compare the suggested tips, because each node suggests its own, and an operator can set a floor.
   if (call.method === 'eth_gasPrice' && new Set(await read('eth_maxPriorityFeePerGas')).size > 1) return false
+
   const heads = await read('eth_getBlockByNumber', 'latest', false)
   return heads.every((head) => (head as { readonly hash?: unknown } | null | undefined)?.hash === hash)
 }
 
-/** Returns true for a call without a block parameter whose result follows from the head. */
+/** Returns true for a call without a block parameter whose result is determined by the head. */
 export function dependsOnHead({ method, params }: Call): boolean {
   if (method !== 'eth_fillTransaction') return /^eth_(config|gasPrice|baseFee|blobBaseFee)$/.test(method)
+
+  // With a nonce and a tip, the result of `eth_fillTransaction` no longer depends on the node's pool or
+  // suggestions.
   const { nonce, maxPriorityFeePerGas } = ([params].flat()[0] ?? {}) as Readonly<Record<string, unknown>>
   return nonce != null && maxPriorityFeePerGas != null
 }
@@ -104,10 +117,12 @@ export function dependsOnHead({ method, params }: Call): boolean {
 /** Replaces the block tags of a call with numbers, including a `latest` that the call leaves out. */
 export function pinCall({ method, params }: Call, tags: Tags): Call {
   if (!Array.isArray(params) || tags.latest === undefined) return { method, params }
+
   const blockAt = (tag: keyof Tags) => ({ number: Number(tags[tag] ?? 0) })
   const head = { head: blockAt('latest'), safe: blockAt('safe'), finalized: blockAt('finalized') }
   const need = needOf({ method, params }, { head })
-  // Only a block that may be left out is filled in, so that an invalid call stays invalid.
+
+  // Fill in a missing block only where it is optional, so that an invalid call stays invalid.
   const blocks = need.blocks.filter(({ param: { index, field }, value }) => {
     const isWritten = JSON.stringify(params[index] ?? null).includes(`"${String(value)}"`)
     const isLeftOut = field ? isPlainObject(params[index]) : index <= params.length && params[index] == null
@@ -121,6 +136,7 @@ export function nameOf(call: Call): string {
   const options = traceOptionsOf(call)
   const types = /^trace_(call$|replay)/.test(call.method) && [call.params].flat()[1]
   const tracers = [options === undefined ? types : (options.tracer ?? 'structLogs')].flat().slice(0, 3)
+
   const names = tracers.filter((name) => typeof name === 'string' && /^\w{1,64}$/.test(name))
   return names.length === 0 ? call.method : `${call.method}:${names.join('+')}`
 }

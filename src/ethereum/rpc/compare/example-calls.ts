@@ -2,7 +2,8 @@
  * Derives example calls for each method and tracer of the method tables, from a block of the chain.
  *
  * The calls reach a production node without a master's protection, so each is harmless in itself (P11 in
- * docs/internals/promises.md). What a node cannot limit runs only on a few instructions of our own, or on a mined block.
+ * docs/internals/promises.md). Work that a node cannot limit runs only on the few instructions of `PROBE`, or
+ * on a mined block.
  */
 import type { Prng } from '#base/lib/prng.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
@@ -22,7 +23,10 @@ export interface Transaction {
   readonly transactionIndex: string
 }
 
-/** A result of `eth_getBlockByNumber` with full transactions, and that of `debug_getRawBlock` if it is known. */
+/**
+ * A result of `eth_getBlockByNumber` with full transactions. `rlp` is the result of `debug_getRawBlock`, if
+ * known.
+ */
 export interface Block {
   readonly number: string
   readonly hash: string
@@ -32,7 +36,7 @@ export interface Block {
   readonly rlp?: unknown
 }
 
-/** Lets a caller list the examples without a chain. */
+/** A placeholder with which the examples can be listed without a chain. */
 export const EMPTY_BLOCK: Block = {
   number: '0x0',
   hash: '0x',
@@ -53,7 +57,10 @@ const TRACED_GAS = 1_000_000
 const STRUCT_LOG_BYTES_MAX = 65_536
 const EMPTY_CODE_HASH = '0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470'
 
-/** Init code without a jump that gives each tracer something to report. Amsterdam charges most of the gas for state. */
+/**
+ * A call whose init code has no jump, and gives each tracer something to report. Its gas limit is high
+ * because Amsterdam charges much for new state.
+ */
 const PROBE = {
   from: `0x${'d0'.repeat(20)}`,
   gas: quantityText(500_000),
@@ -65,7 +72,7 @@ const PROBE = {
   ].join(''),
 }
 
-/** Each tracer runs without a configuration, and with this one. */
+/** A configuration for each tracer that takes one. The tracer runs once with it and once without. */
 const CONFIGS: Readonly<Record<string, object>> = {
   callTracer: { withLog: true },
   flatCallTracer: { convertParityErrors: true, includePrecompiles: true },
@@ -92,18 +99,25 @@ export function whyNoExample(method: string): string | undefined {
 export function exampleCalls(method: string, block: Block, prng: Prng): (Call & { params: unknown[] })[] {
   const info = methodOf(method)
   if (info === undefined || whyNoExample(method) !== undefined) return []
+
   const small = block.transactions.filter(({ input, gas }) => input !== '0x' && Number(gas) <= TRACED_GAS)
   const candidates = info.workload === 'replay' && small.length > 0 ? small : block.transactions
   const transaction = candidates.length === 0 ? undefined : prng.pick(candidates)
+
   const values = valuesOf(block, transaction, prng)
   const byName: Readonly<Record<string, unknown>> = values
-  // A row of the pass-through table has no signature, and declares only the parameters that select a block.
-  const params = signatureOf(info).params.flatMap(({ name, mayBeNull }) =>
-    mayBeNull && !(name in values) ? [] : [byName[name]],
-  )
-  for (const { index, by, isHashOnly } of info.blocks)
+
+  // Fill in the parameters from the signature, leaving out the optional ones for which there is no value.
+  const params = signatureOf(info)
+    .params.filter(({ name, mayBeNull }) => !mayBeNull || name in values)
+    .map(({ name }) => byName[name])
+
+  // Add the parameters that select a block. A row of the pass-through table has no signature, and declares only these.
+  for (const { index, by, isHashOnly } of info.blocks) {
     if (by === 'transaction') params[index] = transaction?.hash
     else params[index] ??= isHashOnly || /(By|At)(Block)?Hash/i.test(method) ? block.hash : block.number
+  }
+
   return (irregularParams(values)[method] ?? [params]).map((params) => ({ method, params: [...params] }))
 }
 
@@ -141,6 +155,7 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
   const funds = { [PROBE.from]: { balance: quantityText(2 ** 80) } }
   const each = (methods: string, ...params: unknown[]) =>
     Object.fromEntries(methods.split(' ').map((method) => [method, [params]]))
+
   return {
     eth_getBlockByNumber: [false, true].map((full) => [number, full]),
     eth_getBlockByHash: [false, true].map((full) => [hash, full]),
@@ -148,7 +163,7 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
     eth_feeHistory: [['0x4', number, [25, 75]]],
     eth_call: [PROBE, replayed].map((call) => [call, block]),
     eth_estimateGas: [PROBE, replayed].map((call) => [call && { ...call, gas: undefined }, 'latest']),
-    // Without a price, each side would use the one that it suggests.
+    // Set a gas price, because each side would otherwise use the one that it suggests.
     eth_createAccessList: [[{ ...PROBE, gasPrice: quantityText(2 ** 50) }, 'latest', funds]],
     eth_fillTransaction: [
       [{ from, to: PROBE.from, nonce: '0x0', gas: PROBE.gas, maxPriorityFeePerGas: '0x1' }],
@@ -158,7 +173,8 @@ function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<s
       ...TRACERS,
       ...[...CLIENT_TRACERS.keys()].map((tracer) => ({ tracer })),
     ].map((options) => [PROBE, 'latest', options]),
-    // Each step has a constant size, in case the node ignores the limit.
+    // Disable the stack and the storage, so that each step has a constant size in case the node ignores the
+    // limit.
     debug_traceTransaction: [{ limit, disableStack: true, disableStorage: true }, ...TRACERS].map(
       (options) => [transaction, options],
     ),

@@ -1,4 +1,4 @@
-/** Classifies the two replies to one call. */
+/** Compares a node's and a gateway's replies to one call, for `drover compare`. */
 import { classifyError, toGethError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
 import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
@@ -17,6 +17,7 @@ export interface Difference {
   readonly gateway: unknown
 }
 
+/** The outcome of comparing two replies. */
 export type Verdict =
   /** `isEmpty` is set if the node returned an error, null, no bytes or an empty list. */
   | { readonly kind: 'same'; readonly isEmpty?: true }
@@ -32,23 +33,30 @@ export const CLIENT_FAILED = 'the node failed, timed out or was overloaded'
 const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
 const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
-/** A node takes a built-in tracer that it lacks for JavaScript. */
+/** A node's error for a built-in tracer that it lacks, whose name it evaluates as JavaScript. */
 const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
-/** geth also says `invalid opcode` if an opcode exists, but its immediate operand is invalid (EIP-8024). */
+/**
+ * The errors for an undefined opcode. It excludes geth's `invalid opcode` for an opcode that exists but has
+ * an invalid immediate operand (EIP-8024).
+ */
 const UNDEFINED_OPCODE = /(invalid|undefined|unknown|bad)[ _](opcode|operation|instruction)(?!.*operand)/i
 
-/** Returns the verdict on a node's and a gateway's replies to one call at the same block. */
+/** Compares a node's and a gateway's replies to one call at the same block. */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
+  // Skip the call if the node has failed, or if neither side has the method.
   const theirs = kindOf(client.error)
   if ((theirs !== undefined && TRANSIENT.includes(theirs)) || [client, gateway].some(hasTimedOutTrace))
     return { kind: 'skipped', reason: CLIENT_FAILED }
   const ours = kindOf(gateway.error)
   if (theirs === 'unsupported' && ours === theirs)
     return { kind: 'skipped', reason: 'neither side offers it' }
+
   const { result } = client
   const isEmpty = result == null || result === '0x' || (Array.isArray(result) && result.length === 0)
   const difference = firstDifference(client, gateway)
   if (difference === undefined) return { kind: 'same', ...(isEmpty && { isEmpty }) }
+
+  // The replies differ. Check whether one side has not served the call.
   const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
   if (theirs !== undefined && PRUNED.includes(theirs))
     return { kind: 'skipped', reason: 'the node has pruned the data' }
@@ -56,6 +64,8 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
     return { kind: 'skipped', reason: 'the node does not serve it' }
   if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
+
+  // Check whether the difference is documented or expected.
   const known = knownDifference(call, client, gateway)
   if (known !== undefined) return { kind: 'known', reason: known, ...(isEmpty && { isEmpty }) }
   if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
@@ -67,6 +77,7 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
 export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdict {
   const verdict = judge(call, client, gateway)
   if (verdict.kind !== 'refused' || gateway.error?.code !== CODE.server) return verdict
+
   const isOptional = clientTracersOf(call).length > 0 || boundOf(call, 0).kind !== 'bounded'
   return isOptional ? { ...verdict, kind: 'skipped' } : verdict
 }
@@ -78,9 +89,11 @@ export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdi
 export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict {
   if (client.error !== undefined && client.error.code !== CODE.reverted)
     return { kind: 'skipped', reason: 'the node returned an error' }
+
   const verdict = judge(call, client, gateway)
   const isAboutWording = verdict.kind === 'known' && verdict.reason === 'gas-first'
   if (verdict.kind !== 'different' && !isAboutWording) return verdict
+
   const difference = firstDifference(client, gateway, isWording)
   return difference === undefined ? { kind: 'same' } : { kind: 'different', ...difference }
 }
@@ -93,21 +106,28 @@ export function judgeOutcomes(call: Call, client: Reply, gateway: Reply): Verdic
   const verdict = judge(call, client, gateway)
   if (verdict.kind !== 'different' || !client.error || !gateway.error) return verdict
   if (kindOf(client.error) === 'unknownBlock' || kindOf(gateway.error) === 'unknownBlock') return verdict
+
   const theirs = toGethError(call.method, client.error)
   const ours = toGethError(call.method, gateway.error)
   const hasReverted = theirs.code === CODE.reverted || ours.code === CODE.reverted
-  // The translated message of a revert follows from its data, which a node may omit.
+  // Compare the revert data only if the node has sent it. Otherwise the translated messages, which are
+  // derived from the data, must suffice.
   const isSameRevert = theirs.message === ours.message && (theirs.data ?? ours.data) === ours.data
   const isSameHalt = UNDEFINED_OPCODE.test(theirs.message) === UNDEFINED_OPCODE.test(ours.message)
+
   const isSame = hasReverted ? isSameRevert : isSameHalt && ours.code !== CODE.internal
   return isSame ? { kind: 'known', reason: 'dialect', isEmpty: true } : verdict
 }
 
-/** In a block's trace, geth reports a transaction's timeout inside the result. A gateway may have forwarded it. */
+/**
+ * Returns true if a transaction has timed out in a block's trace, which geth reports inside the result. A
+ * gateway may have forwarded such a result.
+ */
 function hasTimedOutTrace({ result }: Reply): boolean {
   return Array.isArray(result) && result.some((trace) => trace?.error === 'execution timeout')
 }
 
+/** Returns true if a difference is between two error messages, of which both or neither report a revert. */
 function isWording({ path, client, gateway }: Difference): boolean {
   if (typeof client !== 'string' || typeof gateway !== 'string') return false
   return /\berror(\.message)?$/.test(path) && /revert/i.test(client) === /revert/i.test(gateway)
@@ -115,7 +135,7 @@ function isWording({ path, client, gateway }: Difference): boolean {
 
 /** Recognizes a rejected API key or origin, and an error that names the option or the node that would help. */
 function isPolicy({ code, message }: RpcError, client: Reply): boolean {
-  if (code === CODE.reverted) return false // a contract has chosen the message
+  if (code === CODE.reverted) return false // the message of a revert comes from a contract, and may say anything
   if (code === CODE.invalidRequest && client.error?.code !== code) return true
   return /--[a-z]+-?[a-z]/.test(message) || message.includes(NEEDS_CLIENT)
 }
@@ -128,44 +148,49 @@ function kindOf(error: RpcError | undefined): ErrorKind | undefined {
   return kind === 'other' && error.code === CODE.limit ? 'overloaded' : kind
 }
 
+/** Returns the name of the documented difference that explains two unequal replies, or undefined if none does. */
 function knownDifference({ method, params }: Call, client: Reply, gateway: Reply): string | undefined {
   const pair = { request: { method, params }, geth: client, ours: gateway }
   const [name] = Object.entries(KNOWN_DIFFERENCES).find(([, applies]) => applies(pair)) ?? []
   if (name !== undefined) return name
+
   const { error, result } = client
-  if (
+  const isResend =
     isSubmission(method) &&
     gateway.error === undefined &&
     /^(alreadyKnown|nonceTooLow)$/.test(kindOf(error) ?? '')
-  )
-    return 'resend'
-  // Replicas may keep what the node has dropped: an index, or a block that was reorged out.
-  // The null of trace_get may instead be about the position.
-  if (
-    ((result === null && method !== 'trace_get') || kindOf(error) === 'unknownBlock') &&
-    gateway.result != null
-  )
-    return 'retained'
-  // A gateway answers in geth's form, whatever its node is (docs/reference/differences-from-geth.md).
+  if (isResend) return 'resend'
+
+  // Accept a result that only the gateway has, because replicas may keep what the node has dropped: an index, or a
+  // block that was reorged out. Exclude a null from trace_get, which may instead mean that the position does not exist.
+  const isMissingAtNode = (result === null && method !== 'trace_get') || kindOf(error) === 'unknownBlock'
+  if (isMissingAtNode && gateway.result != null) return 'retained'
+
+  // Translate the node's reply, because a gateway answers in geth's form whatever its node is
+  // (docs/reference/differences-from-geth.md).
   const asGeth = error
     ? { error: toGethError(method, error, params) }
     : { result: toGethResult(method, result) }
+
   if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
   if (error === undefined) return ownDetailsOf({ method, params }, asGeth.result, gateway.result)
 
-  // A translated or bare message may lack the details that geth adds to it.
+  // Accept a gateway's message that contains the node's, if the node's is translated or bare, because such a
+  // message may lack the details that geth adds.
   const isBare =
     kindOf(error) === 'rejected' && !error.message.includes(':') && error.code === gateway.error?.code
   const isTranslated = asGeth.error !== undefined && firstDifference(asGeth.error, error) !== undefined
   const message = gateway.error?.message.replace(/: address 0x\w{40} have /, ': have ')
   const hasDetails =
     (isTranslated || isBare) && message?.includes(asGeth.error?.message ?? error.message) === true
-  return hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
-    ? 'dialect'
-    : undefined
+  const isSameError = hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
+  return isSameError ? 'dialect' : undefined
 }
 
-/** Returns the names of the rows of `NODE_DETAILS` in whose parts alone two results differ. */
+/**
+ * Returns the names of the `NODE_DETAILS` that explain all differences between two results, or undefined if
+ * any difference remains.
+ */
 function ownDetailsOf(call: Call, theirs: unknown, ours: unknown): string | undefined {
   if (theirs == null || ours == null) return undefined
 
@@ -185,15 +210,22 @@ export function firstDifference(
   for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
     const { path, client: a, gateway: b } = next
     if (a === b || isIgnored?.(next)) continue
+
     if (!isContainer(a) || !isContainer(b) || Array.isArray(a) !== Array.isArray(b)) return next
-    // If only one side failed, both whole replies say more than the missing half of one.
+    // If only one side has failed, report both whole replies, which is more useful than one missing member.
     if (path === '' && 'error' in a !== 'error' in b) return { ...next, path: 'response' }
+
     for (const key of [...new Set([...Object.keys(a), ...Object.keys(b)])].reverse()) {
-      const step = Array.isArray(a) ? `[${key}]` : path === '' ? key : `.${key}`
-      if (a[key] !== b[key]) pending.push({ path: path + step, client: a[key], gateway: b[key] })
+      if (a[key] === b[key]) continue
+      pending.push({ path: childPath(path, key, Array.isArray(a)), client: a[key], gateway: b[key] })
     }
   }
   return undefined
+}
+
+function childPath(path: string, key: string, isIndex: boolean): string {
+  if (isIndex) return `${path}[${key}]`
+  return path === '' ? key : `${path}.${key}`
 }
 
 function isContainer(value: unknown): value is Readonly<Record<string, unknown>> {

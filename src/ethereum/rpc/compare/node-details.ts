@@ -1,6 +1,7 @@
 /**
- * The parts of a result that replicas do not reproduce, by their names in docs/reference/differences-from-geth.md: an
- * order that is random at the node, a value that it gets wrong, or a rare detail of a tracer. Everything else in such a result must be equal.
+ * The parts of a result that replicas do not reproduce, by their names in
+ * docs/reference/differences-from-geth.md: an order that is random at the node, a value that it gets wrong,
+ * or a rare detail of a tracer. Everything else in such a result must be equal.
  */
 import { createdAddress } from '#ethereum/chain/transaction/sender.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
@@ -12,11 +13,11 @@ type Fields = Readonly<Record<string, unknown>>
 interface Detail {
   /** Returns whether the node's result for a call has such parts. */
   applies(call: Call, theirs: unknown): boolean
-  /** Returns a result without them. */
+  /** Returns a copy of a result in which those parts are removed or normalised. */
   without(result: unknown): unknown
 }
 
-/** DUP1 and the like, which geth's erc7562Tracer does not count by default. */
+/** Matches a count of a PUSH, DUP or SWAP opcode, which geth's erc7562Tracer leaves out by default. */
 const STACK_OPCODE = /"0x(5f|[6-9][\da-f])":\d/
 const ERC7562_USAGE = ['accessedSlots', 'extCodeAccessInfo', 'usedOpcodes', 'contractSize', 'keccak']
 const REVM_HALT =
@@ -71,7 +72,7 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
     without: (result) =>
       mapObjects(result, (frame) => (isHalt(frame['error']) ? { ...frame, error: 'a halt' } : frame)),
   },
-  /** geth repeats itself if an instruction lacks the dynamic part of its gas. */
+  /** geth reports `out of gas: out of gas` if an instruction lacks the dynamic part of its gas. */
   'gas-wording': {
     applies: ({ method }, theirs) =>
       method.startsWith('debug_trace') && JSON.stringify(theirs).includes('"error":"out of gas"'),

@@ -1,13 +1,15 @@
 /**
- * The `X-Drover-Sources` header, in which a gateway says who answered each call of a request that it explains.
+ * The `X-Drover-Sources` header, in which a gateway reports who served each call of a request that asks for
+ * an explanation.
  *
- * `replica=0-2,4; node:old_state=3` lists each source with the positions of its calls, and with the reason if they
- * needed a node or an upstream. A long header is truncated, and then loses those groups first.
+ * `replica=0-2,4; node:old_state=3` lists each source with the positions of its calls, and with the reason if
+ * they needed a node or an upstream. Groups with a reason come last, so they are the first to go if a long
+ * header is truncated.
  */
 import { type ForwardReason, toForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 
 export const SOURCES_HEADER = 'x-drover-sources'
-/** Proxies reject responses whose headers exceed a few KiB. */
+/** The longest header value. Proxies reject responses whose headers exceed a few KiB. */
 const CHARACTERS_MAX = 1_500
 
 export interface CallSource {

@@ -1,6 +1,7 @@
 /**
- * Composes `eth_getAccountInfo` of three calls, for a node or an upstream that lacks it, as geth does.
- * Foundry tries the method once and then relies on it, so it must work at every block at which those three do.
+ * Composes `eth_getAccountInfo` from three calls, for a node or an upstream that lacks the method, such as
+ * geth. Foundry tries the method once and then relies on it, so it must work at every block at which those
+ * three calls do.
  */
 
 const METHODS = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode']

@@ -30,7 +30,10 @@ const ABOUT_THE_SERVER: readonly ErrorKind[] = [
 ]
 const KIND = Symbol('kind')
 const REVERTED = /^(execution reverted|revert(ed)?\b)/i
-/** Patterns see only the start of a message, which may be megabytes long. */
+/**
+ * The length of the start of a message that patterns are matched against. A whole message may be megabytes
+ * long.
+ */
 const MATCHED_CHARACTERS_MAX = 512
 /** The kinds that a code determines if the message is not in the table. */
 const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
@@ -46,12 +49,15 @@ export function classifyError(error: RpcError & { readonly [KIND]?: ErrorKind })
   return error[KIND] ?? (revertOf(error) === undefined ? lookUp(error).kind : 'reverted')
 }
 
-/** Records the kind of an error that Drover has worded, so that its message is never interpreted. JSON omits it. */
+/**
+ * Records the kind of an error that Drover has worded, so that its message is never interpreted. The kind is
+ * stored under a symbol, so it does not appear in JSON.
+ */
 export function withKind(error: RpcError, kind: ErrorKind | undefined): RpcError {
   return Object.defineProperty({ ...error }, KIND, { value: kind })
 }
 
-/** Returns true if an error's message is not in the table. Its code alone is weak evidence of its meaning. */
+/** Returns true if an error's message is not in the table, so that only its code hints at its meaning. */
 export function hasUnknownMessage(error: RpcError): boolean {
   return !REVERTED.test(messageIn(error)) && lookUp({ ...error, code: CODE.server }).kind === 'other'
 }
@@ -85,21 +91,23 @@ export function toGethError(
   format?: TraceFormat,
 ): RpcError {
   const kind = classifyError(error)
-  return withKind(
-    format === 'geth' && !ABOUT_THE_SERVER.includes(kind) ? error : translate(method, error, params),
-    kind,
-  )
+  const isAlreadyGeths = format === 'geth' && !ABOUT_THE_SERVER.includes(kind)
+  return withKind(isAlreadyGeths ? error : translate(method, error, params), kind)
 }
 
 function translate(method: string, error: RpcError, params: unknown): RpcError {
   const { kind, message } = lookUp(error, method)
-  // No replica has such a method, so callers expect the words of the node that does.
+
+  // Keep the error of a pass-through method, because no replica has it, and callers expect the node's own wording.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
-  if (method === 'eth_callMany' && message.startsWith('call_many error')) return error // as on a replica
-  // Bundlers recognise a failed condition by its code.
+  // Keep this error of `eth_callMany`, because a replica words it in the same way.
+  if (method === 'eth_callMany' && message.startsWith('call_many error')) return error
+  // Keep the error of a conditional transaction, because bundlers recognise a failed condition by its code.
   if (kind === 'other' && hasTrait(method, 'conditional')) return error
+
   const reverted = revertOf(error)
   if (reverted !== undefined) return reverted
+
   switch (kind) {
     case 'unsupported':
       return methodNotFound(method)
@@ -125,7 +133,7 @@ function translate(method: string, error: RpcError, params: unknown): RpcError {
     case 'other':
       return hasClientSpecificCode(error) ? { ...error, code: CODE.server } : error
     default:
-      // The codes of eth_simulateV1 are part of its specification.
+      // Keep the codes of eth_simulateV1, because they are part of its specification.
       return { code: error.code <= -38000 ? error.code : CODE.server, message }
   }
 }
@@ -135,6 +143,7 @@ export function methodNotFound(method: string): RpcError {
   return { code: CODE.methodNotFound, message: `the method ${method} does not exist/is not available` }
 }
 
+/** Finds an error in `ERROR_TABLE`, and returns its kind and geth's message for it. */
 function lookUp(error: RpcError, method = ''): { readonly kind: ErrorKind; readonly message: string } {
   const own = messageIn(error).replace(POOL_PREFIX, '')
   const start = own.slice(0, MATCHED_CHARACTERS_MAX)
@@ -145,7 +154,10 @@ function lookUp(error: RpcError, method = ''): { readonly kind: ErrorKind; reado
   return { kind: KINDS_BY_CODE.get(error.code) ?? 'other', message: own }
 }
 
-/** Nethermind before 1.37 has one message for all failures of the EVM, and the reason in `data`. */
+/**
+ * Returns an error's message. Nethermind before 1.37 has one message for all failures of the EVM, so its
+ * reason is taken from `data`.
+ */
 function messageIn({ message, data }: RpcError): string {
   return message === 'VM execution error.' && typeof data === 'string' ? data : String(message)
 }
@@ -157,20 +169,26 @@ function messageIn({ message, data }: RpcError): string {
 function revertOf(error: RpcError): RpcError | undefined {
   const message = messageIn(error)
   if (error.code !== CODE.reverted && !REVERTED.test(message)) return undefined
+
   const hasReason = /^execution reverted: /.test(message)
   const given = typeof error.data === 'string' ? error.data.replace(/^revert(ed)? ?/i, '') : error.data
   const data = given || (hasReason ? undefined : '0x')
   if (typeof data !== 'string' || !/^0x[\da-f]*$/i.test(data) || data.length % 2 !== 0)
     return { ...error, code: CODE.reverted, message: hasReason ? message : 'execution reverted' }
+
   const hex = data.toLowerCase()
   return { code: CODE.reverted, message: revertMessage(fromHex(hex)), data: hex }
 }
 
-/** geth words this error by the method, and by whether the block was selected by its hash. */
+/**
+ * Returns geth's message for an unknown block, which depends on the method, and on whether a hash selected
+ * the block.
+ */
 function unknownBlockMessage(method: string, params: unknown): string {
   const selector = needOf({ method, params }).blocks[0]?.value
   const isHex = typeof selector === 'string' && /^0x[\da-f]{1,64}$/i.test(selector)
   const isHash = isHex && selector.length === 66
+
   if (method === 'eth_getLogs' && isHash) return 'unknown block'
   if (/^debug_trace(Block|Call)/.test(method) && isHex)
     return `block ${isHash ? selector.toLowerCase() : `#${BigInt(selector)}`} not found`
@@ -178,9 +196,10 @@ function unknownBlockMessage(method: string, params: unknown): string {
 }
 
 /**
- * geth sends -32000 for every failure without a code of its own. Other execution clients spread these over the range
- * that JSON-RPC leaves to servers, in which -32002 and -32003 mean something else to Drover's callers. -32005
- * is a limit everywhere (EIP-1474).
+ * Returns true if an error's code must be replaced with -32000, which geth sends for every failure without a
+ * code of its own. Other execution clients use the whole range that JSON-RPC leaves to servers, in which
+ * -32002 and -32003 mean something else to Drover's callers. -32005 is kept, because it means a limit
+ * everywhere (EIP-1474).
  */
 function hasClientSpecificCode({ code }: RpcError): boolean {
   return code < CODE.server && code >= -32099 && code !== CODE.limit

@@ -15,38 +15,52 @@ import { toBlockQuantity } from '#ethereum/rpc/decode/trace-filter.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { explicitFilter, knownCallFields } from '#ethereum/rpc/decode/geth-trace-params.ts'
 
-/** Returns the parameters of a call in a form that every node reads alike, if its trace_* has this format. */
+/**
+ * Returns the parameters of a call in a form that every node reads alike. `format` is that of the node's
+ * trace_* methods.
+ */
 export function toClientParams(method: string, params: unknown, format?: TraceFormat): unknown {
   const rewrites = REWRITES.get(method)
   if (rewrites === undefined || !Array.isArray(params)) return params
-  // A replica accepts reth's forms for this method.
+
+  // Canonicalise `eth_callMany` first, because a replica accepts reth's forms for this method.
   const list = method === 'eth_callMany' ? (canonicalParams(method, params) as unknown[]) : params
-  const first = format === 'geth' ? GETH_TRACE_REWRITES.get(method) : undefined
-  return list.map((value, i) => ((i === 0 && first) || (rewrites[i] ?? unchanged))(value))
+  const ofFirstParam = format === 'geth' ? GETH_TRACE_REWRITES.get(method) : undefined
+  return list.map((value, i) => {
+    if (i === 0 && ofFirstParam !== undefined) return ofFirstParam(value)
+    return (rewrites[i] ?? unchanged)(value)
+  })
 }
 
-/** The first parameters that geth's trace_* reads differently. Such a call goes only to a server with that format. */
+/**
+ * The rewrites of the first parameters that geth's trace_* reads differently from reth's. Such a call goes only to a
+ * server with geth's format.
+ */
 const GETH_TRACE_REWRITES = new Map<string, Rewrite>([
   ['trace_filter', explicitFilter],
   ['trace_call', knownCallFields],
-  [
-    'trace_callMany',
-    (pairs) =>
-      Array.isArray(pairs)
-        ? pairs.map((pair) => (Array.isArray(pair) ? pair.map(knownCallFields) : pair))
-        : pairs,
-  ],
+  ['trace_callMany', knownFieldsOfPairs],
 ])
+
+/** Rewrites the list of `trace_callMany`, in which each element is a call and its trace types. */
+function knownFieldsOfPairs(pairs: unknown): unknown {
+  if (!Array.isArray(pairs)) return pairs
+  return pairs.map((pair) => (Array.isArray(pair) ? pair.map(knownCallFields) : pair))
+}
 
 const hex: Rewrite = (value) =>
   typeof value === 'string' && value.startsWith('0X') ? `0x${value.slice(2)}` : value
 
-/** In `eth_getProof`, geth reports a key of 63 or 64 digits as a hash, and a shorter one as a quantity. */
+/**
+ * Prefixes a storage key with `0x`. A key of 63 digits is padded to 64, because geth's `eth_getProof` reports
+ * such a key as a hash, and only a shorter one as a quantity.
+ */
 const slot: Rewrite = (value) => {
   const [, digits] = (typeof value === 'string' && /^(?:0x)?([\da-f]{0,64})$/i.exec(value)) || []
   return digits === undefined ? value : `0x${digits.padStart(digits.length > 62 ? 64 : 1, '0')}`
 }
 
+/** Returns a rewrite that gives an object's fields their exact names, and drops the fields that only reth reads. */
 const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
   const names = fieldNames(...Object.keys(fields))
   return (value) => {
@@ -60,7 +74,10 @@ const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
   }
 }
 
-/** In a call, geth prefers `input` to `data`, and reth rejects it if the two differ. */
+/**
+ * Like `struct`, but drops `data` from a call that has `input`. geth prefers `input`, whereas reth rejects a
+ * call in which the two differ.
+ */
 const structWithOneInput: ValueRewrites['struct'] = (fields, rethOnly) => {
   const rewrite = struct(fields, rethOnly)
   if (!('input' in fields)) return rewrite
@@ -88,30 +105,41 @@ const rewriteOfTrace = createParamRewrites({
   blockNumber: (value) => hex(toBlockQuantity(value)),
   struct: structWithOneInput,
 })
-/** For a method that builds a transaction, and for `eth_callMany`, a replica too rejects differing `input` and `data`. */
+/**
+ * Keeps both `input` and `data`. It is for `eth_callMany` and the methods that build a transaction, in which
+ * a replica too rejects the call if the two differ.
+ */
 const rewriteOfTransaction = createParamRewrites(VALUES)
 
-/** Keeps only these fields of an object. A replica ignores any others, and reth rejects them. */
+/**
+ * Keeps only the named fields of an object, because a replica ignores any other field, whereas reth rejects
+ * it.
+ */
 function onlyFields(object: unknown, names: readonly string[]): unknown {
   if (!isPlainObject(object)) return object
   return Object.fromEntries(
     Object.entries(object).filter(([name, value]) => value !== null && names.includes(name)),
   )
 }
+
 const BUNDLE = ['transactions', 'blockOverride']
 const LOG_FILTER = ['blockHash', 'fromBlock', 'toBlock', 'address', 'topics']
 const TRACE_FILTER = ['fromBlock', 'toBlock', 'fromAddress', 'toAddress', 'mode', 'after', 'count']
 
+function rewritesFor(method: string): typeof rewriteOfRead {
+  if (method.startsWith('trace_')) return rewriteOfTrace
+  if (/Transaction$|^eth_callMany$/.test(method)) return rewriteOfTransaction
+  return rewriteOfRead
+}
+
+/** The rewrite of each parameter, by method. */
 const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
   Object.entries<Method>(METHODS).map(([name, method]) => {
-    const rewriteOf = name.startsWith('trace_')
-      ? rewriteOfTrace
-      : /Transaction$|^eth_callMany$/.test(name)
-        ? rewriteOfTransaction
-        : rewriteOfRead
+    const rewriteOf = rewritesFor(name)
     const rewrites = signatureOf(method).params.map((param): Rewrite => {
       const rewrite = rewriteOf(param)
-      // A replica matches the names of a bundle and of a trace filter exactly.
+      // Drop other fields of a bundle or a trace filter before the rewrite, because a replica matches their
+      // names exactly.
       if (param.name === 'bundles')
         return (list) => rewrite(Array.isArray(list) ? list.map((one) => onlyFields(one, BUNDLE)) : list)
       if (param.type === 'traceFilter') return (filter) => rewrite(onlyFields(filter, TRACE_FILTER))

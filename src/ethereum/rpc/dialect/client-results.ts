@@ -42,11 +42,16 @@ export function toGethResult(method: string, result: unknown): unknown {
   }
 }
 
-/** geth reports zero hashes for an absent account, and no trie nodes for empty storage. */
+/**
+ * Rewrites a proof as geth reports it: with zero hashes for an absent account, and no trie nodes for empty
+ * storage.
+ */
 function proof({ nonce, balance, codeHash, storageHash, accountProof, storageProof }: Fields): Fields {
   if (storageHash !== EMPTY_TRIE_ROOT) return {}
+
   const isEmpty = nonce === '0x0' && balance === '0x0' && codeHash === EMPTY_CODE_HASH
-  // Empty accounts exist only in a genesis state or before EIP-161. The proof of one ends with its leaf.
+  // Tell an absent account from an empty one, whose proof ends with its leaf. Empty accounts exist only in a
+  // genesis state or before EIP-161.
   const isAbsent =
     isEmpty && Array.isArray(accountProof) && !String(accountProof.at(-1)).endsWith(EMPTY_ACCOUNT)
   return {
@@ -55,7 +60,7 @@ function proof({ nonce, balance, codeHash, storageHash, accountProof, storagePro
   }
 }
 
-/** geth does not decode the reason of a revert here. */
+/** Rewrites the error in an access list's result. geth does not decode the reason of a revert there. */
 function accessList({ error: message }: Fields): Fields {
   if (typeof message !== 'string') return {}
   const error = { code: CODE.server, message }
@@ -63,16 +68,20 @@ function accessList({ error: message }: Fields): Fields {
   return { error: isRevert ? 'execution reverted' : toGethError('eth_createAccessList', error).message }
 }
 
-/** geth omits the rewards if no percentiles were requested. */
+/** Drops empty rewards, which geth omits if no percentiles were requested. */
 function feeHistory({ reward }: Fields): Fields {
   return Array.isArray(reward) && reward.flat().length === 0 ? { reward: undefined } : {}
 }
 
-/** geth omits the empty fields of a step, and writes words with `0x`. Its own traces, which may be large, are not copied. */
+/**
+ * Rewrites struct logs as geth reports them: without the empty fields of a step, and with `0x` before each
+ * word. A trace that already has this form is not copied, because it may be large.
+ */
 function structLogs(trace: unknown): unknown {
   const steps = isPlainObject(trace) ? (trace as Fields)['structLogs'] : undefined
   if (!Array.isArray(steps) || !steps.some((step) => isPlainObject(step) && isOtherStep(step as Fields)))
     return trace
+
   return rewrite(trace, () => ({
     structLogs: rewriteEach(steps, ({ refund, memory, storage, returnData }) => ({
       refund: refund === 0 ? undefined : refund,
@@ -83,6 +92,7 @@ function structLogs(trace: unknown): unknown {
   }))
 }
 
+/** Returns true if a step of struct logs is not in geth's form. */
 function isOtherStep({ refund, memory, storage, returnData }: Fields): boolean {
   const hasBareWords = [memory, storage].some((words) => isBare(Object.values(words ?? {})[0]))
   return refund === 0 || isEmptyList(memory) || returnData === '0x' || hasBareWords
@@ -109,13 +119,11 @@ function simulatedCall({ error }: Fields): Fields {
   if (!isPlainObject(error)) return {}
   const { code, message, data } = error as Fields
   if (typeof code !== 'number' || typeof message !== 'string') return {}
+
   const geth = toGethError('eth_simulateV1', { code, message, data })
-  return {
-    error:
-      geth.code === CODE.reverted
-        ? { message: geth.message, code: geth.code, data: geth.data }
-        : { message: geth.message, code },
-  }
+  if (geth.code === CODE.reverted)
+    return { error: { message: geth.message, code: geth.code, data: geth.data } }
+  return { error: { message: geth.message, code } }
 }
 
 function rewrite(value: unknown, changes: (fields: Fields) => Fields): unknown {

@@ -45,7 +45,10 @@ export type ErrorKind =
   /** Not in the table. */
   | 'other'
 
-/** If a row has none, the node's message is geth's already, except for the case of its first letter. */
+/**
+ * geth's message for a row. If a row has none, the node's message is already geth's, except for the case of
+ * its first letter.
+ */
 type GethMessage = string | ((found: RegExpExecArray, method: string) => string)
 type Row = readonly [pattern: RegExp, kind: ErrorKind, geth?: GethMessage]
 
@@ -94,7 +97,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^eth_\w+ requires commitment history|^proofs are available only/, 'prunedState', NO_STATE], // Erigon
   [/^(block \w+ )?pruned history|^block #\d+ is not available, history has/i, 'prunedHistory', NO_HISTORY],
   [/^transaction (indexing is in progress|lookup history unavailable)/, 'prunedHistory'],
-  // geth keeps the header of a side block in its cache after it has deleted the rest.
+  // geth sends these for a side block that it has deleted, but whose header is still in its cache.
   [/^failed to get logs for block #\d+ /, 'rejected'],
   [/^hash is not currently canonical$/, 'rejected'],
 ]
@@ -213,6 +216,7 @@ function outOfGas([, gas]: RegExpExecArray, method: string): string {
   return method === 'eth_estimateGas' ? `gas required exceeds allowance (${gas})` : 'out of gas'
 }
 
+/** Rewords an error about insufficient funds as geth's pool does, if the call submits a transaction. */
 function shortfall([message, have = '', want = '']: RegExpExecArray, method: string): string {
   if (method !== 'eth_sendRawTransaction') return message
   return `${NO_FUNDS}: balance ${have}, tx cost ${want}, overshot ${BigInt(want) - BigInt(have)}`

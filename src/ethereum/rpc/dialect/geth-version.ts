@@ -1,6 +1,6 @@
 /** The release of geth whose responses Drover reproduces. */
 
-/** `npm run test:latest` shows what a newer release would change. */
+/** The version number of that release. `npm run test:latest` shows what a newer one would change. */
 export const GETH_VERSION = '1.17.12'
 
 /** Returns the result of `web3_clientVersion`. It names geth, because programs such as Ape choose their methods by that. */

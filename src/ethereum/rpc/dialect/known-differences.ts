@@ -21,7 +21,7 @@ export const KNOWN_DIFFERENCES = {
   /** Drover reports a served head that lags or has stopped, although the node considers itself synced. */
   syncing: ({ request, geth, ours }) =>
     request.method === 'eth_syncing' && geth.result === false && typeof ours.result === 'object',
-  /** The two support different block ranges, but report them in the same format. */
+  /** Drover and geth support different block ranges, but report them in the same format. */
   capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
   /** Both reject a simulation in which the deposit contract emits a malformed log, each with its own message. */
   'deposit-log': ({ geth, ours }) =>

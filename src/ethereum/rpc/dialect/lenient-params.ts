@@ -43,7 +43,10 @@ const RETH_NAMES: Readonly<Record<string, readonly string[]>> = {
   end: ['end_inclusive'],
 }
 
-/** The parameters of subscription calls, which are not in the method table. Those of a kind are under its name. */
+/**
+ * The parameters of subscription calls, which are not in the method table. A key is the method, followed by
+ * the kind of subscription if that has parameters of its own.
+ */
 const SUBSCRIPTIONS: Readonly<Record<string, string>> = {
   eth_subscribe: 'kind:text',
   'eth_subscribe logs': 'kind:text, filter',
@@ -65,12 +68,17 @@ const PARAMS: ReadonlyMap<string, Params> = new Map([
 /** Rewrites the calls of a JSON-RPC body into geth's form. Returns the same bytes if nothing changes. */
 export function canonicalBody(bytes: Uint8Array): Uint8Array {
   const body = readBody(bytes)
-  const changes = (body.kind === 'calls' ? body.items : []).flatMap((item) => {
-    const text = item.kind === 'call' ? canonicalCall(item.call) : undefined
-    return item.kind === 'call' && text !== undefined ? { old: item.call.requestText, text } : []
-  })
+  if (body.kind !== 'calls') return bytes
+
+  const changes: { readonly old: string; readonly text: string }[] = []
+  for (const item of body.items) {
+    if (item.kind !== 'call') continue
+    const text = canonicalCall(item.call)
+    if (text !== undefined) changes.push({ old: item.call.requestText, text })
+  }
   if (changes.length === 0) return bytes
-  // The calls are replaced in the body's text, which keeps the invalid elements of a batch in their places.
+
+  // Replace the calls in the body's text, so that the invalid elements of a batch keep their places.
   const whole = decodeUtf8Lossy(bytes)
   let out = ''
   let from = 0
@@ -91,9 +99,11 @@ function canonicalCall({
   notification,
 }: Call): string | undefined {
   if (typeof parsed !== 'object' || parsed === null) return undefined
+
   const given = LONG_INTEGER.test(requestText) ? exactParams(requestText) : parsed
   const params = JSON.stringify(canonicalParams(method, given))
   if (params === JSON.stringify(parsed)) return undefined
+
   const id = notification ? '' : `"id":${idText},`
   return `{"jsonrpc":"2.0",${id}"method":${JSON.stringify(method)},"params":${params}}`
 }
@@ -101,16 +111,20 @@ function canonicalCall({
 /** Returns the parameters of a call in geth's form. */
 export function canonicalParams(method: string, given: unknown): unknown {
   if (typeof given !== 'object' || given === null) return given
+
+  // For a subscription, the kind is the first parameter, or is named `kind` or `subscription`.
   const { 0: first, kind = first, subscription = kind } = given as Readonly<Record<string, unknown>>
   const params =
     PARAMS.get(`${method} ${typeof subscription === 'string' ? subscription : ''}`) ?? PARAMS.get(method)
   if (params === undefined) return given
+
   const list = Array.isArray(given) ? given : positional(given, params)
   const values = params.slice(0, list.length).map((param, i) => rewriteOf(param)(list[i]))
-  // geth requires these two, although both may be empty.
+
+  // Fill in the percentiles and the log filter, which geth requires although both may be empty.
   if (method === 'eth_feeHistory' && values.length >= 2) values[2] ??= []
   if (method === 'eth_subscribe' && subscription === 'logs') values[1] ??= {}
-  // Drover's own option is not surplus.
+  // Keep Drover's own `cursor` option, which would otherwise be dropped as a surplus parameter.
   if (method === 'eth_subscribe' && isPlainObject(list[1]) && 'cursor' in list[1]) values[1] ??= list[1]
   return values
 }
@@ -119,6 +133,7 @@ export function canonicalParams(method: string, given: unknown): unknown {
 function positional(given: object, params: Params): unknown[] {
   const keyOf = (name: string): string => name.replaceAll('_', '').toLowerCase()
   const left = new Map(Object.entries(given).map(([name, value]) => [keyOf(name), value]))
+
   const list = params.map(({ name }) => {
     const key = [name, ...(RETH_NAMES[name] ?? [])].map(keyOf).find((each) => left.has(each)) ?? name
     const value: unknown = left.get(key) ?? null

@@ -5,7 +5,10 @@
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
 import { createParamRewrites, type Rewrite, unchanged } from './param-shapes.ts'
 
-/** A 256-bit number in binary. `BigInt` takes quadratic time on longer text. */
+/**
+ * The longest text that is read as a number: 256 bits in binary, with a prefix. `BigInt` takes quadratic time
+ * on long text.
+ */
 const NUMBER_CHARACTERS_MAX = 258
 const TAG = /^(latest|safe|finalized|earliest|pending)$/i
 
@@ -13,6 +16,7 @@ const TAG = /^(latest|safe|finalized|earliest|pending)$/i
 const quantity: Rewrite = (value) => {
   const text = Number.isSafeInteger(value) ? String(value) : value
   if (typeof text !== 'string' || text.length > NUMBER_CHARACTERS_MAX) return value
+
   const digits = text.replaceAll('_', '')
   if (/^0x$/i.test(digits)) return '0x0'
   return /^(0x[\da-f]+|0o[0-7]+|0b[01]+|\d+)$/i.test(digits) ? `0x${BigInt(digits).toString(16)}` : value
@@ -22,6 +26,7 @@ const quantity: Rewrite = (value) => {
 const bytes: Rewrite = (value) => {
   if (typeof value === 'string')
     return value.length % 2 === 0 && /^[\da-f]*$/i.test(value) ? `0x${value}` : value
+
   if (!Array.isArray(value) || !value.every((byte) => Number.isInteger(byte) && byte >= 0 && byte < 256))
     return value
   return `0x${value.map((byte: number) => byte.toString(16).padStart(2, '0')).join('')}`
@@ -34,6 +39,7 @@ function fixedBytes(length: number): Rewrite {
     return typeof hex === 'string' && hex.length === 2 + 2 * length ? hex : value
   }
 }
+
 const address = fixedBytes(20)
 const hash = fixedBytes(32)
 
@@ -79,6 +85,7 @@ function struct(
 ): Rewrite {
   const rewrites = new Map(Object.entries(fields).map(([name, rewrite]) => [name.toLowerCase(), rewrite]))
   const renamed = new Map(Object.entries(rethOnly))
+
   return (value) => {
     if (!isPlainObject(value)) return value
     const entries = Object.entries(value).map(([given, each]) => {

@@ -6,7 +6,7 @@
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
 import type { Signature, TypeName } from '#ethereum/rpc/methods/signature.ts'
 
-/** Returns a value of an unexpected type unchanged. */
+/** Rewrites one JSON value. It returns a value of an unexpected type unchanged. */
 export type Rewrite = (value: unknown) => unknown
 
 export const unchanged: Rewrite = (value) => value
@@ -21,7 +21,11 @@ export interface ValueRewrites {
   /** A storage key where geth requires 32 bytes. */
   readonly paddedSlot: Rewrite
   readonly blockNumber: Rewrite
-  /** @param rethOnly the fields that reth reads and geth ignores, each with geth's name for it if there is one */
+  /**
+   * Returns the rewrite of an object with these fields.
+   *
+   * @param rethOnly the fields that reth reads and geth ignores, each with geth's name for it if there is one
+   */
   struct(
     fields: Readonly<Record<string, Rewrite>>,
     rethOnly?: Readonly<Record<string, string | undefined>>,
@@ -31,12 +35,14 @@ export interface ValueRewrites {
 /** Returns a function that finds the rewrite of a parameter. */
 export function createParamRewrites(values: ValueRewrites): (param: Signature['params'][number]) => Rewrite {
   const { quantity, bytes, address, hash, slot, paddedSlot, blockNumber, struct } = values
+
   const eip1898 = struct({ blockNumber, blockHash: hash, requireCanonical: unchanged })
   const block: Rewrite = (value) => {
     if (typeof value === 'number') return blockNumber(value)
     if (typeof value !== 'string') return eip1898(value)
     return value.length === 66 ? hash(value) : blockNumber(value)
   }
+
   const call = struct(
     {
       from: address,
@@ -65,6 +71,7 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     },
     { type: undefined },
   )
+
   const stateOverrides = mapOf(
     address,
     struct({
@@ -76,6 +83,7 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
       movePrecompileToAddress: address,
     }),
   )
+
   const blockFields = {
     number: quantity,
     difficulty: quantity,
@@ -97,12 +105,16 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     parentBeaconBlockRoot: 'beaconRoot',
   }
   const blockOverrides = struct(blockFields, { ...rethBlockNames, blockHash: undefined })
-  /** Drops the fields that reth ignores, because a gateway would take some of them for the block. */
+
+  /**
+   * Keeps only the two fields that reth reads, because a gateway might mistake another field for the block.
+   */
   const stateContext: Rewrite = (value) => {
     if (!isPlainObject(value)) return value
     const { blockNumber: selector, transactionIndex } = value as Readonly<Record<string, unknown>>
     return { blockNumber: block(bareBlock(selector)), transactionIndex }
   }
+
   const traceBound: Rewrite = (value) => quantity(blockNumber(value))
   const byType: Readonly<Partial<Record<TypeName, Rewrite>>> = {
     address,
@@ -134,7 +146,8 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
       toAddress: listOf(address),
     }),
   }
-  /** For the parameters whose type is only `object`. */
+
+  /** The rewrites of the parameters whose type is only `object`, by name. */
   const byName: Readonly<Record<string, Rewrite>> = {
     overrides: stateOverrides,
     blockOverrides,
@@ -158,14 +171,19 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     calls: (pair) => (Array.isArray(pair) && pair.length > 0 ? pair.with(0, call(pair[0])) : pair),
     receipts: struct({ transactionHashes: listOf(hash) }),
   }
+
   return ({ name, type, isList }) => {
-    // A filter's id is opaque, so a leading zero is part of it.
-    const rewrite = (type === 'object' ? byName[name] : name === 'id' ? undefined : byType[type]) ?? unchanged
+    // Leave a filter's id unchanged, because it is opaque, and a leading zero is part of it.
+    const ofType = name === 'id' ? undefined : byType[type]
+    const rewrite = (type === 'object' ? byName[name] : ofType) ?? unchanged
     return isList ? listOf(rewrite) : rewrite
   }
 }
 
-/** Replaces an object of EIP-1898 with its hash or number, because a gateway pins no block inside two objects. */
+/**
+ * Replaces an EIP-1898 object with its hash or number, because a gateway cannot pin a block that is nested in
+ * two objects.
+ */
 function bareBlock(value: unknown): unknown {
   if (!isPlainObject(value)) return value
   const { blockHash, blockNumber } = value as Readonly<Record<string, unknown>>

@@ -1,4 +1,7 @@
-/** Recognises the format of a server's trace_* methods, and has the checks of blocks that are specific to geth's. */
+/**
+ * Recognises the format of a server's trace_* methods, and checks blocks and ranges as geth's format
+ * requires.
+ */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
@@ -16,7 +19,10 @@ const TRACES_MAX = rpcLimits.gethTraceFilterTracesMax.value
 const PROBE_RETRIES = 3
 const MAYBE_TRANSIENT: readonly unknown[] = [CODE.timeout, CODE.internal, CODE.limit]
 
-/** Returns true if a method exists in both formats, so that only a server with the cluster's may serve it. */
+/**
+ * Returns true if a method exists in both formats, so that only a server with the cluster's format may serve
+ * it.
+ */
 export function hasTraceFormat(method: string): boolean {
   return method.startsWith('trace_') && (Object.hasOwn(METHODS, method) || method === 'trace_rawTransaction')
 }
@@ -32,10 +38,12 @@ export async function probeTraceFormat(
 ): Promise<TraceFormat | undefined> {
   const replay = (...types: string[]) => request('trace_replayTransaction', [NO_TRANSACTION, types])
   let repeated = await replay('trace', 'trace')
-  // A busy geth must not pass for reth. Other execution clients may use these codes for the unknown
-  // transaction, though.
+
+  // Retry after an error that may be transient, so that a busy geth is not mistaken for reth. Limit the retries, because
+  // other execution clients may use the same codes for the unknown transaction.
   for (let retries = 0; retries < PROBE_RETRIES && MAYBE_TRANSIENT.includes(repeated); retries++)
     repeated = await replay('trace', 'trace')
+
   if (repeated === 'unsupported') return undefined
   return repeated === CODE.invalidParams && (await replay('trace')) !== repeated ? 'geth' : 'reth'
 }
@@ -56,6 +64,7 @@ export function gethUnknownBlock(where: BlockSelector): RpcFailure {
 export function gethFilterRange(filter: TraceFilter, heads: HeadContext, distanceMax: number): BlockRange {
   const from = numberOf(filter.from, heads)
   const to = numberOf(filter.to, heads)
+
   if (from > to) throw failed('invalidParams', 'fromBlock exceeds toBlock')
   if (exceeds(to - from, distanceMax)) throw traceRangeTooLarge(distanceMax)
   if (distanceMax === 0 && to - from >= BLOCKS_MAX)
@@ -71,6 +80,7 @@ function numberOf(end: NumberSelector, heads: HeadContext): number {
     if (end.number <= head) return end.number
     throw failed('invalidParams', `block ${end.exact ?? end.number} is beyond the current head ${head}`)
   }
+
   if (end.tag === 'pending') throw failed('invalidParams', 'pending is not a valid trace_filter bound')
   if (end.tag === 'latest' || end.tag === 'earliest') return end.tag === 'latest' ? head : 0
   if (heads[end.tag].number === 0) throw failed('invalidParams', `block ${end.tag} not found`)

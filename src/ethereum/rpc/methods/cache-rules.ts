@@ -19,47 +19,53 @@ const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
 export function isImpermanent(call: ListedCall): boolean {
   if (hasTrait(call.method, 'impermanent')) return true
 
-  // A script may read the clock.
+  // Treat a JavaScript tracer as impermanent, because it may read the clock.
   return clientTracersOf(call).some(
     (name) => !CLIENT_TRACERS.has(name) || CLIENT_TRACERS.get(name)?.isJavaScript,
   )
 }
 
 /**
- * Returns true if a part of a result has failed. A trace of several transactions reports a timeout or missing state in
- * the item of the one that it concerns.
+ * Returns true if a part of a result has failed. A trace of several transactions reports a timeout or missing
+ * state in the item of the affected transaction.
  */
 export function hasFailedItem(result: unknown, isItem = false): boolean {
   if (Array.isArray(result)) return result.some((item) => hasFailedItem(item, true))
   if (!isPlainObject(result)) return false
   const { error, action } = result as Readonly<Record<string, unknown>>
-  // The error of a call frame is usually the EVM's.
-  return error != null && ((isItem && action === undefined) || INTERRUPTED.test(JSON.stringify(error)))
+
+  // The error of a call frame is usually the EVM's, and so a valid result. It counts only if it reports an interruption.
+  const isTransactionItem = isItem && action === undefined
+  return error != null && (isTransactionItem || INTERRUPTED.test(JSON.stringify(error)))
 }
 
 /**
  * Returns a key that is the same for the usual spellings of a request.
  *
- * @param number the canonical block that the call names by its hash, which then has the key of the call by number
+ * @param number the number of the canonical block that the call names by its hash. The call then gets the
+ * same key as its variant by number.
  */
 export function keyOf({ method, params }: ListedCall, number?: number): string {
   const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
   const [only] = methodOf(method)?.blocks ?? []
-  // No replica has validated the parameters of a pass-through method.
+
+  // Replace the hash with the number. Skip a pass-through method, because no replica has validated its parameters.
   const isRenamed =
     number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
   if (isRenamed) given[only.index] = `0x${number.toString(16)}`
+
   const key = `${isRenamed ? method.replace('Hash', 'Number') : method} ${JSON.stringify(given, normalize)}`
   return textKey(key)
 }
 
+/** Lowers the case of hex, and sorts the keys of objects. It is a replacer for `JSON.stringify`. */
 function normalize(_: string, value: unknown): unknown {
   if (typeof value === 'string') return /^0x[\da-fA-F]*$/.test(value) ? value.toLowerCase() : value
   if (!isPlainObject(value)) return value
+
+  // Keep the order of keys that differ only in case, because Go uses the last of them.
   const entries = Object.entries(value)
-  // Go takes the last of the keys that differ only in case, so their order matters.
   const names = new Set(entries.map(([name]) => name.toLowerCase().toUpperCase()))
-  return names.size < entries.length
-    ? value
-    : Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
+  if (names.size < entries.length) return value
+  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
 }

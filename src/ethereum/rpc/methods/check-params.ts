@@ -50,7 +50,7 @@ const AT = optional<unknown>(blockSelector, undefined)
 const STATE = optional<unknown>(stateOverrides, undefined)
 const BLOCK = optional<unknown>(blockOverrides, undefined)
 
-/** Decoders by the type of a parameter, or by its name if the type says too little. */
+/** Decoders by the type of a parameter, or by its name if it is a list or a plain `object`. */
 const READERS: Readonly<Record<string, Read>> = {
   address,
   block: blockSelector,
@@ -104,7 +104,8 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
 )
 
 /**
- * Does nothing for a method that replicas lack. A method that signs always fails.
+ * Validates the parameters of a call. It does nothing for a method that replicas lack, and always fails for a
+ * method that signs.
  *
  * @throws RpcFailure if geth would reject the call at any block
  */

@@ -24,7 +24,10 @@ export const SUBSCRIPTIONS: ReadonlyMap<string, Effect> = new Map(
 )
 
 const METHOD_NAMES = [...Object.keys(METHODS), ...PASS_THROUGH.keys()]
-/** Such a pattern stands for its namespace alone, as in a node's `--http.api`. The extensions belong to `eth_*`. */
+/**
+ * Matches a pattern for a whole namespace, such as `debug_*`. As in a node's `--http.api`, such a pattern covers no
+ * method outside its namespace. `eth_*` is the exception: it also covers extensions such as `drover_getLogs`.
+ */
 const NAMESPACE = /^(?!eth_)[a-z\d]+_?\*$/
 /** The effects of the methods that each of the operator's wildcards matches. */
 const effectsByPattern = new Map<string, readonly string[]>()
@@ -38,7 +41,8 @@ export function ruleNameOf({
   readonly params?: unknown
 }): string {
   if (!method.endsWith('subscribe')) return method
-  // As in geth, only the first and the last segment count.
+
+  // As in geth, use only the first and the last segment of the method's name.
   const segments = method.split('_')
   const name: unknown = segments.at(-1) === 'subscribe' && Array.isArray(params) && params[0]
   return `${segments[0]}_${segments.at(-1)}${typeof name === 'string' ? `:${name}` : ''}`
@@ -86,12 +90,15 @@ function doesOf(name: string): Effect | undefined {
   return isSend(name) ? { also: ['eth_sendRawTransaction'] } : SUBSCRIPTIONS.get(name)
 }
 
+/** Returns the principal methods of all that a pattern matches, or none if the pattern is for a whole namespace. */
 function effectsOfPattern(pattern: string): readonly string[] {
   if (!pattern.endsWith('*')) return [principalOf(pattern)]
+
   let effects = effectsByPattern.get(pattern)
   if (effects === undefined) {
     const names = NAMESPACE.test(pattern) ? [] : METHOD_NAMES.filter((name) => matches(pattern, name))
-    effectsByPattern.set(pattern, (effects = [...new Set(names.map(principalOf))]))
+    effects = [...new Set(names.map(principalOf))]
+    effectsByPattern.set(pattern, effects)
   }
   return effects
 }

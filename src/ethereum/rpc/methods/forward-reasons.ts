@@ -51,7 +51,10 @@ export function isForLackOfEvidence(reason: ForwardReason | undefined): boolean 
   return reason === 'call_no_profile' || reason === 'call_unconfirmed'
 }
 
-/** Validates a reason from another process, whose release may have others or send none. */
+/**
+ * Validates a reason from another process. Returns `other` if that process, which may run another release,
+ * has sent an unknown reason or none.
+ */
 export function toForwardReason(value: unknown): ForwardReason {
   return typeof value === 'string' && Object.hasOwn(FORWARD_REASONS, value)
     ? (value as ForwardReason)

@@ -50,7 +50,7 @@ export interface Method extends Classified {
 }
 
 export type Trait =
-  /** The result never changes, and a node's will do if there is no replica. */
+  /** The result never changes, so a node may serve it if there is no replica. */
   | 'constant'
   /** It needs the keys of a node. */
   | 'signs'
@@ -106,10 +106,16 @@ const read =
 const scan = read('scan')
 const compute = read('compute')
 const light = (data: Method['data'], ...traits: Trait[]) => read('light')('read', data, ...traits)
-/** A method about the replica itself. A node would return a different result. */
+/**
+ * Builds the row of a method about the replica itself. It is never forwarded, because a node would return a
+ * different result.
+ */
 const own = (...traits: Trait[]) => ({ ...light('server', ...traits), forwarded: false }) as const
 const gateway = { ...own(), where: 'gateway' } as const
-/** Only the caller may retry a lost poll. The next poll includes the results of the lost one. */
+/**
+ * The row of a method on a polled filter. A gateway does not retry a lost poll: the caller's next poll
+ * includes its results.
+ */
 const filter = { ...own(), where: 'filter', repeatable: false } as const
 const pool = (...traits: Trait[]) => ({ ...light('pool', 'readsPool', ...traits), where: 'master' }) as const
 const submission = (...traits: Trait[]) =>
@@ -552,7 +558,10 @@ export function isSubmission(name: string): boolean {
   return method?.where === 'master' && !method.repeatable
 }
 
-/** Any replica can look up the blocks of such a call, which is then forwarded. */
+/**
+ * Converts a row of the pass-through table. It needs only headers, so that any replica can look up the call's
+ * blocks before the call is forwarded.
+ */
 function passedThrough(method: PassThroughMethod): MethodInfo {
   const { blocks, readsHead, data = blocks.length > 0 || readsHead ? 'state' : 'server' } = method
   const traits: Trait[] = (['readsHead', 'readsPool', 'everyBlock', 'raw', 'impermanent'] as const).filter(
@@ -566,9 +575,11 @@ function passedThrough(method: PassThroughMethod): MethodInfo {
   }
 }
 
+/** Derives the parameters that select a block from a method's signature. */
 function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] {
   const by = traits.includes('byTransaction') || traits.includes('lookup') ? 'transaction' : 'block'
   const params = data === 'server' ? [] : signatureOf({ about }).params
+
   return params.flatMap(({ type, mayBeNull }, index): BlockParam[] => {
     const end = (field: string, fallback: 'latest' | 'earliest'): BlockParam => ({
       index,
@@ -576,13 +587,16 @@ function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] 
       field,
       fallback,
     })
+
     if (type === 'stateContext') return [STATE_CONTEXT]
     if (type === 'filter' || type === 'stateFilter')
       return [end('fromBlock', 'latest'), end('toBlock', 'latest')]
     if (type === 'traceFilter') return [end('fromBlock', 'earliest'), end('toBlock', 'latest')]
     if (type === 'hash') return [{ index, by, isHashOnly: true }]
     if (type !== 'block' && type !== 'number') return []
-    // A raw result does not show whether the node knows a hash, and geth's trace_* replays blocks only by number.
+
+    // Rule out `{ blockHash }` for a raw result, which does not show whether the node knows the hash, and for a replay,
+    // because geth's trace_* replays blocks only by number.
     const takesHash = type === 'block' && !traits.includes('raw') && workload !== 'replay'
     return [{ index, by, takesHash, ...(mayBeNull && { fallback: 'latest' }) }]
   })

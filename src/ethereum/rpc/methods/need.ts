@@ -2,8 +2,8 @@
  * Works out what a call reads: the kind of data, and the blocks. Gateways route and pin by it, replicas look up those
  * blocks, and masters decide from it what they may cache (docs/internals/routing.md).
  *
- * It expects the parameters that will be sent (`toClientParams`). A value that is not understood here is left for
- * the server to judge, and the call then counts as one that may read any block.
+ * It expects the parameters that will be sent (`toClientParams`). A value that is not understood here is left
+ * for the server to validate, and the call then counts as one that may read any block.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { NeededPart } from '#ethereum/chain/part.ts'
@@ -18,13 +18,16 @@ export interface Need {
   readonly resource: 'blocks' | 'receipts' | 'state' | 'stateproofs'
   /** The blocks that the parameters select, including by default. */
   readonly blocks: readonly SelectedBlock[]
-  /** True if the call may also read others: the server's own head, `pending`, or a block that is not understood. */
+  /**
+   * True if the call may also read blocks outside `blocks`: the server's own head, `pending`, or a block
+   * whose selector is not understood.
+   */
   readonly isOpen: boolean
   /** True if it reads the pending block, or nothing but the transaction pool. */
   readonly isPending: boolean
   /** Present if the numbers of all blocks that it reads are known. */
   readonly range: BlockRange | undefined
-  /** Present if all that it reads is named by this one hash. */
+  /** Present if a single hash selects everything that the call reads. */
   readonly named: NamedHash | undefined
 }
 
@@ -42,7 +45,9 @@ export interface NamedHash {
   readonly by: BlockParam['by']
 }
 
-/** What resolves tags and hashes. Without a head, a call that has a tag is open. */
+/**
+ * The knowledge with which tags and hashes are resolved. Without `head`, a call that has a tag gets `isOpen`.
+ */
 export interface KnownChain {
   readonly head?: Readonly<Record<'head' | 'safe' | 'finalized', { readonly number: number }>>
   readonly numberOf?: (named: NamedHash) => number | undefined
@@ -69,7 +74,7 @@ const RESOURCES: Readonly<Record<string, Need['resource']>> = {
 /**
  * Describes what a call reads. It accepts any parameters, and a method that is in no table.
  *
- * @param blockParams replaces the method's own
+ * @param blockParams the parameters that select a block, if they are not those in the method's row
  */
 export function needOf(
   { method, params }: Call,
@@ -79,16 +84,18 @@ export function needOf(
   const { data = ABOUT_THE_SERVER.test(method) ? 'server' : 'all' } = methodOf(method) ?? {}
   const list = params ?? []
   const blocks = Array.isArray(list) ? blockParams.flatMap((one) => select(one, list[one.index], chain)) : []
+
+  const hasUnresolvedBlock = blocks.some((one) => (one.number ?? one.named) === undefined)
   const isOpen =
-    hasTrait(method, 'readsHead') ||
-    (blocks.length === 0 ? data !== 'server' : blocks.some((one) => (one.number ?? one.named) === undefined))
+    hasTrait(method, 'readsHead') || (blocks.length === 0 ? data !== 'server' : hasUnresolvedBlock)
+  // If it is unknown which parameter selects the block, search all of them for `pending`, which has no other use.
   const selectors = blocks.length > 0 ? blocks.map(({ value }) => value) : list
   const first = isOpen ? undefined : blocks[0]
+
   return {
     resource: RESOURCES[data] ?? 'state',
     blocks,
     isOpen,
-    // Where the position of the tag is not known, no other parameter is that string.
     isPending: data === 'pool' || (isOpen && JSON.stringify(selectors).includes('"pending"')),
     range: first && rangeOf(blocks),
     named: blocks.every(({ value }) => value === first?.value) ? first?.named : undefined,
@@ -101,14 +108,16 @@ export function needOf(
  * @param params those of a call, which may need more than its method usually does
  */
 export function partReadBy(method: string, params?: unknown): NeededPart {
-  // The transactions before the index are replayed.
+  // An `eth_callMany` at a transaction index also needs the block, because the transactions before that index
+  // are replayed.
   const index: unknown = method === 'eth_callMany' && Array.isArray(params) && params[1]?.transactionIndex
   return typeof index === 'number' && index >= 0 ? 'all' : (methodOf(method)?.part ?? 'all')
 }
 
 /** Returns true if a call names each block that it reads by number or by hash, so that no head affects it. */
 export function isExplicit({ isOpen, blocks }: Need): boolean {
-  // A server that has pruned blocks resolves `earliest` to its own first one.
+  // Exclude an `earliest` that is not replaced with a number, because a server that has pruned blocks
+  // resolves it to its own first block.
   return !isOpen && blocks.length > 0 && blocks.every((one) => one.value !== 'earliest' || one.isTag)
 }
 
@@ -117,13 +126,19 @@ export function isExplicit({ isOpen, blocks }: Need): boolean {
  * understood counts as the farthest one, and a block hash as a single block.
  */
 export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>): BlockRange {
-  const numberOf = ({ value, number }: SelectedBlock): number | undefined =>
-    number ?? (value === 'pending' ? head.head.number : OLDER_TAGS.includes(value) ? 0 : undefined)
+  const numberOf = ({ value, number }: SelectedBlock): number | undefined => {
+    if (number !== undefined) return number
+    if (value === 'pending') return head.head.number
+    return OLDER_TAGS.includes(value) ? 0 : undefined
+  }
+
   const { blocks, named } = needOf(call, { head })
   const ends = blocks.filter(({ param }) => param.field !== 'blockHash')
   const lacksStart = ends[0]?.param.field === 'toBlock'
   if (named !== undefined || (ends.length < 2 && !lacksStart)) return { from: 0, to: 0 }
-  const [from = 0, to = head.head.number] = [...(lacksStart ? [0] : []), ...ends.map(numberOf)]
+
+  const numbers = ends.map(numberOf)
+  const [from = 0, to = head.head.number] = lacksStart ? [0, ...numbers] : numbers
   return { from, to }
 }
 
@@ -134,6 +149,7 @@ export function withoutTags(params: unknown, { blocks }: Need): unknown {
     const given = (list as unknown[] | undefined)?.[param.index]
     const value = quantityText(number)
     if (!isNested(param, given)) return withParam(list, param.index, value)
+
     const { field = 'blockNumber' } = param
     const names = fieldNames(field)
     const others = Object.entries(given ?? {}).filter(([key]) => nameOf(names, key) === undefined)
@@ -155,15 +171,19 @@ function rangeOf(blocks: readonly SelectedBlock[]): BlockRange | undefined {
   return { from: lacksStart ? 0 : Math.min(...numbers), to: Math.max(...numbers) }
 }
 
-/** Returns nothing if the call leaves the block out, and it has no default. */
+/**
+ * Returns the block that a parameter selects. Returns an empty list, for `flatMap`, if the call leaves the
+ * block out and it has no default.
+ */
 function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedBlock | [] {
   const { field, fallback } = param
   if (!isNested(param, given)) {
     const value = given ?? fallback
-    return value === undefined || (field !== undefined && Array.isArray(value))
-      ? []
-      : resolve(param, value, chain)
+    if (value === undefined || (field !== undefined && Array.isArray(value))) return []
+    return resolve(param, value, chain)
   }
+
+  // Find the fields that select the block, under any spelling.
   const names = fieldNames(field ?? 'blockNumber', 'blockHash')
   const entries = Object.entries(given ?? {}).filter(
     ([key, value]) => nameOf(names, key) && (value !== null || nameOf(names, key) !== key),
@@ -172,30 +192,39 @@ function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedB
   if (value === undefined) return []
   const block = resolve(param, value, chain)
   const name = key && nameOf(names, key)
-  // Execution clients differ in which of several values counts, in whether a call's context may have a hash, and in
-  // whether they read `ToBlock` as `toBlock`. A tag is rewritten under the right name.
+
+  // Leave the block unresolved if execution clients may disagree about it. They differ in which of several values counts,
+  // in whether a call's context may have a hash, and in whether they read `ToBlock` as `toBlock`. The spelling does not
+  // matter for a tag, because `withoutTags` rewrites it under the right name.
   const isInContext = name === 'blockHash' && field !== undefined && field !== name && !FILTER_END.test(field)
   const isAmbiguous = block.isTag ? name === 'blockHash' && field !== name : name !== key
   return entries.length > 1 || isInContext || isAmbiguous ? { param, value: given } : block
 }
 
-/** An object in place of a block is EIP-1898's. Nethermind takes a block in place of the others' objects. */
+/**
+ * Returns true if the block is in a field of the parameter, as in a filter or an EIP-1898 object. A parameter
+ * that should be an object may also be a plain block, because Nethermind accepts that.
+ */
 function isNested({ field }: BlockParam, given: unknown): boolean {
   return isPlainObject(given) || (field !== undefined && given == null)
 }
 
+/** Resolves a hash, tag or number to a block number, as far as the known chain allows. */
 function resolve(param: BlockParam, value: unknown, { head, numberOf }: KnownChain): SelectedBlock {
   if (typeof value === 'string' && HASH.test(value)) {
     const named = { hash: value.toLowerCase() as BlockHash, by: param.by }
     return { param, value, named, number: numberOf?.(named) }
   }
   if (param.by === 'transaction' || param.isHashOnly) return { param, value }
+
   const tag = param.ignoresTags && OLDER_TAGS.includes(value) ? 'latest' : value
   if (tag === 'earliest') return { param, value, number: 0, ...(param.fallback === tag && { isTag: true }) }
   if (tag === 'latest' && head !== undefined) return { param, value, number: head.head.number, isTag: true }
-  // Block 0 stands for a tag that the node has not reported yet. It has its own error for that.
+  // Leave the tag unresolved if its number is 0, which means that the node has not reported it yet. The node
+  // has its own error for that.
   if ((tag === 'safe' || tag === 'finalized') && head?.[tag].number)
     return { param, value, number: head[tag].number, isTag: true }
+
   const isNumber = typeof value === 'string' ? QUANTITY.test(value) : Number.isSafeInteger(value)
   return { param, value, number: isNumber && Number(value) >= 0 ? Number(value) : undefined }
 }

@@ -70,7 +70,11 @@ export function signatureOf({ about }: { readonly about: string }): Signature {
   assert(parts !== null, `malformed method signature "${about}"`)
   const [, params = '', result = '', text = ''] = parts
   return {
-    params: params.split(',').flatMap((param) => (param.trim() === '' ? [] : [readParam(param.trim())])),
+    params: params
+      .split(',')
+      .map((param) => param.trim())
+      .filter((param) => param !== '')
+      .map(readParam),
     result: readType(result),
     text,
   }

@@ -32,6 +32,7 @@ export const signingMethods = {
   },
 } satisfies Record<string, Handler>
 
+/** Returns a handler that validates its parameters, and then fails with "unknown account". */
 function rejecting(...shape: readonly Param<unknown>[]): Handler {
   return (params) => {
     readParams(params, ...shape)

@@ -11,9 +11,11 @@ import { CODE, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 export function unknownMethod({ method, params }: Pick<Call, 'method' | 'params'>): RpcError {
   if (method.endsWith('_subscribe'))
     return { code: CODE.methodNotFound, message: 'notifications not supported' }
+
   const name = method.toWellFormed()
   if (!method.endsWith('_unsubscribe'))
     return { code: CODE.methodNotFound, message: `the method ${name} does not exist/is not available` }
+
   try {
     decodeUnsubscribe(params)
     return { code: CODE.server, message: 'subscription not found' }

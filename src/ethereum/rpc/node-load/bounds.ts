@@ -1,9 +1,10 @@
 /**
  * Decides whether a node can keep a call's time and output within bounds (decision 77).
  *
- * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only the
- * struct logger has a parameter for its size. The output of a few other tracers grows at most linearly with the gas.
- * The rest run only on mined transactions, whose gas somebody has paid for.
+ * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only
+ * the struct logger has a parameter for its size. The output of a few other tracers grows at most linearly
+ * with the gas. All remaining tracers may run only on mined transactions, because their gas has cost somebody
+ * money.
  */
 import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
 import { withKind } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -20,7 +21,7 @@ export const UNBOUNDED_CALLS = 'unboundedCalls'
 
 export type Bound =
   | { readonly kind: 'bounded' }
-  /** It is bounded once it has a `limit`, which applies to each transaction. */
+  /** The call becomes bounded once its options have a `limit`, which applies to each transaction. */
   | { readonly kind: 'structLogs'; readonly of: 'transaction' | 'block' }
   /**
    * `what` completes the sentence "the node cannot limit …". With `needsRun`, the call is bounded once a replica has run
@@ -31,7 +32,9 @@ export type Bound =
 const BOUNDED: Bound = { kind: 'bounded' }
 const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
 const untilRun = (what: string): Bound => ({ kind: 'unbounded', what, needsRun: true })
-/** Enough for `erc7562Tracer` to ignore every opcode. */
+/**
+ * The longest `tracerConfig` of a built-in tracer. It is enough for `erc7562Tracer` to ignore every opcode.
+ */
 const CONFIG_CHARACTERS_MAX = 4_096
 const VM_TRACE = fieldNames('vmTrace')
 const DISABLE_CODE = fieldNames('disableCode')
@@ -43,14 +46,17 @@ const BYTES_PER_GAS: Readonly<Record<string, number>> = {
   stateGasTracer: 0,
   '4byteTracer': 0.25, // an entry for each call
   prestateTracer: 64, // a contract's code for each cold account
-  // These copy memory, whose size the gas of a step does not reflect.
+  // The following tracers copy memory, whose size the gas of a step does not reflect.
   keccak256PreimageTracer: Infinity,
   callTracer: Infinity,
   flatCallTracer: Infinity,
   erc7562Tracer: Infinity,
   parityTracer: Infinity,
 } satisfies Record<(typeof REPLICA_TRACERS)[number] | 'stateGasTracer', number>
-/** The same for `prestateTracer` with `disableCode`: an entry for each cold account or slot. */
+/**
+ * The most JSON that one unit of gas adds to the output of `prestateTracer` with `disableCode`, which has an
+ * entry for each cold account or slot.
+ */
 const KEYS_BYTES_PER_GAS = 0.1
 
 /** The most gas with which a node lists the keys that a call reads. */
@@ -58,7 +64,7 @@ export const KEYS_GAS_MAX = Math.floor(nodeLimits.nodeTraceBytesMax.value / KEYS
 
 type Check = (call: ListedCall, gasCap: number) => Bound
 
-/** These apply to a call whose form is known (forms.ts). */
+/** The check for each workload. It runs only on a call whose form is known (forms.ts). */
 const CHECKS = {
   read: () => BOUNDED,
   call: () => BOUNDED,
@@ -72,10 +78,12 @@ const CHECKS = {
   },
   replay(call) {
     const { isPending, range } = needOf(call)
-    // Anybody can put a transaction into the pending block, and replace it before it costs anything.
+    // Treat the pending block like a caller's own code, because anybody can put a transaction into it, and
+    // replace that transaction before it costs anything.
     if (TRACER_OPTIONS.has(call.method)) return traceBound(call, isPending ? 'pending' : 'mined')
     if (isPending) return unbounded('the output of a trace of pending transactions')
     if (/vmTrace/i.test(JSON.stringify(call.params))) return unbounded('the output of vmTrace')
+
     const max = nodeLimits.nodeTraceBlocksMax.value
     const isLong = call.method === 'trace_filter' && (range === undefined || range.to - range.from > max)
     return isLong ? unbounded(`the output of a trace of more than ${max} blocks`) : BOUNDED
@@ -101,8 +109,9 @@ export function boundOf(call: NodeCall & Pick<ListedCall, 'blockNumber'>, gasCap
   const { method, params, blockNumber } = call
   const list = params ?? []
   if (!Array.isArray(list)) return unbounded('a call with named parameters')
-  // Without parameters there is nothing to execute, and the node has its own error for that.
+  // Let a call without parameters pass, because it executes nothing, and the node has its own error for it.
   if (list.length === 0) return BOUNDED
+
   const listed = { method, params: list, blockNumber }
   const what = unknownFormOf(listed)
   return what === undefined ? CHECKS[workloadOf(call)](listed, gasCap) : unbounded(what)
@@ -114,22 +123,33 @@ export function refusal(what: string): RpcError {
   return withKind({ code: CODE.server, message }, 'unbounded')
 }
 
-/** Returns the parameters of a call with this `limit` on its struct logs, or undefined if it has a lower one. */
+/**
+ * Returns the parameters of a call with `bytesMax` as the `limit` of its struct logs, or undefined if the
+ * call already has a limit that is no higher.
+ */
 export function withStructLogLimit(call: NodeCall, bytesMax: number): unknown[] | undefined {
   const { limit } = traceOptionsOf(call) ?? {}
   const isLower = Number.isSafeInteger(limit) && limit !== 0 && Number(limit) <= bytesMax
   return isLower ? undefined : withTraceOptions(call, { limit: bytesMax })
 }
 
+/**
+ * Classifies a `debug_trace*` call by its tracer.
+ *
+ * @param code what is traced: mined transactions, pending ones, or a caller's own call with at most this much gas
+ */
 function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: number }): Bound {
   const options = traceOptionsOf(call)
   if (options === undefined || typeof (options.tracer ?? '') !== 'string')
     return unbounded('a trace with options in this form')
+
   if (options.tracer === undefined) {
     if (code === 'pending') return unbounded('the struct logs of pending transactions')
     return { kind: 'structLogs', of: /^debug_trace(Bad)?Block/.test(call.method) ? 'block' : 'transaction' }
   }
-  // geth copies the configuration and the results at each level of a muxTracer.
+
+  // Refuse a tracer that occurs twice, which includes a nested muxTracer, because geth copies the configuration and the
+  // results at each level.
   const tracers = tracersIn(options).slice(options.tracer === 'muxTracer' ? 1 : 0)
   if (new Set(tracers.map(({ tracer }) => tracer)).size < tracers.length)
     return unbounded('the output of a muxTracer that repeats a tracer')
@@ -137,6 +157,8 @@ function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: 
   if (isBuiltIn && JSON.stringify(options.tracerConfig ?? null).length > CONFIG_CHARACTERS_MAX)
     return unbounded('the time to read so long a tracerConfig for each transaction')
   if (tracers.some(hasVmTrace)) return unbounded('the output of vmTrace')
+
+  // Estimate the size of the output from the gas.
   const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
   if (code === 'mined' || rate === 0) return BOUNDED
   const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
@@ -159,9 +181,13 @@ function hasVmTrace({ tracer, tracerConfig }: TraceOptions): boolean {
 }
 
 function bytesPerGasOf({ tracer, tracerConfig }: TraceOptions): number {
-  if (tracer === 'prestateTracer' && isPlainObject(tracerConfig) && 'disableCode' in tracerConfig)
-    if (structFields(tracerConfig, DISABLE_CODE).every(([, value]) => value === true))
-      return KEYS_BYTES_PER_GAS
-  // Any other tracer gets here only if the operator has enabled it (gateway/calls/policy.ts).
+  const disablesCode =
+    tracer === 'prestateTracer' &&
+    isPlainObject(tracerConfig) &&
+    'disableCode' in tracerConfig &&
+    structFields(tracerConfig, DISABLE_CODE).every(([, value]) => value === true)
+  if (disablesCode) return KEYS_BYTES_PER_GAS
+
+  // Count nothing for an unknown tracer, which gets here only if the operator has enabled it (gateway/calls/policy.ts).
   return Object.hasOwn(BYTES_PER_GAS, tracer as string) ? (BYTES_PER_GAS[tracer as string] as number) : 0
 }

@@ -13,7 +13,7 @@ import { type NodeCall, workloadOf } from './workload.ts'
 
 const COUNT = /^(0x[\da-f]{1,16}|\d{1,19})$/i
 const GAS = fieldNames('gas')
-/** An estimate ignores a lower gas limit than this. */
+/** The gas of a plain transfer. `eth_estimateGas` ignores a gas limit below it. */
 const TRANSFER_GAS = 21_000
 
 type Fields = Readonly<Record<string, unknown>>
@@ -39,73 +39,100 @@ export interface EndpointLimits
 export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unknown {
   const { method, params: given } = call
   if (!Array.isArray(given) || given.length === 0) return given
+
   const params = given.with(0, firstParam(method, given, limits))
   const options = traceOptionsOf(call)
   const { callTimeMaxMs, requestTimeMaxMs = Infinity } = limits
   const timeMaxMs = Math.min(requestTimeMaxMs, workloadOf(call) === 'replay' ? Infinity : callTimeMaxMs)
+
   if (options === undefined || timeoutMsOf(options) <= timeMaxMs) return params
   return withTraceOptions({ method, params }, { timeout: timeoutText(timeMaxMs) })
 }
 
 /**
- * Returns true if a call of a simulation may have failed only because it got a share of the gas cap. A replica would
- * have given it all that the earlier calls had left.
+ * Returns true if a call of a simulation may have failed only because `withEndpointLimits` gave it a share of
+ * the gas cap. A replica would have given that call all the gas that the earlier calls had left.
+ *
+ * @param params the parameters as the caller gave them, and as they were sent to the node
+ * @param blocks the node's result
  */
 export function hasSpentShare(params: Record<'given' | 'sent', unknown>, blocks: unknown): boolean {
   const callsOf = (list: unknown) => objectsAt(list, [0, 'blockStateCalls', '*', 'calls', '*'])
   const given = callsOf(params.given)
   const sent = callsOf(params.sent)
+
   return objectsAt(blocks, ['*', 'calls', '*']).some(({ status, gasUsed }, i) => {
     const gas = sent[i]?.['gas']
-    return (
-      sent.length > 1 && gas !== given[i]?.['gas'] && status !== '0x1' && Number(gasUsed) > Number(gas) / 2
-    )
+    const gotShare = sent.length > 1 && gas !== given[i]?.['gas']
+    return gotShare && status !== '0x1' && Number(gasUsed) > Number(gas) / 2
   })
 }
 
+/** Returns the first parameter of a call, with the endpoint's limits applied to it. */
 function firstParam(method: string, params: readonly unknown[], limits: EndpointLimits): unknown {
   const { callGasMax, isGasCapLowered, feeHistoryBlocksMax, blockGasLimit = Infinity } = limits
   const [first] = params
+
   if (method === 'eth_feeHistory') {
     const isCount = typeof first !== 'object' && COUNT.test(`${first as string}`)
     return isCount && Number(first) > feeHistoryBlocksMax ? quantityText(feeHistoryBlocksMax) : first
   }
   if (method === 'eth_fillTransaction') return mapAt(first, [], (fields) => withFeeFloor(fields, limits))
+
   const path = methodOf(method)?.calls
   if (path === undefined || callGasMax === 0) return first
   if (path[0] === 'blockStateCalls') return isGasCapLowered ? withSharedGas(first, path, limits) : first
+
   return mapAt(first, path, (fields) => {
     const stated = gasOf(fields)
     const isEstimate = method === 'eth_estimateGas'
     if (stated !== undefined && !(isEstimate && stated < TRANSFER_GAS))
       return stated <= callGasMax ? fields : withGas(fields, callGasMax)
-    // An estimate without a gas limit searches up to the block's.
+
+    // Add a gas limit only if the node would otherwise exceed our cap. An estimate without one searches up to the
+    // block's gas limit.
     const implied = isEstimate ? (gasLimitOf(params[3]) ?? blockGasLimit) : Infinity
     return isGasCapLowered && implied > callGasMax ? withGas(fields, callGasMax) : fields
   })
 }
 
-/** The cap is for a whole simulation, and no parameter sets that. So the calls that want more share it equally. */
+/**
+ * Divides the gas cap among the calls of a simulation. The cap applies to the whole simulation, and no
+ * parameter sets it. So calls that need little keep their gas limits, and the other calls share the remaining
+ * gas equally.
+ */
 function withSharedGas(simulation: unknown, path: CallPath, limits: EndpointLimits): unknown {
   const wanted = objectsAt(simulation, path).map((call) => gasOf(call) ?? Infinity)
-  let left = limits.callGasMax
-  let others = wanted.length
-  for (const gas of wanted.sort((a, b) => a - b))
-    if (gas * others <= left) [left, others] = [left - gas, others - 1]
-  if (others === 0) return simulation
-  const share = Math.floor(left / others)
+  let gasLeft = limits.callGasMax
+  let sharers = wanted.length
+  for (const gas of wanted.sort((a, b) => a - b)) {
+    if (gas * sharers <= gasLeft) {
+      gasLeft -= gas
+      sharers--
+    }
+  }
+  if (sharers === 0) return simulation
+
+  const share = Math.floor(gasLeft / sharers)
   let { blockGasLimit = Infinity } = limits
   return mapAt(simulation, path.slice(0, 2), (block) => {
     blockGasLimit = gasLimitOf(block['blockOverrides']) ?? blockGasLimit
-    // A call without a gas limit gets the rest of its block's.
+    // Count a call without a gas limit at its block's gas limit, because the node gives it all that the block
+    // has left.
     const limited = (call: Fields) => ((gasOf(call) ?? blockGasLimit) <= share ? call : withGas(call, share))
     return mapAt(block, path.slice(2), limited)
   })
 }
 
-/** Returns the highest gas limit under any spelling, because no replica has normalised a pass-through method. */
+/**
+ * Returns a call's gas limit, or undefined if it may have none. If several spellings of `gas` occur, it
+ * returns the highest value. They can occur because no replica has normalised the parameters of a
+ * pass-through method.
+ */
 function gasOf(call: Fields): number | undefined {
-  const values = Object.entries(call).flatMap(([name, value]) => (nameOf(GAS, name) ? [value] : []))
+  const values = Object.entries(call)
+    .filter(([name]) => nameOf(GAS, name))
+    .map(([, value]) => value)
   if (call['gas'] == null || values.includes(null)) return undefined
   return Math.max(...values.map((value) => quantityOf(value) ?? Infinity))
 }
@@ -123,11 +150,12 @@ function withGas(call: Fields, gas: number): Fields {
   return { ...Object.fromEntries(others), gas: quantityText(gas) }
 }
 
+/** Sets the minimum priority fee in a transaction that has no fees, if the node would suggest a lower one. */
 function withFeeFloor(fields: Fields, { minPriorityFee, clientTip = Infinity }: EndpointLimits): Fields {
-  const isOpen = (fields['gasPrice'] ?? fields['maxPriorityFeePerGas'] ?? null) === null
-  return clientTip < minPriorityFee && isOpen
-    ? { ...fields, maxPriorityFeePerGas: quantityText(minPriorityFee) }
-    : fields
+  const hasNoFee = (fields['gasPrice'] ?? fields['maxPriorityFeePerGas'] ?? null) === null
+  if (clientTip < minPriorityFee && hasNoFee)
+    return { ...fields, maxPriorityFeePerGas: quantityText(minPriorityFee) }
+  return fields
 }
 
 /** Replaces the objects at a path. Names match in any case, and a value of another shape stays as it is. */
@@ -136,6 +164,7 @@ function mapAt(value: unknown, [step, ...rest]: CallPath, change: (fields: Field
     return value.map((each, i) => (step === '*' || step === i ? mapAt(each, rest, change) : each))
   if (!isPlainObject(value)) return value
   if (step === undefined) return change(value as Fields)
+
   const names = fieldNames(String(step))
   return Object.fromEntries(
     Object.entries(value).map(([name, each]) => [

@@ -22,10 +22,11 @@ type Fields = Readonly<Record<string, unknown>>
 export interface ListedCall {
   readonly method: string
   readonly params: readonly unknown[]
-  /** The number of the block on which it runs, or of a later one. */
+  /** The number of the block on which the call runs, or of a later one. */
   readonly blockNumber?: number | undefined
 }
 
+// The known fields of each kind of object in an `eth_simulateV1` request.
 const SIMULATION = ['blockStateCalls', 'traceTransfers', 'validation', 'returnFullTransactions']
 const BLOCK = ['calls', 'stateOverrides', 'blockOverrides']
 const HEADER = [
@@ -37,6 +38,7 @@ const CONTRACT = [...ACCOUNT, 'code', 'state', 'stateDiff']
 /** The ranges in which chains put their precompiles and system contracts, including those of later forks. */
 const RESERVED = /^0x(0{34}|0000(?!0000)|420{34}|f{38})/
 const HASH_CHARACTERS = 66
+/** The most characters of a caller's field name or address that an error message repeats. */
 const ECHOED_CHARACTERS_MAX = 42
 const BLOB_BYTES = 131_072
 
@@ -45,15 +47,19 @@ export function unknownFormOf(call: ListedCall): string | undefined {
   const { method, params } = call
   const { nodeOverridesMax, nodeAuthorizationsMax } = nodeLimits
   if (methodOf(method)?.calls === undefined) return undefined
+
   if (method === 'eth_simulateV1') {
     const part = unknownPartOf(params[0])
     return part && `a simulation with ${part}`
   }
+
   const isTrace = method === 'debug_traceCall'
   if (countEntries(objectsAt(params, isTrace ? [2, 'stateOverrides'] : [2])) > nodeOverridesMax.value)
     return `the time of more than ${nodeOverridesMax.value} overrides`
   if (valuesOf([params[0]], 'authorizationList').flat().length > nodeAuthorizationsMax.value)
     return `the time of more than ${nodeAuthorizationsMax.value} authorizations`
+
+  // Limit how far a block override may lower the block number.
   const numbers = valuesOf(objectsAt(params, isTrace ? [2, 'blockOverrides'] : [3]), 'number')
   const named =
     typeof params[1] === 'string' && params[1].length < HASH_CHARACTERS ? uint64Of(params[1]) : undefined
@@ -73,22 +79,27 @@ export function weightOfSize(call: ListedCall): number {
   const blobs = blobsToProve(call)
   const max = nodeLimits.nodeBlobsMax.value
   if (blobs > max) throw failed('server', `too many blobs in transaction (have=${blobs}, max=${max})`)
+
   if (call.method !== 'eth_simulateV1') return blobs
-  // Memory costs gas quadratically, but anew in each call, so the output grows with the square root of their number.
+  // Weigh by the square root of the number of calls, as the output grows: memory costs gas quadratically, but
+  // the cost starts from zero in each call.
   const calls = objectsAt(call.params[0], CALL_PATHS.simulation).length
   return Math.ceil(Math.sqrt(calls / 2) + countBlocks(call.params[0]) / 8)
 }
 
+/** Describes the first part of a simulation that a node cannot limit. Returns undefined if there is none. */
 function unknownPartOf(simulation: unknown): string | undefined {
   const { nodeSimulatedBlocksMax, nodeSimulatedEntriesMax, nodeBlobsMax } = nodeLimits
   const blocks = objectsAt(simulation, ['blockStateCalls', '*'])
   const headers = blocks.map((block) => block['blockOverrides'])
   const states = objectsAt(blocks, ['*', 'stateOverrides'])
   const calls = objectsAt(simulation, CALL_PATHS.simulation)
+
   if (valuesOf(calls, 'blobVersionedHashes').flat().length > nodeBlobsMax.value)
     return `more than ${nodeBlobsMax.value} blobs`
   if (countEntries(states) + valuesOf(headers, 'withdrawals').flat().length > nodeSimulatedEntriesMax.value)
     return `more than ${nodeSimulatedEntriesMax.value} overrides and withdrawals`
+
   const [other] = [
     ...otherFields([simulation], SIMULATION),
     ...otherFields(blocks, BLOCK),
@@ -96,20 +107,27 @@ function unknownPartOf(simulation: unknown): string | undefined {
     ...otherFields(states.flatMap(Object.values), CONTRACT),
   ]
   if (other !== undefined) return other
+
   const contracts = states
     .flatMap(Object.entries)
     .filter(([, fields]) => otherFields([fields], ACCOUNT).length > 0)
   if (contracts.length > 0 && countBlocks(simulation) > nodeSimulatedBlocksMax.value)
     return `overrides of code or storage, and more than ${nodeSimulatedBlocksMax.value} blocks or an overridden block number`
+
   const [reserved] = contracts.find(([at]) => !isOrdinary(at)) ?? []
   if (reserved !== undefined)
     return `overrides of code or storage at the reserved address ${reserved.slice(0, ECHOED_CHARACTERS_MAX)}`
-  return calls.some(({ from, to }) => to == null && from != null && isReserved(firstContractOf(from)))
-    ? 'a contract creation at a reserved address'
-    : undefined
+
+  const createsAtReserved = calls.some(
+    ({ from, to }) => to == null && from != null && isReserved(firstContractOf(from)),
+  )
+  return createsAtReserved ? 'a contract creation at a reserved address' : undefined
 }
 
-/** A block's number may leave a gap, which the node fills with as many blocks as it allows. */
+/**
+ * Returns the most blocks that a simulation can have. If it overrides a block number, that is the node's
+ * limit, because the node fills a gap in the numbers with empty blocks.
+ */
 function countBlocks(simulation: unknown): number {
   const blocks = objectsAt(simulation, ['blockStateCalls', '*'])
   const hasNumbers = valuesOf(objectsAt(blocks, ['*', 'blockOverrides']), 'number').length > 0
@@ -123,6 +141,7 @@ function countEntries(states: readonly Fields[]): number {
   return storages.reduce((sum, slots) => sum + Object.keys(slots).length, accounts.length)
 }
 
+/** Returns true if neither an address nor that of the first contract which it would create is reserved. */
 function isOrdinary(address: string): boolean {
   return !isReserved(firstContractOf(address)) && !isReserved(address.toLowerCase())
 }
@@ -133,6 +152,7 @@ function isReserved(address: string | undefined): boolean {
   )
 }
 
+/** Returns the address of the contract that an account creates with nonce 0, or undefined if `creator` is invalid. */
 function firstContractOf(creator: unknown): string | undefined {
   const isAddress = typeof creator === 'string' && /^0x[\da-f]{40}$/i.test(creator)
   return isAddress ? toHex(createdAddress(fromHex(creator.toLowerCase()), 0n)) : undefined
@@ -142,7 +162,9 @@ function firstContractOf(creator: unknown): string | undefined {
 function blobsToProve({ method, params: [first] }: ListedCall): number {
   if (method === 'eth_fillTransaction') return valuesOf([first], 'blobs').flat().length
   if (!isSend(method) || typeof first !== 'string' || !/^0x03[\da-f]{30}/i.test(first)) return 0
+
   const start = fromHex(first.slice(0, 34).toLowerCase())
+  // In the format of EIP-7594, the version byte 1 follows the transaction, which is the first item of the wrapper.
   const version = 2 + 2 * payloadTo(start, payloadFrom(start, 1))
   return first.startsWith('01', version) ? 0 : Math.floor(first.length / 2 / BLOB_BYTES)
 }

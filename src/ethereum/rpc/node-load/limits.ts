@@ -5,7 +5,7 @@ const REFUSED = 'rejected with -32000, unless `--forward-methods` has `unbounded
 
 export const nodeLimits = {
   nodeTraceBytesMax: {
-    value: 32 * 1024 * 1024, // geth holds several copies while it encodes them
+    value: 32 * 1024 * 1024, // geth holds several copies of a trace while it encodes it
     unit: 'bytes',
     what: "struct logs of one forwarded call, which a block's transactions share equally, and any trace of a caller's own call",
     over: 'rejected, unless `--forward-methods` has `unboundedCalls`',

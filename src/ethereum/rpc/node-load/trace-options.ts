@@ -13,7 +13,7 @@ import type { NodeCall } from './workload.ts'
 const NAMES = [
   ...(['tracer', 'tracerConfig', 'timeout', 'limit', 'stateOverrides', 'blockOverrides', 'txIndex'] as const),
   ...(['enableMemory', 'disableStack', 'disableStorage', 'enableReturnData'] as const),
-  // Those of other execution clients and of earlier versions of geth.
+  // Options of other execution clients, and of earlier versions of geth.
   ...(['disableMemory', 'disableReturnData', 'noRefunds', 'borTraceEnabled', 'txHash', 'reexec'] as const),
 ]
 const FIELDS = fieldNames(...NAMES)
@@ -28,7 +28,7 @@ export function traceOptionsOf({ method, params }: NodeCall): TraceOptions | und
   return Object.fromEntries([...new Map(structFields(given, FIELDS))].filter(([, value]) => value !== null))
 }
 
-/** Returns the parameters of a call that has options, with some of those replaced. */
+/** Returns the parameters of a trace call, with `changes` merged into its options. */
 export function withTraceOptions(call: NodeCall, changes: TraceOptions): unknown[] {
   const index = TRACER_OPTIONS.get(call.method) as number
   return withParam(call.params, index, { ...traceOptionsOf(call), ...changes })

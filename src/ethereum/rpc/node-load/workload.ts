@@ -37,11 +37,15 @@ export const NODE_LOST: RpcError = {
 export function workloadOf(call: NodeCall): Workload {
   const { method } = call
   if (method !== 'eth_getLogs') return methodOf(method)?.workload ?? (isSend(method) ? 'read' : 'dump')
+
   const { named, range } = needOf(call)
   return named !== undefined || (range !== undefined && range.from === range.to) ? 'read' : 'search'
 }
 
-/** Returns true if a call can take enough time or memory to bring a node down. It is sent to one node at a time. */
+/**
+ * Returns true if a call can take enough time or memory to bring a node down. Such a call is sent to one node
+ * at a time.
+ */
 export function isHeavy(call: NodeCall): boolean {
   return WEIGHTS[workloadOf(call)] > 0
 }

@@ -45,10 +45,12 @@ export function forbiddenBecause(method: string): string | undefined {
   const known = methodOf(method)
   if (known?.forwarded === true || READS.test(method)) return undefined
   if (!/^[a-z][a-z\d]{0,31}_\w{1,96}$/i.test(method)) return 'is not the name of a method'
+
   const reason = FORBIDDEN.find(([, names]) => names.test(method))?.[0]
   if (reason !== undefined) return reason
   if (known !== undefined) return 'is served by Drover itself'
-  // A node that ignores case would run the listed method without its checks.
+
+  // Refuse another spelling of a listed method, because a node that ignores case would run it without our checks.
   return LOWER_CASE_NAMES.has(method.toLowerCase()) ? 'differs from a listed method only in case' : undefined
 }
 

@@ -10,7 +10,7 @@
 export interface ForwardLists {
   readonly forwardMethods?: readonly string[] | undefined
   readonly denyMethods?: readonly string[] | undefined
-  /** Only an API key has it. */
+  /** The `deny` list of an API key. */
   readonly deny?: readonly string[] | undefined
 }
 
@@ -50,7 +50,10 @@ export interface Classified {
   readonly workload: Workload
   /** Where the first parameter has calls to which the gas cap applies. */
   readonly calls?: CallPath
-  /** What it does, if another method does that too. Access rules, costs and range limits follow it (effects.ts). */
+  /**
+   * The other methods whose effects this one has. Access rules, costs and range limits follow them
+   * (effects.ts).
+   */
   readonly does?: Effect
 }
 
@@ -61,13 +64,16 @@ export const sameAs = (same: string) => ({ does: { same } })
 export const alsoDoes = (...also: string[]) => ({ does: { also } })
 
 export interface PassThroughMethod extends Classified {
-  /** Which execution clients have it. Only the docs use this, because a node that lacks a method says so itself. */
+  /**
+   * The execution clients that have the method. Only the docs use this, because a node that lacks a method
+   * returns an error itself.
+   */
   readonly clients: string
   /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
   /** Set if it reads blocks, receipts, logs or the transaction pool rather than state. */
   readonly data?: 'blocks' | 'receipts' | 'pool'
-  /** These five are traits of method-table.ts. */
+  /** This field and the next four are traits, which `Trait` in method-table.ts describes. */
   readonly readsHead?: true
   readonly readsPool?: true
   readonly everyBlock?: true
@@ -95,6 +101,7 @@ export interface BlockParam {
   readonly takesHash?: boolean
 }
 
+// Builders of the parameters that select a block.
 const block = (index: number, field?: string): BlockParam => ({
   index,
   ...(field !== undefined && { field }),
@@ -107,6 +114,7 @@ export const STATE_CONTEXT = latest(1, 'blockNumber')
 const TRANSACTION: BlockParam = { index: 0, by: 'transaction' }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
+// Builders of the rows. The first ones set the workload, and the later ones add a column to a row.
 const row =
   (workload: Workload, off?: PassThroughMethod['off']) =>
   (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({
@@ -122,6 +130,7 @@ const unbounded = row('unbounded')
 const range = row('dump', 'range')
 const witness = row('dump', 'witness')
 const atHead = (clients: string): PassThroughMethod => ({ ...read(clients), readsHead: true })
+/** Marks a method as one that can replace `other`. */
 const like = (other: string, method: PassThroughMethod): PassThroughMethod => ({
   ...method,
   ...alsoDoes(other),
@@ -182,7 +191,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_dbAncients: database('geth, bor, BSC'),
   debug_dbGet: database('geth, reth, bor, BSC'),
   debug_dumpBlock: impermanent(range('geth, bor, BSC', block(0))),
-  // It builds a block from the caller's transactions.
+  // This method builds a block from the caller's transactions.
   debug_executePayload: like('debug_executionWitness', row('unbounded', 'witness')('base-reth', hash(0))),
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor, BSC', block(0)),
   debug_executionWitnessByBlockHash: { ...witness('reth', block(0)), ...sameAs('debug_executionWitness') },
@@ -190,7 +199,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_getAccessibleState: impermanent(
     range('geth, bor, BSC', { ...block(0), ignoresTags: true }, { ...block(1), ignoresTags: true }),
   ),
-  // geth and Nethermind take the name of a file to write.
+  // No parameter is allowed, because geth and Nethermind take the name of a file to write.
   debug_getBadBlocks: { ...dump('geth, reth, Erigon, Nethermind, Besu, bor, BSC'), paramsMax: 0 },
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
   debug_getModifiedAccountsByHash: {
@@ -235,7 +244,8 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   }),
 
   trace_blockOpcodeGas: like('debug_traceBlockByNumber', replay('reth', block(0))),
-  // Only reth takes a block, so the others would reject one that was filled in.
+  // The block has no default, because only reth takes one, and other execution clients would reject it if it
+  // were filled in.
   trace_rawTransaction: like('debug_traceCall', unbounded('geth, reth, Erigon, Nethermind, Besu', block(2))),
   trace_simulateV1: {
     ...unbounded('Nethermind', latest(1)),
@@ -275,7 +285,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   // These two execute the caller's transactions on the newest flashblock, whatever block the bundle names.
   base_meterBundle: like('eth_call', { ...pool('base-reth'), workload: 'unbounded' }),
   base_meteredPriorityFeePerGas: like('base_meterBundle', { ...pool('base-reth'), workload: 'unbounded' }),
-  // The node asks its sequencer, if it has one.
+  // The node forwards this call to its sequencer, if it has one.
   base_transactionStatus: pool('base-reth'),
 
   erigon_blockNumber: like('eth_blockNumber', atHead('Erigon')),
@@ -292,7 +302,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   overlay_getLogs: logs(range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1))),
 
   parity_getBlockReceipts: like('eth_getBlockReceipts', receipts(read('Nethermind', latest(0)))),
-  // Erigon rejects every block but `latest`, even the head's number.
+  // This method is not pinned, because Erigon rejects every block but `latest`, even the head's number.
   parity_listStorageKeys: { ...range('Erigon'), readsHead: true },
   parity_pendingTransactions: like('txpool_content', { ...pool('Nethermind'), workload: 'dump' }),
   proof_call: like('eth_call', { ...witness('Nethermind', latest(1)), calls: CALL_PATHS.single }),
@@ -337,7 +347,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   bor_getWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
   bor_getWitnessByNumber: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
 
-  // The node deletes sidecars long before their blocks.
+  // Sidecars are impermanent, because the node deletes them long before their blocks.
   eth_getBlobSidecarByTxHash: {
     ...impermanent(blockData(read('BSC', TRANSACTION))),
     ...sameAs('eth_getBlobSidecars'),
@@ -345,7 +355,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   eth_getBlobSidecars: impermanent(blockData(read('BSC', block(0)))),
   eth_getBlockMevInfo: blockData(read('BSC', block(0))),
   eth_getDiffAccounts: replay('BSC', block(0)),
-  // It reads each of the caller's accounts after each transaction.
+  // This method is unbounded, because it reads each of the caller's accounts after each transaction.
   eth_getDiffAccountsWithScope: like('eth_getDiffAccounts', unbounded('BSC', block(0))),
   // The first parameter of these two is a number of validators, and the result may be the head itself.
   eth_getFinalizedBlock: like('eth_getBlockByNumber', blockData(atHead('BSC'))),
@@ -432,8 +442,8 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
 )
 
 /**
- * The subscriptions of `eth_subscribe` that only nodes have, and which execution clients do. They do not wait
- * for the served head.
+ * The subscriptions of `eth_subscribe` that only nodes have, each with the execution clients that have it.
+ * Their notifications do not wait for the served head.
  */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
   Object.entries({

@@ -1,8 +1,9 @@
 /**
  * Finds the tracers of a call that only a node can run.
  *
- * Execution clients disagree on which of `tracer` and `Tracer` counts, so every spelling that one of them might read is
- * reported. Keys that are exactly alike cannot hide a tracer, because calls are forwarded as they were parsed.
+ * Execution clients disagree on which of `tracer` and `Tracer` counts, so every spelling that one of them
+ * might read is reported. A duplicate key cannot hide a tracer, because calls are forwarded as they were
+ * parsed.
  */
 import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
@@ -16,7 +17,9 @@ const FIELDS = fieldNames('tracer', 'tracerConfig')
 export function clientTracersOf({ method, params }: Pick<Call, 'method' | 'params'>): readonly string[] {
   const index = TRACER_OPTIONS.get(method)
   if (index !== undefined && Array.isArray(params)) return clientTracersIn(params[index])
-  // An unlisted method may take a tracer anywhere, and an upstream may accept parameters by name.
+
+  // Search all parameters, because an unlisted method may take a tracer anywhere, and an upstream may accept parameters
+  // by name.
   const isAnywhere = index !== undefined || methodOf(method) === undefined
   return isAnywhere ? objectsIn(params).flatMap(clientTracersIn) : []
 }
@@ -25,6 +28,7 @@ export function clientTracersOf({ method, params }: Pick<Call, 'method' | 'param
 export function clientTracersIn(options: unknown): readonly string[] {
   if (isJsonText(options)) return [options]
   if (!isPlainObject(options)) return []
+
   const fields = structFields(options, FIELDS)
   const valuesOf = (field: string) => fields.filter(([name]) => name === field).map(([, value]) => value)
   const names = new Set(valuesOf('tracer').flatMap(namesIn))
@@ -32,12 +36,16 @@ export function clientTracersIn(options: unknown): readonly string[] {
   return [...names, ...muxed].filter((name) => !(REPLICA_TRACERS as readonly string[]).includes(name))
 }
 
-/** reth also takes the name of a built-in tracer as the key of an object. */
+/**
+ * Returns the names in a `tracer` field. Besides a string, reth accepts an object whose key is a built-in
+ * tracer.
+ */
 function namesIn(tracer: unknown): readonly string[] {
   if (!isPlainObject(tracer)) return typeof tracer === 'string' ? [tracer] : []
   return Object.keys(tracer).filter((name) => name === 'muxTracer' || CLIENT_TRACERS.has(name))
 }
 
+/** Returns the names of the tracers in the configuration of a `muxTracer`, at any depth. */
 function muxedIn(config: unknown): readonly string[] {
   if (isJsonText(config)) return [config]
   if (!isPlainObject(config)) return []
@@ -45,17 +53,16 @@ function muxedIn(config: unknown): readonly string[] {
 }
 
 /**
- * geth rejects an object that is wrapped in a string. It counts as a script, in case another execution client
- * unwraps it.
+ * Returns true for a string that may wrap a JSON object. geth rejects such a string, but it counts as a
+ * script here, in case another execution client unwraps it.
  */
 function isJsonText(value: unknown): value is string {
   return typeof value === 'string' && value.includes('{')
 }
 
 function objectsIn(value: unknown): readonly object[] {
-  return typeof value === 'object' && value !== null
-    ? [value, ...Object.values(value).flatMap(objectsIn)]
-    : []
+  if (typeof value !== 'object' || value === null) return []
+  return [value, ...Object.values(value).flatMap(objectsIn)]
 }
 
 /**
@@ -68,6 +75,7 @@ export function unknownTracerError(name: string): RpcError | undefined {
       code: CODE.server,
       message: 'SyntaxError: SyntaxError: (anonymous): Line 1:3 Unexpected token )',
     }
+
   if (CLIENT_TRACERS.has(name) || !/^[a-z]\w{0,63}$/i.test(name)) return undefined
   return { code: CODE.server, message: `ReferenceError: ${name} is not defined at <eval>:1:2(0)` }
 }

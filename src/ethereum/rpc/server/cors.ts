@@ -41,19 +41,28 @@ export function socketOriginsOf(corsOrigins: readonly string[], hostname: string
 /** Creates the function with which an HTTP server adds CORS headers to all its responses. */
 export function createCorsHeaders(origins: AllowedOrigins): CorsHeaders {
   type Headers = HttpResponse['headers']
-  // Responses for the same block share one headers object, and the server caches its text by identity.
+  // Reuse the last result, because responses for the same block share one headers object, and the server
+  // caches the text of that object by identity.
   let last:
     | { readonly given: Headers; readonly allowed: string | undefined; readonly all: Headers }
     | undefined
+
+  const allowedOriginFor = (origin: string | undefined): string | undefined => {
+    if (origins.allowsAll) return '*'
+    return origins.allows(origin) ? origin : undefined
+  }
+
   return (given, origin) => {
-    const allowed = origins.allowsAll ? '*' : origins.allows(origin) ? origin : undefined
+    const allowed = allowedOriginFor(origin)
     if (last?.given === given && last.allowed === allowed) return last.all
+
     const all: Record<string, string> = { ...given }
     if (allowed !== undefined) {
       all['access-control-allow-origin'] = allowed
       all['access-control-expose-headers'] = EXPOSED_HEADERS
     }
     if (!origins.allowsAll) all['vary'] = given['vary'] === undefined ? 'Origin' : `${given['vary']}, Origin`
+
     last = { given, allowed, all }
     return all
   }

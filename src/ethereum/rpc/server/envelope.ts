@@ -12,16 +12,17 @@ import { rpcLimits } from './limits.ts'
 
 const DEPTH_MAX = rpcLimits.bodyDepthMax.value
 /**
- * The number of values bounds what a body may allocate. It grows with the body, and real requests have more bytes
- * for each value than this, so only `--max-request-size` limits them.
+ * A large body may have one JSON value for each this many bytes, which bounds what parsing it allocates. Real
+ * requests have more bytes per value, so only `--max-request-size` limits them.
  */
 const BYTES_PER_VALUE = 8
 /** Longest method name, as in geth. */
 const METHOD_LENGTH_MAX = 2_048
+/** The bytes with which a JSON text can begin. */
 const JSON_STARTS: ReadonlySet<unknown> = new Set(utf8('{["-0123456789tfn \t\r\n'))
 
 export interface Call {
-  /** JSON text. */
+  /** The id as JSON text. */
   readonly idText: string
   readonly method: string
   /** The undecoded value. The method's decoder rejects it if it is present and not an array. */
@@ -58,6 +59,7 @@ export function readBody(bytes: Uint8Array, batchCallsMax = 0): Body {
   // Reject binary data, such as a compressed body, early. Decoding would replace its invalid UTF-8 byte by
   // byte.
   if (!JSON_STARTS.has(bytes[0])) return rejected({ code: CODE.parse, message: 'parse error' })
+
   const text = decodeUtf8Lossy(bytes)
   const valuesMax = Math.max(rpcLimits.bodyValuesMax.value, Math.floor(bytes.length / BYTES_PER_VALUE))
   const found = outline(text, { elementsMax: batchCallsMax || valuesMax, depthMax: DEPTH_MAX, valuesMax })
@@ -89,7 +91,7 @@ function rejected(error: RpcError): Body {
   return { kind: 'rejected', json: errorText('null', error) }
 }
 
-/** A plain number or string is valid JSON, but not a request. */
+/** Returns whether a text is valid JSON. A plain number or string is, although it is not a request. */
 function isJson(text: string): boolean {
   return tryParse(text) !== undefined
 }
@@ -107,6 +109,7 @@ function batchTooLarge(text: string, ranges: readonly (readonly [number, number]
     idText = item.call.idText
     break
   }
+
   const error = { code: CODE.invalidRequest, message: 'batch too large' }
   return { kind: 'rejected', json: `[${errorText(idText, error)}]` }
 }
@@ -122,12 +125,14 @@ function readBatch(text: string, ranges: readonly (readonly [number, number])[])
   if (ranges.length === 1 && trimJson(text.slice(...(ranges[0] as [number, number]))) === '') {
     return rejected({ code: CODE.invalidRequest, message: 'empty batch' })
   }
+
   const values = tryParse(text)
   if (values === undefined) return rejected({ code: CODE.parse, message: 'parse error' })
   assert(
     Array.isArray(values) && values.length === ranges.length,
     'batch outline does not match the parsed array',
   )
+
   // Parsing the whole text once is cheaper than parsing each element.
   const items = ranges.map(([from, to], i) => callOf(values[i], trimJson(text.slice(from, to))))
   return { kind: 'calls', batch: true, items }
@@ -148,10 +153,11 @@ export function readCall(text: string): BodyItem | undefined {
   return value === undefined ? undefined : callOf(value, text)
 }
 
-/** @param text the JSON text from which `value` was parsed */
+/** Validates a parsed call. `text` is the JSON text from which `value` was parsed. */
 function callOf(value: unknown, text: string): BodyItem {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     return { kind: 'rejected', json: errorText('null', INVALID) }
+
   const { jsonrpc, id, method, params, waitForState } = value as Record<string, unknown>
   const hasId = id !== undefined
   const idText = hasId ? textOfId(id, text) : 'null'
@@ -162,6 +168,7 @@ function callOf(value: unknown, text: string): BodyItem {
     const message = `method name too long: ${method.length} > ${METHOD_LENGTH_MAX}`
     return { kind: 'rejected', json: errorText(idText, { code: CODE.invalidRequest, message }) }
   }
+
   const call = { idText, method, params, requestText: text, notification: !hasId }
   return { kind: 'call', call: waitForState === true ? { ...call, waitsForState: true } : call }
 }
@@ -187,18 +194,22 @@ function textOfId(id: unknown, text: string): string | undefined {
 const COMMON_ID_PATTERN =
   /^\{"jsonrpc": ?"2\.0", ?"id": ?(\d{1,15}),|"id": ?(\d{1,15})(?:, ?"jsonrpc": ?"2\.0")?\}$/
 
-/** On a slice of a batch, a pattern is twice as fast as `startsWith`. */
+/**
+ * Matches a request whose second member is its id. On a slice of a batch, a pattern is twice as fast as
+ * `startsWith`.
+ */
 const ID_SECOND = /^\{"jsonrpc":"2\.0","id":/
 const ID_AT = '{"jsonrpc":"2.0","id":'.length
 
+/** Returns the text of a numeric id that is in a common position, or undefined if `sourceOfId` has to find it. */
 function fastNumericId(id: number, text: string): string | undefined {
   const written = `${id}`
-  if (
+  const isSecondMember =
     ID_SECOND.test(text) &&
     text.startsWith(written, ID_AT) &&
     text.charCodeAt(ID_AT + written.length) === COMMA
-  )
-    return written
+  if (isSecondMember) return written
+
   const found = COMMON_ID_PATTERN.exec(text)
   const digits = found?.[1] ?? found?.[2]
   return digits !== undefined && Number(digits) === id ? digits : undefined
@@ -221,6 +232,7 @@ function sourceOfId(text: string): string {
     if (key === 'id' && context?.source !== undefined) sources.set(this, context.source)
     return value
   } as never)
+
   const source = sources.get(root as object)
   assert(source !== undefined, 'JSON.parse provided no source text for the request id')
   return source

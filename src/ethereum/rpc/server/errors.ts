@@ -17,7 +17,7 @@ export const CODE = {
   invalidParams: -32602,
   internal: -32603,
   server: -32000,
-  /** geth's trace_* has these two, for an unknown block and for a call that cannot start. */
+  /** geth's trace_* methods use the next two codes, for an unknown block and for a call that cannot start. */
   notFound: -32001,
   rejected: -32003,
   timeout: -32002,
@@ -59,7 +59,10 @@ export class RpcFailure extends Error {
   }
 }
 
-/** Valid input that replicas cannot represent. A node serves the call, and the error applies only if none can. */
+/**
+ * The failure for valid input that replicas cannot represent. The call is forwarded to a node, and the caller
+ * gets this error only if no node can serve it.
+ */
 export class UnsupportedInput extends RpcFailure {}
 
 /** Creates an `RpcFailure` from the name of an error code, a message and optional `data`. */
@@ -74,6 +77,7 @@ export function failed(code: keyof typeof CODE, message: string, data?: unknown)
 export function resultText(id: string, result: string): string {
   return `{"jsonrpc":"2.0","id":${id},"result":${result}}`
 }
+
 /** Formats a success response like {@link resultText}, for a result in bytes, which is not copied. */
 export function resultParts(id: string, result: Uint8Array): readonly [string, Uint8Array, string] {
   return [`{"jsonrpc":"2.0","id":${id},"result":`, result, '}']

@@ -1,9 +1,9 @@
 /**
  * Backpressure for replicas and gateways: limits requests before their bodies are read.
  *
- * A request waits under memory pressure, when its caller has too many requests in flight, or when too many bytes
- * of large bodies are. The server reads little from its connection meanwhile. If the request timeout passes first,
- * its calls fail with -32002. Operator endpoints are always admitted.
+ * A request waits under memory pressure, when its caller has too many requests in flight, or when the large
+ * bodies in flight exceed their size limit. The server reads little from its connection meanwhile. If the
+ * request timeout passes first, its calls fail with -32002. Operator endpoints are always admitted.
  */
 import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -74,7 +74,9 @@ export const gateOptions = {
   },
 } as const
 
-/** A wait at the gate. See `HttpGate`. */
+/**
+ * A wait at the gate. It resolves to the milliseconds waited, or to the response that rejects the request.
+ */
 type Wait = Promise<number | RpcHttpResponse<string>>
 
 /** Implements `HttpGate` (base/io/net/http.ts) for JSON-RPC. */
@@ -102,21 +104,25 @@ export interface MessageGate {
   readonly callerKey: CallerKey
   /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
   enter(message: Uint8Array, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
-  /** Admits a message of light reads ahead of those that wait, if a spare slot is free. */
+  /** Admits a message that has only light reads ahead of the waiting messages, if a spare slot is free. */
   enterLight(message: Uint8Array): GateEntry | undefined
   /**
-   * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns undefined if it
-   * is admitted.
+   * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns an error if that
+   * exceeds a limit, and undefined if the subscription is admitted.
    */
   subscribe(callBytes: number): RpcError | undefined
   ended(callBytes: number): void
 }
 
 const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
-/** The response for a large body for which there was no room even after its timeout, so that its ids are unknown. */
+/**
+ * The response for a large body that could not be read even after its timeout. Its id is null, because the
+ * ids of the calls are unknown.
+ */
 const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
 const CALLER_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
+/** The memory that a subscription is assumed to take, in addition to the length of its call. */
 const SUBSCRIPTION_BYTES = 512
 
 /**
@@ -140,9 +146,10 @@ export function createGate(
       'options/invalid',
       `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
+
   const slots = new RequestSlots(options, deps)
   const subscriptions = new SubscriptionQuota()
-  /** The requests that took the slow path. All others hold just a slot. */
+  /** The requests that took the slow path. Any other request holds only a slot. */
   const reservations = new Map<Head, Reservation>()
   const reserve = (head: Head): Reservation => {
     const reservation = reservations.get(head) ?? slots.reserve(nameOf(head))
@@ -153,14 +160,17 @@ export function createGate(
   const outgrown = new WeakSet<Head>()
   /** For each request that was light enough for a spare slot, the function that frees it. */
   const onSpare = new WeakMap<Head, () => void>()
+
   return {
     enter(head) {
       if (!isPost(head)) return undefined
-      // The HTTP server rejects a longer body with its own error.
+
+      // Cap the length at the size limit, because the HTTP server rejects a longer body with its own error.
       const declared = head.headers['content-length'] ?? ''
       const length =
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
       if (length <= LARGE_BODY_BYTES && slots.tryEnter(nameOf(head))) return undefined
+
       const reservation = reserve(head)
       // After a timeout the body is still read, so that the handler can respond to each of its calls.
       return reservation
@@ -179,11 +189,13 @@ export function createGate(
     isShort: deps.isShort,
     grown(head, bodyBytes) {
       if (!isPost(head) || bodyBytes <= LARGE_BODY_BYTES) return undefined
+
       if (!reservations.has(head)) outgrown.add(head)
       const reservation = reserve(head)
       if (reservation.bodyBytes > 0) return undefined
       if (reservation.hasTimedOut) return readLate(reservation, options.bodyBytesMax)
-      // Reserve the maximum at once. Bodies that waited for each piece could fill the limit without any finishing.
+      // Reserve the maximum size at once. If bodies reserved each piece separately, they could fill the limit
+      // together without any of them finishing.
       return reservation
         .acquireBytes(options.bodyBytesMax)
         .then((isAcquired) =>
@@ -192,6 +204,7 @@ export function createGate(
     },
     left(head) {
       if (!isPost(head)) return
+
       const reservation = reservations.size === 0 ? undefined : reservations.get(head)
       if (reservation === undefined || outgrown.delete(head)) slots.leave(nameOf(head))
       if (reservation === undefined) return
@@ -210,6 +223,7 @@ export function createGate(
   }
 }
 
+/** Waits for the capacity to read a large body after its timeout, so that each of its calls can get an error. */
 async function readLate(reservation: Reservation, bytes: number): Wait {
   const hasRoom = reservation.hasTimedOut && (await reservation.acquireLateBytes(bytes))
   return hasRoom ? reservation.waitedMs : UNREAD_TIMED_OUT
@@ -221,6 +235,7 @@ function messageGate(name: string, slots: RequestSlots, subscriptions: Subscript
     const leave = slots.tryEnterLight(name, message)
     return leave && { waitedMs: 0, leave }
   }
+
   return {
     callerKey: toCallerKey(name),
     enter: (message, signal) =>
@@ -242,6 +257,7 @@ async function waitToEnter(
   signal.addEventListener('abort', leave)
   const hasEntered = !signal.aborted && (await reservation.enter(bytes))
   signal.removeEventListener('abort', leave)
+
   if (hasEntered) return { waitedMs: reservation.waitedMs, leave }
   leave()
   return undefined
@@ -259,10 +275,12 @@ class SubscriptionQuota {
         code: CODE.invalidParams,
         message: `subscription too large (max ${CALLER_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
       }
+
     const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
     if (own > CALLER_SUBSCRIPTIONS_BYTES_MAX)
       return retryError('subscription_limit', 'from this caller, or their filters are too large')
     if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX) return retryError('subscription_limit')
+
     this.#bytesByCaller.set(name, own)
     this.#bytes += bytes
     return undefined

@@ -23,11 +23,14 @@ export interface RpcHttpRequest {
   readonly headers: Readonly<Record<string, string | undefined>>
   readonly body: Uint8Array
 }
+
 export interface RpcHttpResponse<Body extends ResponseText = ResponseText> {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   readonly body: Body
+  /** Called when the server has finished with the body, so that its bytes may be reused. */
   readonly taken?: (() => void) | undefined
+  /** Called when the operating system has accepted the whole body for sending. */
   readonly sent?: (() => void) | undefined
 }
 
@@ -70,11 +73,14 @@ export function handleHttp<R extends RpcHttpRequest>(
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const { target } = request
   const path = target.includes('?') ? target.slice(0, target.indexOf('?')) : target
+
   if (path === '/' && isPost(request)) return handlePost(request, bodyBytesMax, endpoints)
   if (request.method === 'OPTIONS') return preflight(request)
   if (request.method !== 'GET' && request.method !== 'HEAD')
     return path === '/' ? text(405, 'method not allowed') : notFound(request)
-  return path === '/ready' ? endpoints.ready(request) : (handleGet(path, endpoints) ?? notFound(request))
+
+  if (path === '/ready') return endpoints.ready(request)
+  return handleGet(path, endpoints) ?? notFound(request)
 }
 
 /** Returns the 404 for a request, which names its path and the option that would serve it. */
@@ -115,9 +121,8 @@ function handleGet(
     case '/metrics':
       return metricsResponse(metrics)
     default:
-      return more !== undefined && Object.hasOwn(more, path)
-        ? (more[path] as NonNullable<(typeof more)[string]>)()
-        : undefined
+      if (more === undefined || !Object.hasOwn(more, path)) return undefined
+      return (more[path] as NonNullable<(typeof more)[string]>)()
   }
 }
 
@@ -143,7 +148,9 @@ function handlePost<R extends RpcHttpRequest>(
     return text(415, 'invalid content type, only application/json is supported')
   if (bodyBytesMax !== undefined && body.length > bodyBytesMax)
     return text(413, `content length too large (${body.length}>${bodyBytesMax})`)
+
   if (isBlank(body)) return json(200, '') // as in geth, an empty request gets an empty response
+
   const minBlock = minBlockOf(headers['x-min-block'])
   if (minBlock === undefined)
     return json(
@@ -153,6 +160,7 @@ function handlePost<R extends RpcHttpRequest>(
   return endpoints.post(request, minBlock)
 }
 
+/** Returns true if a body has only spaces, tabs and line breaks. */
 function isBlank(body: Uint8Array): boolean {
   for (let i = 0; i < body.length; i++) {
     const byte = body[i] as number
@@ -193,6 +201,7 @@ export function createResponseRenderer(
 ): ResponseRenderer {
   let last: HeaderFields | undefined
   let headers: Readonly<Record<string, string>> = {}
+
   return (response) => {
     const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = response
     const condition = publicCondition?.()
@@ -208,11 +217,16 @@ export function createResponseRenderer(
       }
       headers = headersOf(last)
     }
+
     if (countRetry !== undefined) for (const one of jsons) countRetry(one)
-    // As in geth, a body with only notifications gets an empty response.
-    const body = jsons.length === 0 ? '' : batch ? listOf(jsons) : (jsons[0] as ResponseText)
-    return { status: retry ? 503 : 200, headers, body, taken, sent }
+    return { status: retry ? 503 : 200, headers, body: bodyOf(jsons, batch), taken, sent }
   }
+}
+
+function bodyOf(jsons: readonly ResponseText[], batch: boolean): ResponseText {
+  // As in geth, a body with only notifications gets an empty response.
+  if (jsons.length === 0) return ''
+  return batch ? listOf(jsons) : (jsons[0] as ResponseText)
 }
 
 /** The metadata that appears in headers. */
@@ -239,17 +253,19 @@ function headersOf({
   session,
   condition,
 }: HeaderFields): Record<string, string> {
-  return {
-    ...JSON_HEADERS,
-    ...(block && { 'x-block-number': String(block.number), 'x-block-hash': block.hash }),
-    ...(verifiedNumber !== undefined && { 'x-verified-number': String(verifiedNumber) }),
-    ...(forwarded && { 'x-drover-forwarded': forwarded === true ? '1' : forwarded }),
-    ...(condition !== undefined && { 'x-drover-condition': condition }),
-    ...(retry && RETRY_AFTER),
-    ...(isOwnHead && { 'x-consistency': 'session' }),
-    ...(session && { 'x-session': session }),
-    'cache-control': 'no-store',
+  const headers: Record<string, string> = { ...JSON_HEADERS }
+  if (block) {
+    headers['x-block-number'] = String(block.number)
+    headers['x-block-hash'] = block.hash
   }
+  if (verifiedNumber !== undefined) headers['x-verified-number'] = String(verifiedNumber)
+  if (forwarded) headers['x-drover-forwarded'] = forwarded === true ? '1' : forwarded
+  if (condition !== undefined) headers['x-drover-condition'] = condition
+  if (retry) Object.assign(headers, RETRY_AFTER)
+  if (isOwnHead) headers['x-consistency'] = 'session'
+  if (session) headers['x-session'] = session
+  headers['cache-control'] = 'no-store'
+  return headers
 }
 
 /**
@@ -258,6 +274,7 @@ function headersOf({
  */
 function listOf(jsons: readonly ResponseText[]): ResponseText {
   if (jsons.every((one) => typeof one === 'string')) return `[${jsons.join(',')}]`
+
   const texts = jsons.flatMap((one, i) => [[i === 0 ? '[' : ','], typeof one === 'string' ? [one] : one])
   const isBuffered = (text: ByteParts | ByteStream): text is ByteParts => !('next' in text)
   return texts.every(isBuffered) ? [...texts.flat(), ']'] : concatStreams([...texts, [']']])

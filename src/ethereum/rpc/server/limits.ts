@@ -69,7 +69,7 @@ export const rpcLimits = {
     over: 'rejected with -38026',
   },
   simulatedBytesMax: {
-    value: 16 * 1024 * 1024, // more than twice as much as JSON
+    value: 16 * 1024 * 1024, // encoded as JSON, this data is more than twice as large
     unit: 'bytes',
     what: 'return data and logs of one eth_simulateV1 or eth_callMany',
     over: 'rejected with -32003',
@@ -105,7 +105,7 @@ export const rpcLimits = {
     over: 'a further one is rejected with -32005',
   },
   subscriptionsBytesMax: {
-    value: 128 * 1024 * 1024, // they take about four times as much memory
+    value: 128 * 1024 * 1024, // subscriptions take about four times their counted size in memory
     unit: 'bytes',
     what: 'size of all subscriptions, counted in the same way',
     over: 'a further one is rejected with -32005',

@@ -17,13 +17,20 @@ export type Outline =
   | { readonly kind: 'tooManyElements'; readonly ranges: readonly (readonly [from: number, to: number])[] }
   | { readonly kind: 'malformed' | 'tooDeep' | 'tooManyValues' }
 
-// Character classes: 1 quote, 2 opening bracket, 3 closing bracket, 4 comma
-const CLASS = new Uint8Array(128)
-CLASS['"'.charCodeAt(0)] = 1
-for (const open of '[{') CLASS[open.charCodeAt(0)] = 2
-for (const close of ']}') CLASS[close.charCodeAt(0)] = 3
-CLASS[','.charCodeAt(0)] = 4
+// The classes of the characters that give JSON its structure.
+const OTHER = 0
+const QUOTE = 1
+const OPENING = 2
+const CLOSING = 3
+const COMMA = 4
 
+const CLASS = new Uint8Array(128)
+CLASS['"'.charCodeAt(0)] = QUOTE
+for (const open of '[{') CLASS[open.charCodeAt(0)] = OPENING
+for (const close of ']}') CLASS[close.charCodeAt(0)] = CLOSING
+CLASS[','.charCodeAt(0)] = COMMA
+
+/** Scans a body, and returns whether it is a single call or a batch, or else why it must be rejected. */
 export function outline(text: string, limits: OutlineLimits): Outline {
   let i = skipSpace(text, 0)
   const batch = text[i] === '['
@@ -32,36 +39,43 @@ export function outline(text: string, limits: OutlineLimits): Outline {
   let values = 0
   let from = i + 1
   const hasEscapes = text.includes('\\')
+
   for (; i < text.length; i++) {
-    const kind = CLASS[text.charCodeAt(i)] ?? 0
-    if (kind === 0) continue
-    if (kind === 1) {
+    const kind = CLASS[text.charCodeAt(i)] ?? OTHER
+    if (kind === OTHER) continue
+    if (kind === QUOTE) {
       const end = hasEscapes ? endOfString(text, i) : text.indexOf('"', i + 1)
       i = end < 0 ? text.length : end
       continue
     }
-    if (kind !== 3 && ++values > limits.valuesMax) return { kind: 'tooManyValues' }
-    if (kind === 2) {
+
+    // Count a value for each opening bracket and each comma, and track the depth.
+    if (kind !== CLOSING && ++values > limits.valuesMax) return { kind: 'tooManyValues' }
+    if (kind === OPENING) {
       if (++depth > limits.depthMax) return { kind: 'tooDeep' }
       continue
     }
-    if (kind === 4 && (!batch || depth > 1)) continue
-    if (kind === 3 && --depth > 0) continue
-    // JSON.parse validates the elements, but not the closing bracket of the batch, so it is checked here.
-    if (depth < 0 || (batch && kind === 3 && text[i] !== ']')) return { kind: 'malformed' }
+    if (kind === COMMA && (!batch || depth > 1)) continue
+    if (kind === CLOSING && --depth > 0) continue
+
+    // This character ends an element of the batch, or the whole body. Check the closing bracket of a batch here,
+    // because JSON.parse validates only the elements.
+    if (depth < 0 || (batch && kind === CLOSING && text[i] !== ']')) return { kind: 'malformed' }
     if (batch) {
       if (ranges.length === limits.elementsMax) return { kind: 'tooManyElements', ranges }
       ranges.push([from, i])
       from = i + 1
     }
-    if (kind === 3) {
+    if (kind === CLOSING) {
       if (skipSpace(text, i + 1) < text.length) return { kind: 'malformed' }
       return batch ? { kind: 'batch', ranges } : { kind: 'single' }
     }
   }
+
   return { kind: 'malformed' }
 }
 
+/** Returns the index of the quote that ends a string, skipping escaped characters, or else the text's length. */
 function endOfString(text: string, quote: number): number {
   for (let i = quote + 1; i < text.length; i++) {
     const code = text.charCodeAt(i)

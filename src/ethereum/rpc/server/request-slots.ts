@@ -1,7 +1,7 @@
 /**
- * The requests that a gate has let in: a slot for each, by caller, and the bytes of large bodies. A request that
- * finds no room waits for it until its deadline. Each caller has spare slots for light reads, so that these need not
- * wait behind its slow calls.
+ * Tracks the requests that a gate has admitted: a slot for each, by caller, and the bytes of large bodies. A
+ * request that exceeds a limit waits until its deadline. Each caller has spare slots for light reads, so that
+ * these need not wait behind its slow calls.
  *
  * Every request acquires in the same order (slot, the caller's bytes, all bytes, memory), so waits cannot deadlock.
  */
@@ -17,10 +17,13 @@ import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 export const LARGE_BODY_BYTES = 64 * 1024
 /** Spare slots, as a share of `callerRequestsMax`. */
 const SPARE_SHARE = 1 / 8
-/** A longer body gets no spare slot. */
+/** The longest body that may use a spare slot. */
 const LIGHT_BODY_BYTES = 4 * 1024
-/** Large bodies that are read after their timeout, only for the ids of their calls, and the wait for that. */
+/**
+ * The total size of the large bodies that are read after their timeout, only to find the ids of their calls.
+ */
 const LATE_BYTES_MAX = 16 * 1024 * 1024
+/** The longest time for which such a body waits to be read. */
 const LATE_WAIT_MS = 5_000
 
 export type WaitReason = 'memory' | 'caller_limit' | 'body_limit'
@@ -48,7 +51,7 @@ interface Usage {
   readonly requests: Semaphore
   bodyBytes?: Semaphore
   spare?: Semaphore
-  /** The caller's requests, whether they hold a slot or not. */
+  /** The number of the caller's requests, whether they hold a slot or not. */
   count: number
 }
 
@@ -97,8 +100,10 @@ export class RequestSlots {
     const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
     const usage = this.#callers.get(name)
     if (usage === undefined || spareMax === 0 || isShort()) return undefined
+
     const spare = (usage.spare ??= new Semaphore(spareMax))
     if (!spare.isAvailable() || !isLight(body)) return undefined
+
     spare.forceAcquire()
     usage.count++
     return () => {
@@ -138,6 +143,7 @@ export class RequestSlots {
     return usage
   }
 
+  /** Counts a request as finished. Of the callers without requests, only the one that finished last is kept. */
   #forget(name: string, usage: Usage): void {
     if (--usage.count > 0 || name === this.#idle) return
     if (this.#callers.get(this.#idle)?.count === 0) this.#callers.delete(this.#idle)
@@ -145,6 +151,7 @@ export class RequestSlots {
   }
 }
 
+/** Returns true if a body is short, and all its calls are light and have no side effects. */
 function isLight(body: Uint8Array): boolean {
   const read = body.length <= LIGHT_BODY_BYTES ? readBody(body) : undefined
   return (
@@ -158,11 +165,12 @@ function isLight(body: Uint8Array): boolean {
 
 /** The permits of one request that may have to wait. Each method resolves to false if the wait ends without them. */
 export class Reservation {
-  /** The bytes that the body counts for. */
+  /** The bytes that are reserved for the body, or 0 if it is not large. */
   bodyBytes = 0
   hasTimedOut = false
   /** True while the request waits for a slot of its caller. */
   isQueued = false
+
   readonly #caller: CallerKey
   readonly #usage: Usage
   readonly #shared: SharedState
@@ -183,10 +191,12 @@ export class Reservation {
     return this.hasTimedOut ? this.#shared.requestTimeMaxMs : this.#shared.clock.nowMs() - this.#startMs
   }
 
+  /** Acquires a slot, and the bytes of a large body. Then waits for any memory pressure to end. */
   async enter(bodyBytes: number): Promise<boolean> {
     this.isQueued = !this.#usage.requests.isAvailable()
     const hasSlot = await this.#acquire(this.#usage.requests, 1, 'caller_limit')
     this.isQueued = false
+
     return (
       hasSlot &&
       (bodyBytes <= LARGE_BODY_BYTES || (await this.acquireBytes(bodyBytes))) &&
@@ -203,7 +213,9 @@ export class Reservation {
     )
   }
 
-  /** After a timeout, waits briefly for room to read a large body that will only be rejected. */
+  /**
+   * After a timeout, waits briefly for the capacity to read a large body, whose calls will only be rejected.
+   */
   async acquireLateBytes(bytes: number): Promise<boolean> {
     const { clock, lateBytes } = this.#shared
     const caller = this.#caller
@@ -218,6 +230,7 @@ export class Reservation {
   end(): void {
     this.isQueued = false
     this.#ended.abort('the request has ended')
+
     while (this.#releases.length > 0) this.#releases.pop()?.()
   }
 
@@ -226,6 +239,7 @@ export class Reservation {
     return (await this.#wait(semaphore, weight)) && this.#keep(semaphore, weight)
   }
 
+  /** Holds acquired permits until `end`. If the request has already ended, releases them and returns false. */
   #keep(semaphore: Semaphore, weight: number): boolean {
     this.#releases.push(() => semaphore.release(this.#caller, weight))
     if (this.#ended.signal.aborted) this.end()
@@ -235,12 +249,15 @@ export class Reservation {
   async #waitForMemory(): Promise<boolean> {
     const { isShort, onWait, clock, memoryPoll, requestTimeMaxMs } = this.#shared
     if (!isShort()) return true
+
     onWait('memory')
     if (!(await this.#wait(memoryPoll, 1))) return false
+
     while (isShort() && !this.#ended.signal.aborted && !this.hasTimedOut) {
       await clock.sleep(MEMORY_POLL_INTERVAL_MS)
       this.hasTimedOut = this.waitedMs >= requestTimeMaxMs
     }
+
     memoryPoll.release(this.#caller)
     return !this.#ended.signal.aborted && !this.hasTimedOut
   }
@@ -254,6 +271,7 @@ export class Reservation {
       signal: this.#ended.signal,
       deadline,
     })
+
     this.hasTimedOut = outcome === 'timeout'
     return outcome === 'acquired'
   }

@@ -8,14 +8,21 @@ const ID_AT = '{"jsonrpc":"2.0","id":'.length
 const ERROR = ',"error":'
 const CODE = /"code":(-?\d+)/
 const BRACE = '}'.charCodeAt(0)
-/** How much of a response in bytes is read. One with a longer id counts as a result. */
+/**
+ * The number of bytes that are examined of a response in parts. A response whose id extends beyond them
+ * counts as a result.
+ */
 const START_BYTES = 128
 
 /** Returns the error code of a response, or undefined if it has a result. Only results are streamed. */
 export function errorCodeIn(response: ResponseText): number | undefined {
-  if (typeof response === 'string')
-    return response.charCodeAt(response.length - 2) === BRACE ? codeAfterId(response) : undefined
+  if (typeof response === 'string') {
+    // An error is an object, so only a response that ends in two braces can have one.
+    const mayBeError = response.charCodeAt(response.length - 2) === BRACE
+    return mayBeError ? codeAfterId(response) : undefined
+  }
   if ('next' in response) return undefined
+
   let start = ''
   for (const part of response) {
     if (start.length >= START_BYTES) break

@@ -69,13 +69,18 @@ export async function textsOf(
 ): Promise<BufferedTexts> {
   if ('error' in response) return { texts: errorTexts(calls, response.error) }
   const { jsons, free, sent } = response
-  const copy = (json: string | ByteParts): ByteParts =>
-    typeof json === 'string' ? [json] : free === undefined ? json : [joinParts(json)]
+  const copy = (json: string | ByteParts): ByteParts => {
+    if (typeof json === 'string') return [json]
+    // Copy the bytes only if they are in a reusable buffer, which `free` gives back.
+    return free === undefined ? json : [joinParts(json)]
+  }
+
   if (jsons.every(isBuffered)) {
     const texts = jsons.map(copy)
     free?.()
     return { texts, sent }
   }
+
   const held = { bytes: 0 }
   const release = (): void => {
     context.quota.release(context.callerKey, held.bytes)
@@ -84,13 +89,16 @@ export async function textsOf(
   const outcomes = await Promise.allSettled(
     jsons.map(async (json) => (isBuffered(json) ? copy(json) : buffer(json, held, context))),
   )
-  const texts = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
+  const texts = outcomes.filter((outcome) => outcome.status === 'fulfilled').map(({ value }) => value)
   const failure = outcomes.find((outcome) => outcome.status === 'rejected')
   if (failure === undefined) return { texts, sent, release }
+
+  // A stream has failed, so discard all responses.
   for (const text of texts) if ('next' in text) text.cancel()
   release()
   const error = failure.reason instanceof RpcFailure ? failure.reason.error : INTERRUPTED
-  // An unlisted method may have had a side effect, so its error must not invite a retry.
+  // Give a method that is in no table a timeout error, which callers do not retry, because it may have had a
+  // side effect.
   return { texts: calls.flatMap((call) => errorTexts([call], methodOf(call.method) ? error : TIMED_OUT)) }
 }
 
@@ -114,8 +122,10 @@ async function buffer(
   for (;;) {
     if (signal.aborted) stream.cancel()
     signal.throwIfAborted()
+
     const isFull = held.bytes >= BUFFERED_BYTES_MAX || !quota.isAvailable(callerKey)
     if (isFull) return concatStreams([...pieces.map((piece) => [piece]), stream])
+
     const parts = await stream.next()
     if (parts === undefined) return pieces
     const piece = joinParts(parts)

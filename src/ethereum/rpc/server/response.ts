@@ -11,7 +11,10 @@ import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 export type ResponseItem = ItemContent & {
   /** Set if the replica queried a node to produce the response. */
   readonly usedClient?: true
-  /** Set if it rests on a node's confirmations instead of trusted rules (docs/internals/portable-calls.md). */
+  /**
+   * Set if the response relies on a node's confirmations instead of trusted rules
+   * (docs/internals/portable-calls.md).
+   */
   readonly isPortable?: true
 }
 
@@ -34,11 +37,14 @@ export interface ForwardItem {
   readonly reason: ForwardReason
   /** For each block that the call selects (`Need.blocks`), that block if it is on the replica's chain. */
   readonly blocks: readonly (BlockRef | undefined)[]
-  /** The response to use if nobody else serves the call. */
+  /** The response to use if no other member or upstream serves the call. */
   readonly otherwise: string
   /** The replica's oldest block when it ran the call, if it prunes blocks. Its last status may name an older one. */
   readonly prunedBelow?: number
-  /** Set if the replica has requested evidence with which it may serve the call in a moment. It stays within the replica. */
+  /**
+   * Set if the replica has requested data from a node with which it may serve the call in a moment. This flag
+   * is never sent to a gateway.
+   */
   readonly awaitsEvidence?: true
 }
 
@@ -53,7 +59,10 @@ export interface ForwardItem {
  */
 export const RETRY_CAUSES = ['early', 'left', 'deferred', 'stalled', 'refused', 'lost'] as const
 
-/** `json` is a -32005 response. If all items are of this kind, the HTTP status is 503. */
+/**
+ * A call that may be served later. `json` is its -32005 response. If all items are of this kind, the HTTP
+ * status is 503.
+ */
 export interface RetryItem {
   readonly kind: 'retry'
   readonly json: string
@@ -67,7 +76,9 @@ export type ResponseText = string | ByteParts | ByteStream
 
 /** Returns the response object of an item that has one to send. */
 export function textOf(item: Exclude<ResponseItem, { kind: 'forward' | 'silent' }>): ResponseText {
-  return item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json
+  if (item.kind === 'encoded') return item.parts
+  if (item.kind === 'streamed') return item.stream
+  return item.json
 }
 
 /** Wraps a method result that is already encoded as JSON bytes, so that it is not serialised again. */

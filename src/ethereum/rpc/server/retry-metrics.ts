@@ -19,10 +19,12 @@ export function createRetryCounter(meter: Meter): RetryCounter {
     'Retryable errors that were sent to callers, by reason.',
     { reason: Object.keys(RETRY_REASONS) },
   )
+
   return (response) => {
-    // Such an error is short, so it is never in bytes.
+    // Look only at strings, because a retryable error is short, and so is never encoded as bytes or streamed.
     const text: unknown = Array.isArray(response) && response.length === 1 ? response[0] : response
     if (typeof text !== 'string' || errorCodeIn(text) !== CODE.limit) return
+
     const reason = REASON_BY_MESSAGE.get(MESSAGE.exec(text)?.[1] ?? '')
     if (reason !== undefined) errors.add(1, { reason })
   }

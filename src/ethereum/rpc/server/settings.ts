@@ -11,7 +11,7 @@ import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#ethereum/cha
 /** Largest batch response before its last call. A gateway buffers a batch, and a link holds 64 MiB. */
 const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
 
-/** As in geth. */
+/** The default timeout of one EVM call, as in geth. */
 const CALL_TIME_MS = 5_000
 
 const LIMIT = { type: 'integer', min: 0, max: Number.MAX_SAFE_INTEGER, group: 'Limits' } as const
@@ -136,8 +136,10 @@ export type LearnedSettings = ClientSettings & {
 export function resolveSettings(options: SettingsOptions, learned: LearnedSettings): RpcSettings {
   const specs = rpcSettingsOptions
   const callGasMax = options.callGasMax ?? learned.gasCap ?? specs.callGasMax.fallback
-  // A node that has not revealed its cap may have none.
+  // If the nodes have not reported their gas cap and the operator has set one, assume that they have none
+  // (0), so that forwarded calls state the operator's cap.
   const { highestGasCap = options.callGasMax === undefined ? callGasMax : 0 } = learned
+
   return {
     callGasMax,
     callTimeMaxMs: options.callTimeMaxMs ?? CALL_TIME_MS,
@@ -157,7 +159,7 @@ export function resolveSettings(options: SettingsOptions, learned: LearnedSettin
   }
 }
 
-/** The settings without options, beside a node that has revealed none. */
+/** The settings that apply if the operator has set no options, and the node has reported none of its own. */
 export const DEFAULT_SETTINGS = resolveSettings({}, {})
 
 /** Returns the gas that a call may use. Without a cap, geth gives it half of the range of a uint64. */

@@ -53,6 +53,7 @@ export function isSizeError(message: string): boolean {
 }
 
 function suggestRange(code: 'invalidParams' | 'tooLarge', reason: string, range: BlockRange): RpcFailure {
-  const [from, to] = [range.from, Math.max(range.from, range.to)].map((number) => `0x${number.toString(16)}`)
+  const from = `0x${range.from.toString(16)}`
+  const to = `0x${Math.max(range.from, range.to).toString(16)}`
   return failed(code, `${reason}. Try with this block range [${from}, ${to}].`, { from, to })
 }

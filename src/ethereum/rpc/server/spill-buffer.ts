@@ -13,7 +13,7 @@ export interface SpillState {
 }
 
 interface SpillOptions {
-  /** Without them, everything stays in memory. */
+  /** The store of spool files. If it is undefined, everything stays in memory. */
   readonly spools: Spools | undefined
   readonly callerKey: CallerKey
   /** The buffer spills instead of growing once it holds more than this. */
@@ -33,6 +33,7 @@ export class SpillBuffer {
   constructor(options: SpillOptions, resumed?: SpillState) {
     this.#options = options
     if (resumed === undefined) return
+
     this.#spool = resumed.spool && { ...resumed.spool, checksums: [...resumed.spool.checksums] }
     this.#truncateSpool(resumed.spooledBytes) // an attempt that has failed may have written more
     this.out.raw(resumed.rest)
@@ -55,11 +56,15 @@ export class SpillBuffer {
     this.out.reset(length - this.#spooledBytes)
   }
 
-  /** Ends the writing. Whoever gets the result owns the spool, which has all of the bytes if there is one. */
+  /**
+   * Ends the writing, and returns the contents. If they include a spool, it holds all the bytes, and the
+   * receiver must drop it.
+   */
   finish(): SpillState {
     const isSpilled = this.#spill(this.out.view(), this.#spool === undefined ? Infinity : 0)
     const rest = isSpilled ? new Uint8Array(0) : this.out.view()
     const state = { spool: this.#spool, spooledBytes: this.#spooledBytes, rest }
+
     if (isSpilled) release(new Uint8Array(this.out.view().buffer))
     this.#spool = undefined
     return state
@@ -70,10 +75,12 @@ export class SpillBuffer {
     if (this.#spool !== undefined) this.#options.spools?.drop(this.#spool)
   }
 
+  /** Appends the bytes to the spool if they are more than `heldBytesMax`, and returns whether it did. */
   #spill(bytes: Uint8Array, heldBytesMax: number): boolean {
     const { spools, callerKey, check } = this.#options
     check?.(this.length)
     if (spools === undefined || bytes.length <= heldBytesMax) return false
+
     this.#spool ??= spools.create(callerKey)
     if (!spools.append(this.#spool, bytes)) throw retryFailure('trace_disk')
     this.#spooledBytes += bytes.length

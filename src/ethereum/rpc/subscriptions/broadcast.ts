@@ -10,10 +10,11 @@
 import type { Clock } from '#base/io/clock.ts'
 import { subscriptionLimits } from './limits.ts'
 
+/** The most notifications that are delivered in one event loop turn. */
 const PER_TURN_MAX = 1_000
 /**
- * The budget per turn starts small and doubles, because a block's logs follow just after its header and
- * should share its writes.
+ * The budget of notifications for the first turn, which doubles in each further one. It starts small because
+ * a block's logs follow just after its header, and should share the header's socket writes.
  */
 const FIRST_TURN_MAX = 100
 /** Limit of positions added to their owners' queues in one turn. */
@@ -51,8 +52,8 @@ interface Batch<Id, At> {
   readonly publishedMs: number
   /** The number of `ids` that are already queued. */
   enqueued: number
-  /** The positions in this batch, plus one while it is in the backlog. */
-  holders: number
+  /** The reference count: the number of positions in this batch, plus one while it is in the backlog. */
+  references: number
 }
 
 /** The undelivered events of one owner, as a linked list. */
@@ -66,6 +67,7 @@ export interface OwnerQueue<Id, At> {
   onDrained?: (() => void)[]
 }
 
+/** One consumer's progress through one batch. */
 interface Position<Id, At> {
   readonly id: Id
   readonly batch: Batch<Id, At>
@@ -86,6 +88,7 @@ export class Broadcast<Id, At> {
   readonly #paused = new Set<OwnerQueue<Id, At>>()
   /** The number of batches that hold each event. */
   readonly #batchCounts = new Map<BroadcastEvent<At>, number>()
+
   #perTurn = FIRST_TURN_MAX
   #budget = FIRST_TURN_MAX
   #enqueueBudget = ENQUEUED_PER_TURN_MAX
@@ -117,20 +120,24 @@ export class Broadcast<Id, At> {
   /** Sends all of `events`, in order, to each of `ids`. Batches may share events. */
   publish(ids: readonly Id[], events: readonly BroadcastEvent<At>[]): void {
     if (ids.length === 0 || events.length === 0) return
+
     const bytes = events.reduce((sum, { result }) => sum + result.length, POSITION_BYTES)
     this.#count(events, 1)
-    this.#backlog.push({ ids, events, bytes, publishedMs: this.#clock.nowMs(), enqueued: 0, holders: 1 })
+    this.#backlog.push({ ids, events, bytes, publishedMs: this.#clock.nowMs(), enqueued: 0, references: 1 })
     this.#send()
   }
 
+  /** Delivers as much as this turn's budget allows, and schedules the next turn. */
   #send(): void {
     if (!this.#isScheduled) this.#clock.after(0, () => this.#nextTurn())
     this.#isScheduled = true
     if (this.#isSending) return // a consumer has published during delivery
+
     this.#isSending = true
     try {
       this.#fanOut()
-      // Not `shift`, which moves the whole of a long array each time.
+
+      // Remove the served queues in one step, because each `shift` would move the whole of a long array.
       let served = 0
       while (this.#budget > 0 && served < this.#due.length)
         this.#deliverShare(this.#due[served++] as OwnerQueue<Id, At>)
@@ -143,31 +150,35 @@ export class Broadcast<Id, At> {
   #nextTurn(): void {
     this.#isScheduled = false
     const isDone = !this.#shedLoad() && this.#backlog.length === 0 && this.#due.length === 0
-    this.#budget = this.#perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * this.#perTurn, PER_TURN_MAX)
+    this.#perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * this.#perTurn, PER_TURN_MAX)
+    this.#budget = this.#perTurn
     this.#enqueueBudget = ENQUEUED_PER_TURN_MAX
     if (!isDone) this.#send()
   }
 
+  /** Adds the batches of the backlog to their consumers' queues, within this turn's budget. */
   #fanOut(): void {
-    for (
-      let batch = this.#backlog[0];
-      batch && this.#enqueueBudget > 0;
-      batch = this.#backlog[0], this.#enqueueBudget--
-    )
+    while (this.#backlog.length > 0 && this.#enqueueBudget > 0) {
+      const batch = this.#backlog[0] as Batch<Id, At>
       if (batch.enqueued < batch.ids.length) this.#enqueue(batch.ids[batch.enqueued++] as Id, batch)
       else this.#release(this.#backlog.shift() as Batch<Id, At>)
+      this.#enqueueBudget--
+    }
   }
 
   #enqueue(id: Id, batch: Batch<Id, At>): void {
     const queue = this.#events.queueOf(id)
     if (queue === undefined) return
+
     const last = { id, batch, index: 0, next: undefined }
     if (queue.last === undefined) queue.first = last
     else queue.last.next = last
     queue.last = last
+
     queue.bytes += batch.bytes
-    batch.holders++
+    batch.references++
     this.#queuedBytes += POSITION_BYTES
+
     if (queue.state === 'idle') this.#schedule(queue)
     else if (batch.publishedMs - (queue.first ?? last).batch.publishedMs > LAG_MS_MAX) this.#drop(queue)
   }
@@ -181,6 +192,7 @@ export class Broadcast<Id, At> {
     for (let left = SHARE_MAX; queue.first !== undefined && left > 0 && this.#budget > 0; left--) {
       const { id, batch } = queue.first
       const { result, at } = batch.events[queue.first.index++] as BroadcastEvent<At>
+
       const isOpen = this.#events.queueOf(id) !== undefined
       if (!isOpen || queue.first.index === batch.events.length) this.#shift(queue)
       this.#budget--
@@ -200,19 +212,21 @@ export class Broadcast<Id, At> {
     })
   }
 
+  /** Removes the first position of a queue. */
   #shift(queue: OwnerQueue<Id, At>): void {
     const { batch, next } = queue.first as Position<Id, At>
     queue.first = next
     queue.bytes -= batch.bytes
     this.#queuedBytes -= POSITION_BYTES
     this.#release(batch)
+
     if (next !== undefined) return
     queue.last = undefined
     for (const callback of queue.onDrained?.splice(0) ?? []) callback()
   }
 
   #release(batch: Batch<Id, At>): void {
-    if (--batch.holders === 0) this.#count(batch.events, -1)
+    if (--batch.references === 0) this.#count(batch.events, -1)
   }
 
   /** Counts the memory of a batch that is added or removed. An event counts once for all its batches. */
@@ -233,16 +247,23 @@ export class Broadcast<Id, At> {
    */
   #shedLoad(): boolean {
     if (this.#queuedBytes <= QUEUED_BYTES_MAX) return false
+
     let largest: OwnerQueue<Id, At> | undefined
     for (const queues of [this.#due, this.#paused])
       for (const queue of queues) if (queue.bytes > (largest?.bytes ?? 0)) largest = queue
+
     if (largest !== undefined) this.#drop(largest)
     return largest !== undefined
   }
 
+  /** Discards all events of a queue, and reports the overflow to each open consumer that had some. */
   #drop(queue: OwnerQueue<Id, At>): void {
     const ids = new Set<Id>()
-    for (; queue.first !== undefined; this.#shift(queue)) ids.add(queue.first.id)
+    while (queue.first !== undefined) {
+      ids.add(queue.first.id)
+      this.#shift(queue)
+    }
+
     for (const id of ids) if (this.#events.queueOf(id) !== undefined) this.#events.onOverflow(id)
   }
 }

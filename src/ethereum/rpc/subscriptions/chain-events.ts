@@ -103,7 +103,7 @@ export interface ChainEvents {
 
 export interface ChainEventsDeps {
   readonly request: BodyRequester
-  /** Returns true while a member that is away may have a block that the others lack. */
+  /** Returns true while an unavailable member may have a block that the other members lack. */
   readonly hasOutage?: () => boolean
   readonly clock: Clock
   readonly log: Logger
@@ -151,27 +151,40 @@ class EventSystem implements ChainEvents {
   readonly stateChanges: StateStream
   readonly #deps: ChainEventsDeps
   readonly #scope: Scope
+
   readonly #blocks: BlockReader
-  /** Reads for open subscriptions, which are closed if it fails. A cursor or a filter can ask again instead. */
+  /**
+   * The reader for open subscriptions. It waits during an outage, because a failed read closes them. Cursors
+   * and filters use `#blocks`, since their callers can try again.
+   */
   readonly #liveBlocks: BlockReader
   readonly #missedBlocks: Pick<BlockReader, 'part'>
   readonly #paths: HeadPaths
+
   readonly #consumers = new Map<string, Entry>()
+  /** The last head that has been taken from the inbox. */
   #last: ServedPosition | undefined
-  /** The recent node heads by hash. Their cursors have no step, so only this orders them after a reorg to a shorter branch. */
+  /**
+   * The recent node heads by hash. A cursor does not record the `step` of a node head, so this is the only
+   * way to order such cursors after a reorg to a shorter branch.
+   */
   readonly #nodeHeads = new LRUCache<string, ServedPosition>({
     max: subscriptionLimits.replayBlocksMax.value,
   })
   /** The served head. `#last` trails it while inputs wait. */
   #newest: HeadContext | undefined
   #inbox: Input[] = []
+  /** True while headers are read to find the path between two heads. The inbox waits meanwhile. */
   #isFinding = false
+  /** The head's number when fresh cursors were last sent. */
   #renewedAtNumber = Number.NEGATIVE_INFINITY
+
   readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
   /** The owner of each replay that was reported as resumed before it ended. */
   readonly #pausedReplays = new Map<string, Consumer['owner']>()
   /** Ends the wait of each consumer that is queued for a replay. */
   readonly #queuedResumes = new Map<string, AbortController>()
+
   /** Encodes a result once for all the deliveries that share it. */
   readonly #encoded = new WeakMap<EventResult, BroadcastEvent<Cursor>>()
   readonly #broadcast: Broadcast<Entry | undefined, Cursor>
@@ -180,14 +193,18 @@ class EventSystem implements ChainEvents {
   constructor(deps: ChainEventsDeps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
+
     this.#blocks = createBlockReader(deps, scope.signal)
     this.#liveBlocks = createBlockReader(deps, scope.signal, 'wait')
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
+
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, callerKey) => deps.request(body, signal, callerKey, 'state')
     const blocks = createBlockReader({ ...deps, request }, scope.signal)
-    this.stateChanges = new StateStream({ ...deps, request, blocks, onCountChange }, scope)
+    const { clock, metrics } = deps
+    this.stateChanges = new StateStream({ request, blocks, clock, metrics, onCountChange }, scope)
+
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,
       deliver: (entry, result, at) => entry?.notify(result, at),
@@ -197,6 +214,7 @@ class EventSystem implements ChainEvents {
         onLost('slow')
       },
     })
+
     this.#dispatch = createMachine(
       createSubscriptions(),
       { blocks: this.#liveBlocks, scope },
@@ -206,6 +224,7 @@ class EventSystem implements ChainEvents {
         idle: () => this.#renewCursors(),
       },
     )
+
     scope.defer(() => {
       this.#inbox = []
     })
@@ -217,6 +236,7 @@ class EventSystem implements ChainEvents {
     const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
     this.#consumers.set(id, { id, notify, onLost, wantsCursors, queue: this.#broadcast.queueOf(owner) })
     this.#countSubscriptions()
+
     const onStart = (at: ServedPosition | undefined): void => {
       if (at !== undefined && wantsCursors && this.#consumers.has(id)) void notify(NO_EVENT, cursorAt(at))
       resolve(at)
@@ -242,29 +262,33 @@ class EventSystem implements ChainEvents {
     while (!this.#isFinding) {
       const next = this.#inbox.shift()
       if (next === undefined) return
+
       if ('kind' in next) {
         this.#dispatch(next)
         if (next.kind === 'opened') next.onStart?.(this.#last)
-        continue
-      }
-      const from = this.#last
-      this.#last = next
-      if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
-      if (from === undefined) this.#renewCursors()
-      if (from === undefined || this.#consumers.size === 0) continue
-      const known = this.#paths.findCached(from, next)
-      if (known !== undefined) this.#dispatch({ kind: 'moved', ...known })
-      else {
-        this.#isFinding = true
-        this.#scope.spawn('find the path between two heads', async (signal) => {
-          const found = await this.#paths.find(from, next, this.#liveBlocks)
-          signal.throwIfAborted()
-          this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
-          this.#isFinding = false
-          this.#processInbox()
-        })
-      }
+      } else this.#moveTo(next)
     }
+  }
+
+  /** Passes the move to a served head to the state machine. If its path is unknown, pauses the inbox to find it. */
+  #moveTo(next: ServedPosition): void {
+    const from = this.#last
+    this.#last = next
+    if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
+    if (from === undefined) return this.#renewCursors()
+    if (this.#consumers.size === 0) return
+
+    const known = this.#paths.findCached(from, next)
+    if (known !== undefined) return this.#dispatch({ kind: 'moved', ...known })
+
+    this.#isFinding = true
+    this.#scope.spawn('find the path between two heads', async (signal) => {
+      const found = await this.#paths.find(from, next, this.#liveBlocks)
+      signal.throwIfAborted()
+      this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
+      this.#isFinding = false
+      this.#processInbox()
+    })
   }
 
   addMove(move: HeadMove): void {
@@ -300,11 +324,13 @@ class EventSystem implements ChainEvents {
 
   resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome> {
     const outcome = Promise.withResolvers<ResumeOutcome>()
+
     const onWait = (): void => {
       this.#pausedReplays.set(id, consumer.owner)
       outcome.resolve('resumed')
     }
-    // Start in this turn, so that a `close` right after it finds the consumer.
+
+    // Start the replay synchronously, so that a `close` right after this call finds the consumer.
     const ended = this.#resume(id, { filter, cursor, consumer: { ...consumer, onWait } }, this.#scope.signal)
     this.#scope.spawn('replay missed events', () => ended.then(outcome.resolve))
     return outcome.promise
@@ -319,27 +345,38 @@ class EventSystem implements ChainEvents {
       const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
       if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
     }
+
+    // Register first, so that no event is missed. Live events wait until the replay has ended.
     const replayed = Promise.withResolvers<void>()
     let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
     const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const now = await orAborted(registered, signal)
+
+    // Replay up to the head at which the live events begin.
     const isEarly = now === undefined || this.#isAhead(cursor, now)
     const unanswered = this.#blocks.unanswered()
     const isReplayed =
       !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
     this.#resuming.release(consumer.callerKey)
+
+    // If the replay has failed after it was reported as resumed, only `onLost` can still inform the consumer.
     const hasWaited = this.#pausedReplays.delete(id)
     if (!isReplayed && hasWaited && this.#consumers.has(id) && !signal.aborted) consumer.onLost('unreadable')
     if (!isReplayed) this.close(id)
+
     live = this.#consumers.has(id) ? consumer.notify : () => undefined
     replayed.resolve()
+
     if (isReplayed) return 'resumed'
-    return isEarly || signal.aborted || this.#blocks.unanswered() > unanswered ? 'later' : 'unknown'
+    const maySucceedLater = isEarly || signal.aborted || this.#blocks.unanswered() > unanswered
+    return maySucceedLater ? 'later' : 'unknown'
   }
 
+  /** Returns true if a cursor is from a later head than `served`. */
   #isAhead(cursor: Cursor, served: ServedPosition): boolean {
     const newest = this.#newest
     if (newest?.head.hash === served.head.hash && isFinalizedPast(cursor, newest.finalized)) return false
+
     const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
     return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
   }
@@ -347,24 +384,31 @@ class EventSystem implements ChainEvents {
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */
   async #waitToResume(id: string, consumer: Resumption['consumer'], signal: AbortSignal): Promise<boolean> {
     const { callerKey, owner, onWait } = consumer
-    // A paused replay of the same connection may be in the same batch, and keeps its permit until the response.
+
+    // Respond at once if a replay of the same connection is paused. That replay may be in the same JSON-RPC batch, and
+    // would then keep its permit until the batch has its response.
     if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
-    const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
+
+    const responseTimer = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
     const closed = new AbortController()
     this.#queuedResumes.set(id, closed)
     const outcome = await orAborted(
       this.#resuming.acquire({ caller: callerKey, signal: closed.signal }),
       signal,
     )
-    patience.cancel()
+    responseTimer.cancel()
     this.#queuedResumes.delete(id)
+
     if (outcome === 'acquired' && !closed.signal.aborted) return true
     if (outcome === 'acquired') this.#resuming.release(callerKey)
     this.#pausedReplays.delete(id)
     return false
   }
 
-  /** Replays missed events for as long as the consumer is open and keeps up. Returns whether it got all. */
+  /**
+   * Replays missed events for as long as the consumer is open and keeps up. Returns false if some could not
+   * be read.
+   */
   #replay(
     id: string,
     missed: Parameters<typeof replay>[0],
@@ -374,17 +418,21 @@ class EventSystem implements ChainEvents {
     const startMs = clock.nowMs()
     const part: BlockReader['part'] = async (...of) =>
       this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
+
     const notifyOpen: Consumer['notify'] = (result, at) => {
       if (!this.#consumers.has(id)) return undefined
+
       const backpressure = notify(result, at)
       const tookMs = clock.nowMs() - startMs
       if (backpressure !== undefined || tookMs >= RESUME_RESPONSE_MS) onWait()
       if (backpressure === undefined || tookMs < LAG_MS_MAX) return backpressure
-      // The consumer can resume again from its new cursor, and meanwhile others get its share of the quota.
+
+      // Close a consumer that is too slow, to free its permit for other replays. It can resume from its new cursor.
       this.close(id)
       onLost('slow')
       return undefined
     }
+
     return replay(missed, notifyOpen, { blocks: { part }, paths: this.#paths, scope: this.#scope })
   }
 
@@ -405,6 +453,7 @@ class EventSystem implements ChainEvents {
       this.#encoded.set(one, encoded)
       return encoded
     })
+
     this.#broadcast.publish(
       ids.map((id) => this.#consumers.get(id)),
       events,
@@ -416,6 +465,7 @@ class EventSystem implements ChainEvents {
       subscriptions: ids.length,
       reason,
     })
+
     for (const id of ids) {
       const consumer = this.#consumers.get(id)
       this.#remove(id)
@@ -430,6 +480,7 @@ class EventSystem implements ChainEvents {
   #renewCursors(): void {
     if (this.#last === undefined || this.#isFinding || this.#inbox.length > 0) return
     if (this.#last.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+
     this.#renewedAtNumber = this.#last.head.number
     const recipients = [...this.#consumers.values()].filter(({ wantsCursors }) => wantsCursors)
     this.#broadcast.publish(recipients, [{ result: NO_EVENT, at: cursorAt(this.#last) }])

@@ -11,7 +11,10 @@ import { createLineage } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
 import type { ServedMove, ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import type { BlockReader } from './read-block.ts'
 
-/** Headers read to connect two heads; beyond it, subscribers are disconnected with code 1013. */
+/**
+ * The most headers that are read to connect two heads. If more are needed, subscribers are disconnected with
+ * code 1013.
+ */
 const HEADER_READS_MAX = 1_024
 /** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
 const LINEAGE_BLOCKS_MAX = 8_192
@@ -36,23 +39,26 @@ export function createHeadPaths(blocks: ParentReader): HeadPaths {
   const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
   const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
-    // Prefer the position at which the block became the head: `from.position` may be a later change of
-    // finality.
+    // Find the position since which a block counts as a head of this move. Prefer the position at which
+    // `from` became the head, because `from.position` may be that of a later change of finality.
     const since = Math.min(lineage.headAt(from.head.hash) ?? from.position, from.position)
     const wasHead = ({ hash }: BlockRef): boolean =>
       hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
+
   const find: HeadPaths['find'] = async (from, to, { parentOf } = blocks) => {
     for (let read = 0; read <= HEADER_READS_MAX; read++) {
       const change = lineage.between(from.head, to.head)
       if (!('parentless' in change)) return moveOf(change, from, to)
+
       const parent = await parentOf(change.parentless)
       if (parent === undefined) return undefined
       lineage.addParent(change.parentless.hash, parent)
     }
     return undefined
   }
+
   return {
     find,
     addMove: lineage.addMove,

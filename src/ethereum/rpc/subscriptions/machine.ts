@@ -20,6 +20,7 @@ export interface MachineEvents {
   readonly idle?: () => void
 }
 
+/** Returns the function that feeds an input to the state machine, and performs the resulting effects. */
 export function createMachine(
   state: Subscriptions,
   { blocks, scope }: { readonly blocks: Pick<BlockReader, 'part'>; readonly scope: Scope },
@@ -33,7 +34,7 @@ export function createMachine(
         const { block, part } = effect
         return scope.spawn(`read the ${part} of a block`, async (signal) => {
           const json = await blocks.part(block.hash, part)
-          signal.throwIfAborted() // a read that a shutdown has cut short says nothing about the block
+          signal.throwIfAborted() // a read that a shutdown has interrupted does not mean that the block is unreadable
           const of = { block: block.hash, part }
           dispatch(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
         })
@@ -46,18 +47,22 @@ export function createMachine(
         return unreachable(effect, 'subscription effect')
     }
   }
+
   /**
-   * A consumer may close others during delivery. Such re-entrant inputs are queued, so that no event
-   * overtakes another.
+   * Processes an input. An input that arrives during delivery, as when a consumer closes another, is queued, so that no
+   * event overtakes another.
    */
   const dispatch = (input: SubscriptionInput): void => {
     inputs.push(input)
     if (inputs.length > 1) return
+
     for (let next: SubscriptionInput | undefined = input; next !== undefined; next = inputs[0]) {
       for (const effect of step(state, next)) perform(effect)
       inputs.shift()
     }
+
     if (!isWaiting(state)) events.idle?.()
   }
+
   return dispatch
 }

@@ -60,37 +60,48 @@ export function createBlockReader(
   onOutage: 'fail' | 'wait' = 'fail',
 ): BlockReader {
   let unanswered = 0
+
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const bodyWith = (param: unknown) =>
       utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))
     let body = bodyWith(block)
-    let isNarrowed = method !== 'eth_getBlockReceipts'
+    let isCommittedOnly = method !== 'eth_getBlockReceipts'
     const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
     let backoffMs = BACKOFF_MS_MIN
+
     while (!signal.aborted && absent < ABSENT_MAX && clock.nowMs() < untilMs) {
       const response = await request(body, signal)
       const [item] = response?.items ?? []
       const result = await resultOf(response)
-      // Only a node has the receipts that no root commits to. Subscribers get the others.
-      if (!isNarrowed && item?.kind === 'forward' && item.reason === 'client_only') {
+
+      // If the block has receipts that no root commits to, request only the committed ones, because replicas lack
+      // the rest.
+      if (!isCommittedOnly && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
-        isNarrowed = true
+        isCommittedOnly = true
         continue
       }
+
       if (result !== undefined && result !== 'null') return result
+
+      // Count a null result towards giving up, unless the reader waits for an unavailable member that may
+      // have the block.
       const isAbsent = result === 'null' && !(onOutage === 'wait' && hasOutage?.())
       if (isAbsent) absent++
       backoffMs = isAbsent ? BACKOFF_MS_MIN : Math.min(2 * backoffMs, BACKOFF_MS_MAX)
       await clock.sleep(backoffMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
+
     if (absent < ABSENT_MAX || hasOutage?.()) unanswered++
     return undefined
   }
+
   const header = async (block: BlockHash): Promise<Readonly<Record<string, string>> | undefined> => {
     const json = await read('eth_getHeaderByHash', block)
     return json === undefined ? undefined : JSON.parse(json)
   }
+
   return {
     unanswered: () => unanswered,
     async part(block, part) {
@@ -100,8 +111,8 @@ export function createBlockReader(
     },
     async parentOf({ number, hash }) {
       const found = await header(hash)
-      // A caller's cursor may pair a real hash with a wrong number, and the parent found here is shared by
-      // all callers.
+      // Check the block's number, because a caller's cursor may pair a real hash with a wrong number, and the
+      // parent found here is shared by all callers.
       if (found === undefined || Number(found['number']) !== number) return undefined
       return { number: number - 1, hash: found['parentHash'] as BlockHash }
     },

@@ -2,7 +2,10 @@
 
 export type AmbiguousRequest = readonly [method: string, given: unknown[], unambiguous: unknown[]]
 
-/** Returns NUMBER, TIMESTAMP, COINBASE, PREVRANDAO, CALLER and the hash of block 1, after `BALANCE` of `cold`. */
+/**
+ * Returns code that reads the balance of `cold`, and then returns NUMBER, TIMESTAMP, COINBASE, PREVRANDAO,
+ * CALLER and the hash of block 1.
+ */
 export function environmentCode(cold: string): string {
   const stores = ['43', '42', '41', '44', '33', '600140'].map(
     (opcode, i) => `${opcode}60${(32 * i).toString(16).padStart(2, '0')}52`,
@@ -10,7 +13,12 @@ export function environmentCode(cold: string): string {
   return `0x73${cold.slice(2)}31${stores.join('')}60c05ff3`
 }
 
-/** @param nextAddress returns an account for each request, so that a replica can lack the state of all of them */
+/**
+ * Lists the requests, each with a form that every node reads as geth reads the given one.
+ *
+ * @param nextAddress returns a new account for each request, so that a replica can lack the state of all of
+ * them
+ */
 export function ambiguousRequests(nextAddress: () => string, blockHash: string): AmbiguousRequest[] {
   const word = `0x${'07'.repeat(32)}`
   const upper = (hex: string): string => `0X${hex.slice(2)}`
@@ -20,6 +28,7 @@ export function ambiguousRequests(nextAddress: () => string, blockHash: string):
   }
   const withBlock = (given: object, unambiguous: object): AmbiguousRequest =>
     each((_, input) => ['eth_call', [{ input }, 'latest', {}, given], [{ input }, 'latest', {}, unambiguous]])
+
   return [
     ...['eth_call', 'eth_createAccessList'].map((method) =>
       each((from, input) => [method, [{ From: from, DATA: input }], [{ from, data: input }]]),

@@ -60,6 +60,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
   const hash = bytes(subjects.hash)
   const key = (text: string): string => (typeof bytes(text) === 'string' ? String(bytes(text)) : text)
   const number = blockNumber(subjects.number)
+
   const accessList = [{ address, storageKeys: [hash] }]
   const call = {
     from: address,
@@ -76,6 +77,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
   }
   const overrides = { [key(subjects.address)]: account }
   const blockOverrides = { gasLimit: quantity(900_000), feeRecipient: address }
+
   const samples: Readonly<Record<string, unknown>> = {
     address,
     hash,
@@ -103,16 +105,13 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     bundles: { transactions: [call], blockOverride: blockOverrides },
     params: {},
   }
+
   const { params } = signatureOf(method)
   const list = params.map(({ name, type, isList }) => {
     const sample = name === 'id' ? '0x01' : samples[type === 'object' ? name : type]
     if (sample === undefined) throw new Error(`no sample for the parameter ${name}:${type}`)
     return isList ? [sample] : sample
   })
-  return (
-    form.params?.(
-      list,
-      params.map(({ name }) => name),
-    ) ?? list
-  )
+  const names = params.map(({ name }) => name)
+  return form.params?.(list, names) ?? list
 }

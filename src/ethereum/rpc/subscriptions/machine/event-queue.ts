@@ -45,7 +45,7 @@ export class EventQueue<Wanted> {
   readonly #matcher: Matcher<Wanted>
   /** For each consumer, the last move before it was opened. */
   readonly #openedAt = new Map<string, number>()
-  /** That move for the newest consumer. Events of later moves are due for all consumers. */
+  /** The last move before the newest consumer was opened. Events of later moves are due for all consumers. */
   #lastOpenedAt = 0
   #events: BlockEvent[] = []
 
@@ -83,6 +83,7 @@ export class EventQueue<Wanted> {
   dequeue(json: string): readonly Delivery[] {
     const event = this.#events.shift()
     if (event === undefined) return []
+
     const isDue = (id: string): boolean =>
       this.#lastOpenedAt < event.move || (this.#openedAt.get(id) as number) < event.move
     return this.#matcher.match(event, json, isDue).filter(({ ids }) => ids.length > 0)
@@ -103,6 +104,7 @@ export class EventQueue<Wanted> {
     return ids
   }
 
+  /** Yields the consumers that were opened before a move, and so must receive its events. */
   *#due(move: number): Generator<string, undefined> {
     for (const [id, openedAt] of this.#openedAt) if (openedAt < move) yield id
   }

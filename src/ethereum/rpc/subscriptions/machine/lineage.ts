@@ -7,7 +7,8 @@
  * about heads still agree about parents.
  *
  * A move also records which block became the head and at which feed position, so a gateway that skips a head
- * can still notify its subscribers of it. Every added block counts as a head, unless the move is direct.
+ * can still notify its subscribers of it. Every added block counts as a head, unless the move has `isDirect`
+ * set, which means that only its last block was one.
  */
 import { LRUCache } from 'lru-cache'
 import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -20,7 +21,7 @@ export interface Lineage {
   between(from: BlockRef, to: BlockRef): HeadChange | UnknownParent
   /** Returns the feed position that last made this block the head, or undefined if no recorded move did. */
   headAt(block: BlockHash): number | undefined
-  /** Returns true if a direct move added this block below the head. */
+  /** Returns true if a move added this block without making it the head. */
   wasPassedOver(block: BlockHash): boolean
 }
 
@@ -31,26 +32,30 @@ export interface UnknownParent {
   readonly parentless: BlockRef
 }
 
-/** @param blocksMax number of most recently reported blocks whose parents are retained */
+/** Creates an empty index, which retains the parents of the `blocksMax` most recently reported blocks. */
 export function createLineage(blocksMax: number): Lineage {
   // Lookups use `peek`: only a move that names a block again makes it recent.
   const parents = new LRUCache<BlockHash, BlockRef>({ max: blocksMax })
   const passedOver = new LRUCache<BlockHash, true>({ max: blocksMax })
   const headAt = new LRUCache<BlockHash, number>({ max: blocksMax })
+
   const addParent: Lineage['addParent'] = (block, parent) => void parents.set(block, parent)
   const addBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
     for (const [i, { hash }] of blocks.entries()) addParent(hash, blocks[i - 1] ?? join)
   }
+
   return {
     addParent,
     addMove({ position, change, isDirect }) {
       if (change === 'cut') return
+
       addBranch(change.removed.toReversed(), change.join)
       addBranch(change.added, change.join)
+
       const head = change.added.at(-1) ?? change.join
       const below = change.added.slice(0, -1)
       if (isDirect) for (const { hash } of below) passedOver.set(hash, true)
-      // A replica that connects later reports older moves again.
+      // Keep the highest position, because a replica that connects later reports older moves again.
       for (const { hash } of isDirect ? [head] : [...below, head])
         headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
@@ -61,15 +66,23 @@ export function createLineage(blocksMax: number): Lineage {
       const added: BlockRef[] = []
       let old = from
       let young = to
+
+      // Walk back on whichever branch is higher, until both reach their common ancestor.
       while (!sameBlock(old, young)) {
         const isOld = old.number >= young.number
         const at = isOld ? old : young
         const parent = parents.peek(at.hash)
         if (parent?.number !== at.number - 1) return { parentless: at }
-        if (isOld) old = parent
-        else young = parent
-        ;(isOld ? removed : added).push(at)
+
+        if (isOld) {
+          removed.push(at)
+          old = parent
+        } else {
+          added.push(at)
+          young = parent
+        }
       }
+
       return { join: old, removed, added: added.toReversed() }
     },
   }

@@ -49,6 +49,7 @@ export function createLogMatcher(): LogMatcher {
 
   const addressesOf = ({ addresses }: LogCriteria): readonly string[] =>
     addresses.length === 0 ? [ANY_ADDRESS] : addresses
+
   const createGroup = (criteria: LogCriteria): Group => {
     const topics = criteria.topics.map((any) => new Set(any))
     const group = { criteria, topics, ids: new Set<string>() }
@@ -58,6 +59,7 @@ export function createLogMatcher(): LogMatcher {
     }
     return group
   }
+
   const removeGroup = (group: Group): void => {
     for (const address of addressesOf(group.criteria)) {
       const candidates = byAddress.get(address)
@@ -65,6 +67,7 @@ export function createLogMatcher(): LogMatcher {
       if (candidates?.size === 0) byAddress.delete(address)
     }
   }
+
   return {
     add(id, { addresses, topics, fromBlock, toBlock }) {
       const criteria = { addresses: [...new Set(addresses)], topics, fromBlock, toBlock }
@@ -80,6 +83,7 @@ export function createLogMatcher(): LogMatcher {
       groupOf.delete(id)
       group.ids.delete(id)
       if (group.ids.size > 0) return
+
       groups.delete(key)
       removeGroup(group)
     },
@@ -88,17 +92,20 @@ export function createLogMatcher(): LogMatcher {
       return candidates.filter((group) => hasTopics(group, log)).flatMap(({ ids }) => [...ids])
     },
     match({ block, isRemoved }, json, isDue) {
+      // Index the logs by address, and find the groups that filter by one of these addresses or by none.
       const logs = logsIn(json)
       const indexesAt = Map.groupBy(logs.keys(), (i) => (logs[i] as Log).address)
       if (logs.length > 0) indexesAt.set(ANY_ADDRESS, [...logs.keys()])
       const candidates = new Set([...indexesAt.keys()].flatMap((at) => [...(byAddress.get(at) ?? [])]))
+
       const encoded: EventResult[] = []
       const resultAt = (i: number): EventResult =>
         (encoded[i] ??= {
           json: JSON.stringify({ ...logs[i], removed: isRemoved }),
           logIndex: Number(logs[i]?.logIndex),
         })
-      // Thousands of groups may match the same thousands of logs, so they share one list.
+
+      // Let groups that match the same logs share one delivery, because thousands of groups may match thousands of logs.
       const deliveries = new Map<string, { readonly ids: string[]; readonly results: EventResult[] }>()
       for (const group of candidates) {
         const matching = addressesOf(group.criteria)
@@ -106,11 +113,13 @@ export function createLogMatcher(): LogMatcher {
           .filter((i) => matches(group, logs[i] as Log, block.number))
           .sort((a, b) => a - b)
         if (matching.length === 0) continue
+
         const key = rangesOf(matching)
         const delivery = deliveries.get(key) ?? { ids: [], results: matching.map(resultAt) }
         deliveries.set(key, delivery)
         for (const id of group.ids) if (isDue(id)) delivery.ids.push(id)
       }
+
       return [...deliveries.values()]
     },
   }

@@ -44,7 +44,7 @@ export function reportedBlocks({ change, heads }: Pick<ServedMove, 'change' | 'h
   const blocks = removed.toReversed().map((block) => ({ block, isRemoved: true }))
   if (added.length > 0)
     return { blocks: [...blocks, ...added.map((block) => ({ block, isRemoved: false }))], heads }
-  // A rewind to an ancestor reports it as a new head. Its logs were never removed, so unlike geth we do not
-  // resend them.
+
+  // Report the ancestor of a rewind as a new head. Unlike geth, do not resend its logs, which were never removed.
   return { blocks, heads: removed.length === 0 ? [] : [join] }
 }

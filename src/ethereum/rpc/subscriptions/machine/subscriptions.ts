@@ -14,7 +14,9 @@ import { type ServedMove, reportedBlocks } from './served-move.ts'
 
 /** Size limit of the headers and receipts that are cached for later events about the same block. */
 export const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
-/** Headers are so small that the size limit alone would keep those of days. */
+/**
+ * The most entries in that cache. Headers are so small that the size limit alone would keep them for days.
+ */
 export const CACHE_ENTRIES_MAX = 512
 /** Maximum number of events of one kind that may wait for their blocks. */
 export const QUEUED_BLOCKS_MAX = 4_096
@@ -73,9 +75,11 @@ export function createSubscriptions(cacheCharactersMax = CACHE_CHARACTERS_MAX): 
   }
 }
 
+/** Applies an input to the state, and returns the effects that the driver must perform. */
 export function step(state: Subscriptions, input: SubscriptionInput): SubscriptionEffect[] {
   const effects: SubscriptionEffect[] = []
   const queues: readonly EventQueue<never>[] = Object.values(state.queues)
+
   switch (input.kind) {
     case 'opened':
       state.queues[input.filter.kind].open(input.id, input.filter as never, state.move)
@@ -103,6 +107,7 @@ export function step(state: Subscriptions, input: SubscriptionInput): Subscripti
           lose(queue.closeDue(), 'unreadable', effects)
       break
   }
+
   for (const queue of queues) advance(state, queue, effects)
   return effects
 }
@@ -110,6 +115,7 @@ export function step(state: Subscriptions, input: SubscriptionInput): Subscripti
 function queueMove(state: Subscriptions, moved: ServedMove): void {
   const { blocks, heads } = reportedBlocks(moved)
   if (blocks.length === 0) return
+
   const common = { move: ++state.move, from: moved.from, to: moved.to }
   const { headers, logs, receipts } = state.queues
   for (const block of blocks) logs.enqueue({ ...common, ...block })
@@ -136,6 +142,7 @@ function advance(
       for (const delivery of queue.dequeue(json)) effects.push({ kind: 'notify', event, ...delivery })
       continue
     }
+
     const key = keyOf(part, block.hash)
     if (!pendingReads.has(key)) effects.push({ kind: 'read', block, part })
     pendingReads.add(key)
@@ -186,6 +193,7 @@ function createReceiptMatcher(): Matcher<ReceiptCriteria> {
       if (json === '[]') return []
       const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), results: [{ json }] }]
       if (filtered.size === 0) return deliveries
+
       const receipts = JSON.parse(json) as readonly { readonly transactionHash: string }[]
       for (const [id, wanted] of filtered) {
         const chosen = receipts.filter(({ transactionHash }) => wanted.has(transactionHash))
@@ -222,6 +230,7 @@ class BlockPartCache {
     this.#drop(key)
     this.#texts.set(key, text)
     this.#characters += text.length
+
     for (const oldest of this.#texts.keys()) {
       const fits = this.#characters <= this.#charactersMax && this.#texts.size <= CACHE_ENTRIES_MAX
       if (fits || oldest === key) break

@@ -22,6 +22,8 @@ export interface Cursor extends BlockChange {
 export function cursorAt(served: ServedPosition): Cursor {
   return { from: served, to: served, block: served.head, isRemoved: false, logIndex: AFTER_ALL_LOGS }
 }
+
+/** A log index that is greater than that of any real log. */
 export const AFTER_ALL_LOGS = 999_999_999
 
 /** Returns the lowest block number in a cursor, from which resuming it may read. */
@@ -29,15 +31,19 @@ export function oldestBlockOf({ from, to, block }: Cursor): number {
   return Math.min(from.head.number, to.head.number, block.number)
 }
 
-/** Returns true if a cursor is from a later head than the served one. Node heads share a position. */
+/**
+ * Returns true if a cursor is from a later head than the served one. Node heads all have the same feed
+ * position, so they are compared only by block number.
+ */
 export function isAheadOf(served: ServedPosition, { to }: Cursor): boolean {
   const byPosition = isNodeHead(served) ? 0 : to.position - served.position
   return (byPosition || to.head.number - served.head.number) > 0
 }
 
 /**
- * Returns true if finality has reached the heights of a cursor's heads. Such a cursor is not ahead, whatever its
- * position, which may count the records of another feed or the feed switches of another gateway.
+ * Returns true if the finalized block is at least as high as both heads of a cursor. Such a cursor is not
+ * ahead of the served head even if its position is higher, because that position may come from another feed,
+ * or from a gateway that has switched feeds more often.
  */
 export function isFinalizedPast({ from, to }: Cursor, finalized: BlockRef): boolean {
   return Math.max(from.head.number, to.head.number) <= finalized.number
@@ -59,6 +65,7 @@ const TEXT = new RegExp(`^(\\d{1,16})-(\\d{1,16})-([01])-(\\d{1,9})-${BLOCK}-${B
 export function parseCursor(text: string): Cursor | undefined {
   const [, from, to, added, logIndex, ...blocks] = TEXT.exec(text) ?? []
   if (blocks.length === 0) return undefined
+
   const block = (at: number): BlockRef => ({
     number: Number(blocks[2 * at]),
     hash: blocks[2 * at + 1] as BlockHash,

@@ -36,19 +36,23 @@ export async function replay(
   { blocks, paths, scope }: ReplayDeps,
 ): Promise<boolean> {
   const { filter, cursor, until } = missed
+
+  // Find two moves: the one in which the cursor lies, and the one from there to `until`.
   const first = await paths.find(cursor.from, cursor.to)
   const second = first && (await paths.find(cursor.to, until))
   if (first === undefined || second === undefined) return false
+
   const changed = [first, second].flatMap(({ change }) => [...change.removed, ...change.added])
   if (changed.length > subscriptionLimits.replayBlocksMax.value) return false
 
   const { promise, resolve } = Promise.withResolvers<boolean>()
-  let isQueued = false
+  let areMovesQueued = false
   let sending = Promise.resolve()
   const part: BlockReader['part'] = async (...of) => {
     await sending
     return blocks.part(...of)
   }
+
   const dispatch = createMachine(
     createSubscriptions(0),
     { blocks: { part }, scope },
@@ -57,17 +61,21 @@ export async function replay(
         sending = sending.then(async () => {
           for (const { json, logIndex = 0 } of results) {
             const at = { ...event, logIndex }
-            if (event.to !== first.to || isAfter(at, cursor)) await notify(utf8(json), at)
+            const isMissed = event.to !== first.to || isAfter(at, cursor)
+            if (isMissed) await notify(utf8(json), at)
           }
         })
       },
       lose: () => resolve(false),
-      idle: () => isQueued && resolve(sending.then(() => true)),
+      idle() {
+        if (areMovesQueued) resolve(sending.then(() => true))
+      },
     },
   )
+
   dispatch({ kind: 'opened', id: ID, filter })
   dispatch({ kind: 'moved', ...first })
-  isQueued = true
+  areMovesQueued = true
   dispatch({ kind: 'moved', ...second })
   return promise
 }

@@ -12,6 +12,7 @@ export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pic
   const reads = new Map<string, Promise<string | undefined>>()
   let characters = 0
   let sinceMs = 0
+
   return {
     async part(block, part) {
       if (characters > CACHE_CHARACTERS_MAX || clock.nowMs() - sinceMs > CACHE_TTL_MS) {
@@ -19,10 +20,12 @@ export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pic
         characters = 0
         sinceMs = clock.nowMs()
       }
+
       const key = `${part} ${block}`
       const shared = reads.get(key)
       // Yield to the event loop, or a long replay would block all other requests.
       if (shared !== undefined) return clock.sleep(0).then(() => shared)
+
       const read = blocks.part(block, part)
       reads.set(key, read)
       const json = await read

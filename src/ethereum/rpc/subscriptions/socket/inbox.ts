@@ -1,7 +1,7 @@
 /**
- * Starts the messages of one WebSocket in order, as far as the gate and the connection's window allow. The others
- * wait here, and the server stops reading when they pile up. A message's timeout starts when it is next in line.
- * Light reads may overtake the others, on the caller's spare slots.
+ * Starts the messages of one WebSocket in order, as far as the gate and the connection's window allow.
+ * Further messages wait here, and the server stops reading when they pile up. A message's timeout starts when
+ * it is next in line. Light reads may overtake waiting messages, by using the caller's spare slots.
  *
  * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are large
  * or slow, so that a burst neither fills the memory with responses nor times out in the queues behind the gateway.
@@ -12,15 +12,21 @@ import type { GateEntry, MessageGate } from '#ethereum/rpc/server/gate.ts'
 
 export const WINDOW_INITIAL = 64
 const WINDOW_MIN = 16
-/** Above any sensible `--max-in-flight-per-caller`, which is the real limit. */
+/** The largest window. It is above any sensible `--max-in-flight-per-caller`, which is the real limit. */
 const WINDOW_MAX = 4_096
-/** The window is kept so small that its responses would have this size if all were like the last one. */
+/** The size limit for the responses of a whole window, assuming that each is as large as the last one. */
 const WINDOW_BYTES = 32 * 1024 * 1024
 /** A response that takes longer halves the window. */
 const SLOW_MS = 5_000
-/** After this long without a response the window doubles: its calls wait for something, such as a block. */
+/**
+ * After this long without a response the window doubles, because the calls in flight wait for something else,
+ * such as a block.
+ */
 const STALL_MS = 1_000
-/** After this long without a request the window starts over, because the next burst may be of other calls. */
+/**
+ * After this long without a request the window is reset, because the next burst may consist of different
+ * calls.
+ */
 const IDLE_MS = 1_000
 /** A backlog yields to the event loop after this time slice, since a replica responds without waiting. */
 const SLICE_MS = 10
@@ -49,6 +55,7 @@ export class Inbox {
   #front: Uint8Array[] = []
   #back: Uint8Array[] = []
   #waitingBytes = 0
+
   #inFlight = 0
   #window = WINDOW_INITIAL
   /** True while the next message waits at the gate or for a new time slice. */
@@ -68,12 +75,14 @@ export class Inbox {
 
   add(message: Uint8Array): void {
     if (this.#isClosed) return
+
     if (this.#waitingBytes === 0) {
       const nowMs = this.#deps.clock.nowMs()
       if (this.#inFlight === 0 && nowMs - this.#respondedMs > IDLE_MS) this.#window = WINDOW_INITIAL
       if (this.#inFlight < this.#window) return this.#admit(message, nowMs)
       this.#sliceEndsMs = nowMs + SLICE_MS
     }
+
     if (this.#overtake(message)) return
     this.#back.push(message)
     this.#count(message, 1)
@@ -86,24 +95,31 @@ export class Inbox {
     this.#front = []
     this.#back = []
     this.#stallTimer?.cancel()
-    this.#deps.socket.setBacklog?.((this.#waitingBytes = 0))
+    this.#waitingBytes = 0
+    this.#deps.socket.setBacklog?.(0)
   }
 
-  /** Starts a message of light reads out of turn. Returns false if it has to wait like any other. */
+  /**
+   * Starts a message of light reads ahead of the waiting messages. Returns false if it has to wait like any
+   * other.
+   */
   #overtake(message: Uint8Array): boolean {
     const entry = this.#deps.gate.enterLight(message)
     if (entry !== undefined) this.#start(message, entry, this.#deps.clock.nowMs())
     return entry !== undefined
   }
 
+  /** Starts waiting messages until the window is full, the gate delays one, or the time slice ends. */
   #pump(): void {
     const { clock } = this.#deps
     while (this.#waitingBytes > 0 && !this.#isPaused && this.#inFlight < this.#window) {
       const nowMs = clock.nowMs()
       if (nowMs > this.#sliceEndsMs) {
         this.#isPaused = true
-        return void clock.after(0, () => this.#resume())
+        clock.after(0, () => this.#resume())
+        return
       }
+
       if (this.#front.length === 0) [this.#front, this.#back] = [this.#back.reverse(), this.#front]
       const message = this.#front.pop() as Uint8Array
       this.#count(message, -1)
@@ -121,6 +137,7 @@ export class Inbox {
   #admit(message: Uint8Array, nowMs: number): void {
     const entry = this.#deps.gate.enter(message, this.#deps.signal)
     if (!(entry instanceof Promise)) return this.#start(message, entry, nowMs)
+
     this.#isPaused = true
     this.#count(message, 1)
     void entry.then((late) => {
@@ -137,15 +154,19 @@ export class Inbox {
       entry?.leave()
       this.#inFlight--
       this.#respondedMs = this.#deps.clock.nowMs()
+
       const next = this.#respondedMs - startMs > SLOW_MS ? this.#window / 2 : this.#window + 1
       this.#window = Math.max(WINDOW_MIN, Math.min(next, WINDOW_BYTES / responseBytes, WINDOW_MAX))
+
       if (this.#waitingBytes > 0) this.#pump()
       else if (this.#inFlight === 0) this.#deps.onIdle()
     })
   }
 
+  /** While messages wait for a full window, sets a timer that doubles the window if no response arrives. */
   #watchForStall(): void {
     if (this.#waitingBytes === 0 || this.#inFlight < this.#window) return
+
     const { clock, socket } = this.#deps
     this.#stallTimer ??= clock.after(STALL_MS, () => {
       this.#stallTimer = undefined

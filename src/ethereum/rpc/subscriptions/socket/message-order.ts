@@ -2,8 +2,9 @@
  * Runs the calls of one WebSocket message in order. The session serves its subscription calls, and the body handler
  * all others.
  *
- * A subscription call waits for the side effects before it, so the other calls may reach the handler in several parts.
- * It does not wait for the reads before it: if they ran first, a block could fall between them and the subscription.
+ * A subscription call waits for the preceding calls that have side effects, so the other calls may reach the
+ * handler in several parts. It does not wait for preceding reads: if they ran first, a new block could be
+ * missed between them and the subscription.
  */
 import type { BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
 import { errorText } from '#ethereum/rpc/server/errors.ts'
@@ -30,6 +31,7 @@ export async function runMessage(
   const parts: Part[] = []
   let waiting: Call[] = []
   let hasSideEffect = false
+
   for (const item of items) {
     if (item.kind === 'rejected') own.push({ json: item.json, newId: undefined })
     else if (isSubscriptionCall(item.call)) {
@@ -45,6 +47,7 @@ export async function runMessage(
       hasSideEffect ||= methodOf(item.call.method)?.repeatable !== true
     }
   }
+
   if (waiting.length > 0) parts.push({ calls: waiting, response: await handlers.others(waiting) })
   const { calls, response } = parts.length === 1 ? (parts[0] as Part) : join(parts)
   return { own, others: calls, response }
@@ -55,19 +58,19 @@ interface Part {
   readonly response: SocketResponse
 }
 
+/** Merges the parts of a message into one. An error for a whole part becomes the response to each of its calls. */
 function join(parts: readonly Part[]): Part {
   const responses = parts.map(({ calls, response }) => {
     if (!('error' in response)) return response
-    return {
-      jsons: calls.flatMap(({ notification, idText }) =>
-        notification ? [] : errorText(idText, response.error),
-      ),
-    }
+    const answered = calls.filter(({ notification }) => !notification)
+    return { jsons: answered.map(({ idText }) => errorText(idText, response.error)) }
   })
+
   const all = (name: 'free' | 'sent') => {
     const callbacks = responses.flatMap((response) => response[name] ?? [])
     return callbacks.length === 0 ? undefined : () => callbacks.forEach((callback) => callback())
   }
+
   return {
     calls: parts.flatMap(({ calls }) => calls),
     response: { jsons: responses.flatMap(({ jsons }) => jsons), free: all('free'), sent: all('sent') },

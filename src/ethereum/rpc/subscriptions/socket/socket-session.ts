@@ -36,11 +36,17 @@ import { runMessage } from './message-order.ts'
 import { SocketSubscriptions } from './socket-subscriptions.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 
-/** The buffered starts of long responses, across all WebSockets; above it they are streamed without a buffer. */
+/**
+ * The memory in which all WebSockets together may buffer the starts of long responses. Above it, responses
+ * are streamed without a buffer.
+ */
 const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
-/** Notifications that are written before the caller has to accept them. */
+/** The bytes of notifications that may be written before further ones wait for the socket to be flushed. */
 const NOTIFIED_BYTES_MAX = 32 * 1024
-/** While more than this waits for the caller, a request stays in flight until its response is written. */
+/**
+ * While the caller has more unread bytes than this, a request counts as in flight until its response is
+ * written.
+ */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
 
@@ -73,9 +79,15 @@ export interface SocketDeps {
   readonly clientSubscriptions?: ClientSubscriptions | undefined
   /** The lists of the caller's API key. */
   readonly forwardLists?: ForwardLists | undefined
-  /** The most old blocks whose logs or traces one subscription may read, from the caller's API key. */
+  /**
+   * Returns the limit that the caller's API key sets on the old blocks whose logs or traces one subscription
+   * reads.
+   */
   readonly rangeBlocks?: () => number | undefined
-  /** Returns the error for a subscription that the gateway's lists, or these, deny. */
+  /**
+   * Returns the error for a subscription that is denied by the gateway's lists, or by those of the API key
+   * (`ofKey`).
+   */
   readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
   /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
   readonly watchSyncStatus?: WatchSyncStatus | undefined
@@ -93,6 +105,7 @@ export interface SocketDeps {
 
 interface SessionDeps extends SocketDeps {
   readonly bufferQuota: Semaphore
+  /** Runs a function, and batches the socket writes that it makes. */
   readonly together: WebSocketServer['batchWrites']
   /** Sessions that queued notifications in this event loop turn. */
   readonly notified: SocketSession[]
@@ -120,12 +133,14 @@ export class SocketSession {
   readonly #subscriptions: SocketSubscriptions
   readonly #inbox: Inbox
   readonly #disconnected = new AbortController()
+
   /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
-  /** Shared by the messages that arrive in this turn. */
+  /** The burst that the messages of this event loop turn share, so that they are served at the same head. */
   #burst: Burst | undefined
   #isDraining = false
   #isClosed = false
+
   /** Bytes of notifications since the caller last accepted everything. */
   #notifiedBytes = 0
   #backpressure: Backpressure
@@ -137,8 +152,17 @@ export class SocketSession {
     this.#socket = socket
     this.#gate = gate
     this.#deps = deps
+
     this.#subscriptions = new SocketSubscriptions({
-      ...deps,
+      settings: deps.settings,
+      events: deps.events,
+      pending: deps.pending,
+      clientSubscriptions: deps.clientSubscriptions,
+      forwardLists: deps.forwardLists,
+      rangeBlocks: deps.rangeBlocks,
+      denialOf: deps.denialOf,
+      watchSyncStatus: deps.watchSyncStatus,
+      random: deps.random,
       gate,
       send: this.#notify.bind(this),
       canStart: deps.isCurrent && (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true),
@@ -150,6 +174,7 @@ export class SocketSession {
         notify: (notification) => this.#send(notification),
       },
     })
+
     this.#inbox = new Inbox({
       socket,
       gate,
@@ -158,6 +183,7 @@ export class SocketSession {
       handle: (message, entry) => this.#onMessage(message, entry ?? TIMED_OUT),
       onIdle: () => this.#endIfDrained(),
     })
+
     socket.onMessage((bytes) => {
       if (!this.#isDraining) this.#inbox.add(bytes)
       else if (!this.#isClosed) void this.#onMessage(bytes, retryError('shutting_down'))
@@ -181,19 +207,26 @@ export class SocketSession {
       this.#confirm()
       const bytes = this.#deps.rewrite?.(message) ?? message
       const body = readBody(bytes, this.#deps.settings().batchRequestLimit)
+
       if (body.kind === 'rejected') {
         this.#send([body.json])
         if (body.json === PARSE_ERROR) this.#close('malformed')
-      } else if ('code' in entry) this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
-      else return await this.#handle(body, bytes, entry)
+        return 0
+      }
+      if ('code' in entry) {
+        this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
+        return 0
+      }
+
+      return await this.#handle(body, bytes, entry)
     } catch (error) {
       this.#deps.log.error('a request over a WebSocket failed', {
         error: messageOf(error),
         code: faultCode(error),
       })
       this.#close('failed') // otherwise the caller would wait for a response forever
+      return 0
     }
-    return 0
   }
 
   async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<number> {
@@ -208,16 +241,20 @@ export class SocketSession {
       others: (calls) =>
         this.#deps.handle(calls.length === items.length ? bytes : bodyOf(calls, batch), caller),
     })
+
     const newIds = own.flatMap((response) => response?.newId ?? [])
     const { texts, sent, release } = await textsOf(response, others, {
       ...caller,
       quota: this.#deps.bufferQuota,
     })
+
+    // Merge the session's own responses with those of the handler, in the order of the calls.
     const joined = items.flatMap((item, i): readonly MessageText[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
+
     for (const text of joined) this.#deps.metrics.countRetry(text)
     const message = asMessage(joined, batch)
     this.#send(message)
@@ -225,6 +262,8 @@ export class SocketSession {
     for (const notification of this.#subscriptions.release(newIds)) void this.#notify(notification)
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
+
+    // Keep the request in flight until its response is written, if that holds quota or the caller reads slowly.
     if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
       await flushed
     release?.()
@@ -239,8 +278,10 @@ export class SocketSession {
     const body = bodyOf([call], false)
     const error = this.#deps.charge && (await this.#deps.charge(body))
     if (error !== undefined) return [errorText(call.idText, error)]
+
     const entry = await this.#gate.enter(body, signal)
     if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]
+
     try {
       const caller = { signal, callerKey: this.#gate.callerKey, waitedMs: entry.waitedMs }
       const response = await this.#deps.handle(body, caller)
@@ -258,10 +299,16 @@ export class SocketSession {
    * newer head elsewhere.
    */
   #currentBurst(): Burst {
-    if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
-    return (this.#burst ??= { head: undefined })
+    if (this.#burst === undefined) {
+      this.#burst = { head: undefined }
+      void Promise.resolve().then(() => {
+        this.#burst = undefined
+      })
+    }
+    return this.#burst
   }
 
+  /** Calls the `sent` callbacks once the operating system has accepted everything that was written. */
   #confirm(): void {
     if (this.#isClosed || this.#sent.length === 0 || this.#socket.unreadBytes() > 0) return
     for (const sent of this.#sent.splice(0)) sent()
@@ -269,32 +316,39 @@ export class SocketSession {
 
   #send(message: MessageText): void {
     this.#writeUnsent()
-    if (!('next' in message)) {
-      if (message.length > 0 && !this.#isClosed) this.#socket.send(message)
-    } else if (this.#isClosed) message.cancel()
-    else this.#socket.sendStream(message)
+
+    if ('next' in message) {
+      if (this.#isClosed) message.cancel()
+      else this.#socket.sendStream(message)
+      return
+    }
+    if (message.length > 0 && !this.#isClosed) this.#socket.send(message)
   }
 
   #notify(notification: ByteParts): Backpressure {
     if (this.#isClosed) return undefined
+
     this.#notifiedBytes += sizeOf(notification)
     if (this.#unsent !== undefined) this.#unsent.push(notification)
     else {
       this.#unsent = [notification]
-      if (this.#deps.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+      const isFirstSession = this.#deps.notified.push(this) === 1
+      if (isFirstSession) void Promise.resolve().then(() => this.#flushAll())
     }
+
     if (this.#notifiedBytes > NOTIFIED_BYTES_MAX) this.#backpressure ??= this.#whenAccepted()
     return this.#backpressure
   }
 
   async #whenAccepted(): Promise<void> {
-    await Promise.resolve() // `flushAll` runs first
+    await Promise.resolve() // let `#flushAll` run first
     this.#writeUnsent()
     await this.#socket.flushed()
     this.#notifiedBytes = 0
     this.#backpressure = undefined
   }
 
+  /** Writes the notifications that all sessions have queued in this turn. */
   #flushAll(): void {
     const sessions = this.#deps.notified.splice(0)
     this.#deps.together(() => {
@@ -319,6 +373,7 @@ export class SocketSession {
     this.#inbox.close()
     this.#writeUnsent()
     this.#deps.metrics.disconnects.add(1, { reason })
+
     this.#subscriptions.closeAll()
     const [code, text] = CLOSE_FRAMES[reason]
     this.#socket.close(code, text)

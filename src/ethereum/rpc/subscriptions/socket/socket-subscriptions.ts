@@ -42,10 +42,14 @@ import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { tooManyBlocks } from '#ethereum/rpc/server/size-errors.ts'
 import { asMessage } from '#ethereum/rpc/server/response-texts.ts'
 
-/** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
+/**
+ * The size of the notifications that are held until eth_subscribe has responded. Above it, further events
+ * wait in their queue.
+ */
 export const HELD_BYTES_MAX = 1024 * 1024
 const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
 const ID_BYTES = 16
+/** The bytes with which every notification begins, up to its subscription id. */
 const START = utf8(startOf('eth_subscription', '').slice(0, -1))
 const END = utf8('}}')
 
@@ -66,7 +70,7 @@ interface SubscriptionResult {
   readonly newId: string | undefined
 }
 
-/** Also accepts pending transactions, which have no cursor. */
+/** A consumer for every kind of subscription, including pending transactions, which have no cursor. */
 type SocketConsumer = Consumer & StateConsumer & { notify(result: Uint8Array): Backpressure }
 
 export interface SocketSubscriptionsDeps {
@@ -75,8 +79,10 @@ export interface SocketSubscriptionsDeps {
   readonly pending?: PendingEvents | undefined
   readonly clientSubscriptions?: ClientSubscriptions | undefined
   readonly forwardLists?: ForwardLists | undefined
-  readonly rangeBlocks?: () => number | undefined
-  readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
+  readonly rangeBlocks?: (() => number | undefined) | undefined
+  readonly denialOf?:
+    | ((call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined)
+    | undefined
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Resolves with false if other gateways may have served later heads, in which case the first events would
@@ -138,9 +144,13 @@ export class SocketSubscriptions {
   async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
     const { pending, clientSubscriptions, forwardLists, canStart, gate, events } = this.#deps
     let callBytes = requestText.length // retaining the text itself would keep its whole message in memory
+
+    // Relay a subscription that only a node has.
     const [name]: unknown[] = method === 'eth_subscribe' && Array.isArray(given) ? given : []
     if (typeof name === 'string' && clientSubscriptions?.has(name, forwardLists))
       return this.#relay(clientSubscriptions, given as readonly unknown[], callBytes)
+
+    // Decode the request, and check that it can be served.
     const { params, cursor } = splitCursorOption(given)
     const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
     const denial = this.#deps.denialOf?.({ method, params }, forwardLists ?? {})
@@ -152,14 +162,18 @@ export class SocketSubscriptions {
         'methodNotFound',
         'pending transactions are not available on a replica: subscribe at a gateway',
       )
+
     const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
     if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
     this.#checkLimits(request, resumeAfter)
-    // A slot may be written in three characters, but is retained with 32 bytes.
+
+    // Count a filter of state changes at its decoded size, because a slot may be written in three characters, but is
+    // retained with 32 bytes.
     if (request.kind === 'stateChanges')
       callBytes = Math.max(callBytes, JSON.stringify(request.filter).length)
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
+
     const wantsWaiting = request.kind === 'stateChanges' && request.wantsWaiting
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined, wantsWaiting })
     const source = request.kind === 'stateChanges' ? events.stateChanges : events
@@ -168,6 +182,7 @@ export class SocketSubscriptions {
       stop()
       gate.ended(callBytes)
     })
+
     if (resumeAfter !== undefined) await this.#resume(id, request as ResumableRequest, consumer, resumeAfter)
     // Wait, so that the caller is notified of the next transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
@@ -179,6 +194,7 @@ export class SocketSubscriptions {
     if (this.#isClosed) throw failed('server', 'the connection is closed')
     const rejection = this.#deps.gate.subscribe(callBytes)
     if (rejection !== undefined) throw new RpcFailure(rejection)
+
     const id = randomId(this.#deps.random)
     this.#held.begin(id)
     return id
@@ -195,6 +211,7 @@ export class SocketSubscriptions {
       opened?.stop()
       this.#deps.gate.ended(callBytes)
     })
+
     try {
       opened = source.open(params, this.#createConsumer(id))
       await opened.started
@@ -210,6 +227,7 @@ export class SocketSubscriptions {
     const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
     if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
       throw tooManyBlocks(blocksMax, from + 1)
+
     if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
       throw retryFailure(
         'subscription_limit',
@@ -220,9 +238,10 @@ export class SocketSubscriptions {
   /** Creates the consumer that turns a subscription's events into notifications, and sends or holds them. */
   #createConsumer(id: string, { wantsCursors = false, wantsWaiting = false } = {}): SocketConsumer {
     const { gate, send, onLost } = this.#deps
-    // A copy this short lives on V8's heap, which halves its memory use.
+    // Copy the bytes, because V8 keeps so short a copy on its heap, which halves the memory that it takes.
     const own = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
+
     const notify = (result: Uint8Array, at?: Cursor): Backpressure => {
       const after = !wantsCursors || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
@@ -230,13 +249,15 @@ export class SocketSubscriptions {
       mayBeHeld &&= this.#held.has(id)
       return mayBeHeld ? this.#held.add(id, notification) : send(notification)
     }
-    // As in jsonrpsee, an error takes the place of the result. The connection's other subscriptions go on.
+
+    // Send an error in place of the result, as jsonrpsee does, and end only this subscription.
     const onError = (error: RpcError): void => {
       const notification = [startOf('eth_subscription', id), `,"error":${JSON.stringify(error)}}}`]
       void (this.#held.has(id) ? this.#held.add(id, notification) : send(notification))
       this.#open.get(id)?.()
       this.#open.delete(id)
     }
+
     const waiting = wantsWaiting && { notifyWaiting: notify }
     return { notify, ...waiting, onError, onLost, owner: this.#open, callerKey: gate.callerKey, wantsCursors }
   }
@@ -250,6 +271,7 @@ export class SocketSubscriptions {
       this.#tracing.delete(id)
       gate.ended(callBytes)
     })
+
     const sendAll = await openTraceChain(
       request,
       { ...traces, signal: ended.signal },
@@ -258,31 +280,37 @@ export class SocketSubscriptions {
       this.#end(id)
       throw error
     })
+
     sendAll({
       isReady: () => !this.#held.has(id) && traces.isReady(),
       notify: (result) =>
         traces.notify(asMessage([[startOf('debug_subscription', id), ',"result":'], result, [END]], false)),
     }).then(
       () => this.#tracing.delete(id),
-      () => ended.signal.aborted || onLost('unreadable'),
+      () => {
+        if (!ended.signal.aborted) onLost('unreadable')
+      },
     )
     return { result: JSON.stringify(id), newId: id }
   }
 
+  /** Starts a subscription without a cursor, and returns the function that stops it. */
   #start(id: string, request: SubscriptionRequest, consumer: SocketConsumer): () => void {
     const { pending, events, watchSyncStatus } = this.#deps
-    if (request.kind === 'syncing')
-      return (
-        watchSyncStatus?.(
-          (status) => void consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status)))),
-        ) ?? (() => {})
-      )
+
+    if (request.kind === 'syncing') {
+      const stop = watchSyncStatus?.((status) => {
+        void consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status))))
+      })
+      return stop ?? (() => {})
+    }
     if (request.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
     if (request.kind === 'stateChanges') {
       events.stateChanges.open(id, request.filter, consumer)
       return () => events.stateChanges.close(id)
     }
+
     events.open(id, filterOf(request), consumer)
     return () => events.close(id)
   }
@@ -299,9 +327,11 @@ export class SocketSubscriptions {
       this.#end(id)
       throw new RpcFailure(error)
     }
+
     const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
     if (outcome === 'resumed') return
     this.#end(id)
+
     const finalized = this.#deps.events.finalized()
     if (outcome === 'later' || finalized === undefined) throw retryFailure('cursor_ahead')
     throw unknownCursor(finalized)
@@ -338,7 +368,10 @@ class HeldNotifications {
     if (held === undefined) return undefined
     held.waiting.push(notification)
     this.#bytes += sizeOf(notification)
-    return this.#bytes <= HELD_BYTES_MAX ? undefined : (held.taken ??= Promise.withResolvers()).promise
+
+    if (this.#bytes <= HELD_BYTES_MAX) return undefined
+    held.taken ??= Promise.withResolvers()
+    return held.taken.promise
   }
 
   take(id: string): readonly ByteParts[] {

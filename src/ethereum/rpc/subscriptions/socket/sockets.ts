@@ -27,16 +27,17 @@ export function withSockets(
   const { connections } = deps.metrics
   const shared = sessionDeps(deps, server.batchWrites)
   let open = 0
+
   return (request) => {
     const isRoot = request.target === '/' || request.target.startsWith('/?')
     if (!isRoot || !offersUpgrade(request, 'websocket')) return http(request)
+
     return server.accept(request, (socket) => {
       connections.set(++open)
       const gate = deps.gate.messagesOf(request)
       const [guarded, own] = guard(request, socket, deps)
-      new SocketSession(guarded, gate, own === deps ? shared : { ...shared, ...own }, () =>
-        connections.set(--open),
-      )
+      const guardedDeps = own === deps ? shared : { ...shared, ...own }
+      new SocketSession(guarded, gate, guardedDeps, () => connections.set(--open))
     })
   }
 }

@@ -25,7 +25,7 @@ export type StateDelta = {
   readonly hashedInvalidatedStorage?: string[]
 }
 
-/** What turns the state of the previous event into that of this block. */
+/** One event: the changes that turn the state of the previous event into the state of this block. */
 export type StateChange = StateDelta & {
   readonly number: string
   readonly hash: BlockHash
@@ -45,7 +45,10 @@ export type StateMatcher = Readonly<
   Record<'plain' | 'hashed', { readonly addresses: Keys | undefined; readonly slots: Keys | undefined }>
 >
 
-/** Looking up this many keys costs less than listing those of an event. */
+/**
+ * The most keys of a filter that are looked up one by one. For more, it is cheaper to scan the keys of the
+ * event.
+ */
 const LOOKUPS_MAX = 16
 
 /** Hashes the keys of a filter. */
@@ -68,33 +71,49 @@ export function emptyDelta(): Required<StateDelta> {
  * Returns the part of an event that a filter selects. Hashed keys that the filter names become plain, and optional
  * fields that are empty are left out.
  */
-export function narrow(change: StateChange, { plain, hashed }: StateMatcher): StateChange {
+export function narrow(change: StateChange, matcher: StateMatcher): StateChange {
   const out = emptyDelta()
-  const isNamed = hashed.addresses !== undefined
-  for (const [address, fields] of select(change.accounts, plain.addresses)) out.accounts[address] = fields
-  for (const [hash, fields] of select(change.hashedAccounts, hashed.addresses))
-    out[isNamed ? 'accounts' : 'hashedAccounts'][hashed.addresses?.get(hash) ?? hash] = fields
-  if (plain.slots?.size !== 0) {
-    for (const [address, slots] of select(change.storage, plain.addresses))
-      for (const [slot, value] of select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
-    for (const [account, slots] of select(change.hashedStorage, hashed.addresses))
-      for (const [hash, value] of select(slots, hashed.slots)) {
-        const address = hashed.addresses?.get(account)
-        const slot = hashed.slots?.get(hash)
-        if (address !== undefined && slot !== undefined) (out.storage[address] ??= {})[slot] = value
-        else (out.hashedStorage[account] ??= {})[hash] = value
-      }
-    for (const [list, hashedList] of LISTS) {
-      out[list].push(...named(change[list], plain.addresses))
-      out[isNamed ? list : hashedList].push(...named(change[hashedList], hashed.addresses))
-    }
-  }
+  copyAccounts(change, matcher, out)
+  // An empty list of slots selects no storage at all.
+  if (matcher.plain.slots?.size !== 0) copyStorage(change, matcher, out)
+
   const { number, hash, parentHash, reorg } = change
   const { accounts, storage, ...optional } = out
   const present = Object.entries(optional).filter(([, field]) => Object.keys(field).length > 0)
   return { number, hash, parentHash, reorg, accounts, storage, ...Object.fromEntries(present) }
 }
 
+/** Copies the accounts that a filter selects to `out`. */
+function copyAccounts(change: StateDelta, { plain, hashed }: StateMatcher, out: Required<StateDelta>): void {
+  for (const [address, fields] of select(change.accounts, plain.addresses)) out.accounts[address] = fields
+
+  const target = hashed.addresses === undefined ? out.hashedAccounts : out.accounts
+  for (const [hash, fields] of select(change.hashedAccounts, hashed.addresses))
+    target[hashed.addresses?.get(hash) ?? hash] = fields
+}
+
+/** Copies the slots that a filter selects to `out`, and its accounts whose storage was cleared or invalidated. */
+function copyStorage(change: StateDelta, { plain, hashed }: StateMatcher, out: Required<StateDelta>): void {
+  for (const [address, slots] of select(change.storage, plain.addresses))
+    for (const [slot, value] of select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
+
+  // A hashed slot becomes plain only if the filter names both its address and its key.
+  for (const [account, slots] of select(change.hashedStorage, hashed.addresses))
+    for (const [hash, value] of select(slots, hashed.slots)) {
+      const address = hashed.addresses?.get(account)
+      const slot = hashed.slots?.get(hash)
+      if (address !== undefined && slot !== undefined) (out.storage[address] ??= {})[slot] = value
+      else (out.hashedStorage[account] ??= {})[hash] = value
+    }
+
+  const namesAddresses = hashed.addresses !== undefined
+  for (const [list, hashedList] of LISTS) {
+    out[list].push(...named(change[list], plain.addresses))
+    out[namesAddresses ? list : hashedList].push(...named(change[hashedList], hashed.addresses))
+  }
+}
+
+/** The fields of a delta that list accounts, each with its counterpart for hashed addresses. */
 const LISTS = [
   ['clearedStorage', 'hashedClearedStorage'],
   ['invalidatedStorage', 'hashedInvalidatedStorage'],
@@ -108,6 +127,7 @@ function select<T>(record: Record<string, T> = {}, wanted: Keys | undefined): [k
     .map((key) => [key, record[key] as T])
 }
 
+/** Returns the wanted accounts of a list in their plain form, or the whole list if every account is wanted. */
 function named(accounts: readonly string[] = [], wanted: Keys | undefined): readonly string[] {
   return wanted === undefined ? accounts : accounts.flatMap((account) => wanted.get(account) ?? [])
 }

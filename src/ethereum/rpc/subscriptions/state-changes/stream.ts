@@ -32,14 +32,23 @@ import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/su
 import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
-/** A connection pauses well before the broadcast would close it. */
+/**
+ * The lag at which a connection's subscriptions pause. It is well below the lag at which the broadcast closes
+ * them.
+ */
 const BACKLOG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value / 2
-/** Each filter's events are encoded in one step, however little they contain. */
+/**
+ * The most events in a page. It bounds the time to encode a page for one filter, which is done without
+ * yielding.
+ */
 const PAGE_EVENTS_MAX = quantityText(256)
 const RETRY_MS = 200
 /** Time after which the delivery of a page yields to the event loop. */
 const SLICE_MS = 5
-/** Time after which a caller that has got a page goes on without those that have more filters. */
+/**
+ * The longest time for which subscribers that have received a page wait for callers with more filters, before
+ * they read the next page.
+ */
 const HOLD_MS = 100
 const WAITING = utf8('{"waiting":true}')
 const CURRENT = utf8('{"waiting":false}')
@@ -51,7 +60,7 @@ export interface StateConsumer {
   readonly notifyWaiting?: (result: Uint8Array) => Backpressure
   /** Receives the error that ends the subscription, after its last event. */
   readonly onError: (error: RpcError) => void
-  /** Called when the subscription is closed for a reason that passes, so that it can be resumed. */
+  /** Called when the subscription is closed for a temporary reason, after which the caller can resume it. */
   readonly onLost: (reason: 'unreadable' | 'slow') => void
   /** The connection that the consumer shares with others. */
   readonly owner?: object
@@ -74,30 +83,34 @@ interface Subscriber extends StateConsumer {
   readonly filterKey: string
   /** Undefined once the subscriber is closed. */
   queue: OwnerQueue<Subscriber, Cursor | RpcError | undefined> | undefined
+  /** The last of `WAITING` and `CURRENT` that was queued for the subscriber. */
   reported?: Uint8Array
   matcher?: StateMatcher
-  /** The batch in which it waits for a read to begin. */
+  /** The batch in which the subscriber waits for a read to begin. */
   batch?: Batch | undefined
   /** Present until its first read has shown whether its cursor can be resumed. */
   onResumed?: ((error?: RpcError) => void) | undefined
 }
 
-/** Where subscribers are, and how they read on. */
-interface Place {
-  /** Undefined before their first event. */
+/** The position of some subscribers in the stream, and how they read their next page. */
+interface ReadPosition {
+  /** The cursor of their last event, or undefined before the first one. */
   readonly cursor: Cursor | undefined
-  /** They have kept up with the head. Others wait for a permit to read. */
+  /** True if they have kept up with the head. Otherwise they need a permit to read. */
   readonly isLive?: boolean
-  /** They read with this filter, because an unfiltered page has failed. */
+  /** Set if they read with their own filter, because an unfiltered page has failed. */
   readonly filterKey?: string | undefined
   /** Present while their read keeps failing. A retry with the same `body` object prefers another replica. */
   failure?: { readonly sinceMs: number; readonly body: Uint8Array | undefined } | undefined
 }
 
-interface Batch extends Place {
+interface Batch extends ReadPosition {
   readonly key: string
   readonly subscribers: Set<Subscriber>
-  /** Each of its callers waits for a permit, and the first to get one reads for all. Empty until it is started. */
+  /**
+   * The waits for a permit, one for each caller. The first caller to get a permit reads for the whole batch.
+   * The map is empty until the batch is started.
+   */
   readonly waits: Map<CallerKey, AbortController>
 }
 
@@ -109,9 +122,13 @@ export class StateStream {
   readonly #batches = new Map<string, Batch>()
   readonly #permits = new Semaphore(subscriptionLimits.resumingMax.value, { fairShare: true })
   readonly #broadcast: Broadcast<Subscriber, Cursor | RpcError | undefined>
-  /** The served head, unless replicas lack it because it follows a node. */
+
+  /** The served head, or undefined while that is a node head, which the replicas lack. */
   #head: ServedPosition | undefined
-  /** The newest head at which a subscription began, and the read of its parent, which all of those share. */
+  /**
+   * The newest head at which a subscription began, and the read of its parent, which all subscriptions that
+   * begin there share.
+   */
   #begun: { readonly hash: BlockHash; readonly parent: Promise<BlockRef | undefined> } | undefined
 
   constructor(deps: StateStreamDeps, scope: Scope) {
@@ -120,6 +137,7 @@ export class StateStream {
     this.#broadcast = new Broadcast(deps.clock, {
       queueOf: ({ queue }) => queue,
       deliver: (subscriber, result, at) => {
+        // `at` is undefined for a `waiting` notice, a cursor for an event, or the error that ends the subscription.
         if (at === undefined) return subscriber.notifyWaiting?.(result)
         if (!('code' in at)) return subscriber.notify(result, at)
         this.close(subscriber.id)
@@ -161,11 +179,12 @@ export class StateStream {
     const subscriber = this.#register(id, filter, consumer)
     this.#join([subscriber], { cursor })
     if (this.#head === undefined) return undefined
+
     const { promise, resolve } = Promise.withResolvers<RpcError | undefined>()
-    const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, () => subscriber.onResumed?.())
+    const responseTimer = this.#deps.clock.after(RESUME_RESPONSE_MS, () => subscriber.onResumed?.())
     subscriber.onResumed = (error) => {
       subscriber.onResumed = undefined
-      patience.cancel()
+      responseTimer.cancel()
       if (error !== undefined) this.close(id)
       resolve(error)
     }
@@ -175,10 +194,12 @@ export class StateStream {
   close(id: string): void {
     const subscriber = this.#subscribers.get(id)
     if (subscriber === undefined) return
+
     this.#subscribers.delete(id)
     this.#deps.onCountChange()
     subscriber.queue = undefined
     subscriber.onResumed?.()
+
     const { batch } = subscriber
     if (batch?.subscribers.delete(subscriber) && batch.subscribers.size === 0) this.#remove(batch)
   }
@@ -192,23 +213,32 @@ export class StateStream {
     return subscriber
   }
 
-  /** Adds subscribers to the batch at a place, and starts its read unless they are known to be at the served head. */
-  #join(subscribers: readonly Subscriber[], place: Place, when: 'now' | 'at the next head' = 'now'): void {
+  /** Adds subscribers to the batch at a position, and starts its read unless they are known to be at the served head. */
+  #join(
+    subscribers: readonly Subscriber[],
+    at: ReadPosition,
+    when: 'now' | 'at the next head' = 'now',
+  ): void {
     const open = subscribers.filter(({ queue }) => queue !== undefined)
     if (open.length === 0) return
-    // A caller's cursor may pair a real hash with a wrong number, so all of it counts.
-    const key = `${place.cursor && cursorText(place.cursor)} ${place.isLive === true} ${place.filterKey}`
-    const batch = this.#batches.get(key) ?? { ...place, key, subscribers: new Set(), waits: new Map() }
+
+    // Put the whole cursor into the key, because a caller's cursor may pair a real hash with a wrong number.
+    const key = `${at.cursor && cursorText(at.cursor)} ${at.isLive === true} ${at.filterKey}`
+    const batch = this.#batches.get(key) ?? { ...at, key, subscribers: new Set(), waits: new Map() }
     this.#batches.set(key, batch)
     for (const subscriber of open) {
       batch.subscribers.add(subscriber)
       subscriber.batch = batch
     }
+
     if (when === 'now') this.#start(batch, open)
     else this.#report(open, CURRENT)
   }
 
-  /** Queues `WAITING` or `CURRENT` for the subscribers that want it, unless it was their last. */
+  /**
+   * Queues `WAITING` or `CURRENT` for the subscribers that want these notices, unless it would repeat their
+   * last one.
+   */
   #report(subscribers: Iterable<Subscriber>, result: Uint8Array): void {
     const due = [...subscribers].filter(({ notifyWaiting, reported }) => notifyWaiting && reported !== result)
     for (const subscriber of due) subscriber.reported = result
@@ -223,6 +253,7 @@ export class StateStream {
       batch.failure = undefined
       return this.#report(subscribers, CURRENT)
     }
+
     for (const caller of isLive ? [undefined] : Array.from(subscribers, ({ callerKey }) => callerKey)) {
       if (waits.has(caller)) continue
       const wait = new AbortController()
@@ -245,20 +276,25 @@ export class StateStream {
     for (const wait of batch.waits.values()) wait.abort('the batch no longer waits')
   }
 
+  /** Reads the next page for a batch, delivers it, and moves the subscribers to the batch at the page's end. */
   async #advance(batch: Batch, caller: CallerKey): Promise<void> {
     this.#remove(batch)
     const subscribers = [...batch.subscribers]
     const { cursor, isLive = false, failure } = batch
     const head = this.#head
     if (head === undefined) return this.#join(subscribers, { cursor, isLive })
+
     const groups = [...Map.groupBy(subscribers, ({ filterKey }) => filterKey).values()]
     const filter = groups.length === 1 ? subscribers[0]?.filter : undefined
     const body = cursor && pageRequest(filter ?? {}, cursor, failure?.body)
     const page = await (body ? this.#readPage(body, caller) : this.#readFirstEvent(head))
     if ('code' in page) return this.#onFailure(batch, { groups, body }, page)
+
     for (const subscriber of subscribers) subscriber.onResumed?.()
     const { to } = parseCursor(page.cursor) as Cursor
-    // This process has served the block, so its position need not be checked, and would only keep batches apart.
+
+    // Reset the feed position to 0, so that all subscribers at this block share a batch. The position needs no check,
+    // because this process has served the block.
     const next = { cursor: cursorAt({ position: 0, head: to.head }), isLive: !page.more }
     for await (const served of this.#deliver(page.changes, { groups, from: cursor, position: to.position }))
       this.#join(
@@ -268,6 +304,7 @@ export class StateStream {
       )
   }
 
+  /** Builds the page with which a new subscription begins: one empty event for the served head. */
   async #readFirstEvent({ position, head }: ServedPosition): Promise<StatePage | RpcError> {
     const { number, hash } = head
     if (this.#begun?.hash !== hash) this.#begun = { hash, parent: this.#deps.blocks.parentOf(head) }
@@ -276,6 +313,7 @@ export class StateStream {
       this.#begun = undefined
       return retryError('no_replica')
     }
+
     const first = { number: quantityText(number), hash, parentHash, reorg: false, accounts: {}, storage: {} }
     return { changes: [first], cursor: cursorText(cursorAt({ position, head })), more: false }
   }
@@ -287,18 +325,21 @@ export class StateStream {
   }
 
   /**
-   * Queues the events for each group of subscribers with the same filter, and yields those that got them. The callers
-   * with the fewest filters come first, and do not wait long for the others.
+   * Queues the events for each group of subscribers with the same filter, and yields the subscribers that got
+   * them. The callers with the fewest filters are served first, and are yielded early if serving the
+   * remaining callers takes long.
    */
   async *#deliver(
     changes: readonly StateChange[],
     { groups, from, position }: { groups: Subscriber[][]; from: Cursor | undefined; position: number },
   ): AsyncGenerator<Subscriber[]> {
     const { clock, metrics } = this.#deps
+
     const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }))
     let sliceEndsMs = clock.nowMs() + SLICE_MS
     let holdEndsMs = clock.nowMs() + HOLD_MS
     const served: Subscriber[][] = []
+
     for (const tier of byFiltersOfCaller(groups)) {
       const inTier: Subscriber[][] = []
       for (const group of tier) {
@@ -310,24 +351,31 @@ export class StateStream {
           await clock.sleep(0, this.#scope.signal)
           sliceEndsMs = clock.nowMs() + SLICE_MS
         }
+
         const ready = this.#readyAmong(group, from)
         const [first] = ready
         if (first === undefined) continue
+
         const matcher = (first.matcher ??= matcherOf(first.filter))
         const events = changes.map((change, i) => ({
           result: utf8(JSON.stringify(narrow(change, matcher))),
           at: cursors[i] as Cursor,
         }))
+
         metrics.notifications.add(ready.length * events.length)
         this.#broadcast.publish(ready, events)
         inTier.push(ready)
       }
       served.push(inTier.flat())
     }
+
     yield served.flat()
   }
 
-  /** Returns the subscribers that can take more events. The others read on from `cursor` once their connection has drained. */
+  /**
+   * Returns the subscribers that can take more events. Any other subscriber continues from `cursor` once its
+   * connection has drained.
+   */
   #readyAmong(subscribers: readonly Subscriber[], cursor: Cursor | undefined): Subscriber[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...Map.groupBy(subscribers, ({ queue }) => queue)].flatMap(([queue, sharing]) => {
@@ -339,6 +387,7 @@ export class StateStream {
     })
   }
 
+  /** Handles a failed read: splits the batch by filter, ends its subscriptions, or retries later. */
   #onFailure(
     { cursor, isLive = false, filterKey, failure }: Batch,
     { groups, body }: { groups: readonly Subscriber[][]; body: Uint8Array | undefined },
@@ -346,19 +395,25 @@ export class StateStream {
   ): void {
     const subscribers = groups.flat()
     const isFinal = error.code === CODE.server
-    // An error about the cursor names the oldest block. These others may be due to keys that only some filters select.
-    if ((isFinal ? error.data === undefined : error.code === CODE.timeout) && groups.length > 1) {
+
+    // Let each group read with its own filter if the error may be due to keys that only some filters select. A final
+    // error with `data` is not: it is about the cursor, and names the oldest block.
+    const mayDependOnFilter = isFinal ? error.data === undefined : error.code === CODE.timeout
+    if (mayDependOnFilter && groups.length > 1) {
       for (const group of groups) this.#join(group, { cursor, filterKey: (group[0] as Subscriber).filterKey })
       return
     }
+
     if (!isFinal && this.#head === undefined) return this.#join(subscribers, { cursor, isLive })
     for (const { onResumed } of subscribers) onResumed?.(isFinal ? error : retryError('cursor_ahead'))
     if (isFinal) return this.#broadcast.publish(subscribers, [{ result: new Uint8Array(0), at: error }])
     this.#report(subscribers, WAITING)
+
     const { clock } = this.#deps
     const { sinceMs = clock.nowMs() } = failure ?? {}
     if (clock.nowMs() - sinceMs >= BLOCK_READ_TIMEOUT_MS)
       return subscribers.forEach((subscriber) => this.#lose(subscriber, 'unreadable'))
+
     this.#scope.spawn('retry a read of state changes', async (signal) => {
       await clock.sleep(RETRY_MS, signal)
       this.#join(subscribers, { cursor, isLive, filterKey, failure: this.#head && { sinceMs, body } })
@@ -379,12 +434,16 @@ function pageRequest(filter: StateFilter, cursor: Cursor, previous: Uint8Array |
   return previous !== undefined && equalBytes(previous, body) ? previous : body
 }
 
-/** Sorts groups into tiers by how many groups their caller has, fewest first. A shared group counts for its lightest caller. */
+/**
+ * Sorts groups into tiers by how many groups their caller has, fewest first. A group that several callers
+ * share is ranked by the caller with the fewest.
+ */
 function byFiltersOfCaller(groups: readonly Subscriber[][]): Subscriber[][][] {
   const counts = new Map<CallerKey, number>()
   for (const group of groups)
     for (const caller of new Set(group.map(({ callerKey }) => callerKey)))
       counts.set(caller, (counts.get(caller) ?? 0) + 1)
+
   const tiers = Map.groupBy(groups, (group) =>
     group.reduce((least, { callerKey }) => Math.min(least, counts.get(callerKey) as number), Infinity),
   )

@@ -24,6 +24,7 @@ export function createTestSocket(): TestSocket {
   let onLost = (): void => {}
   let onDraining = (): void => {}
   let stalled: Promise<void> | undefined
+
   const socket: TestSocket = {
     received: [],
     closed: [],

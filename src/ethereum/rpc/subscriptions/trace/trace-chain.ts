@@ -69,16 +69,19 @@ export async function openTraceChain(
       `end block (#${displayNumber(end)}) needs to come after start block (#${displayNumber(start)})`,
     )
   if (exceeds(to - from, blocksMax)) throw tooManyBlocks(blocksMax, from + 1)
+
   return async ({ isReady, notify }) => {
     let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {
       // Yield even after a block without transactions, so that other requests can run.
       do await deps.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, deps.signal)
       while (!isReady())
+
       const block = await withRetry(() => blockAt({ kind: 'number', number }, deps), deps)
       if (parent !== undefined && block.parentHash !== parent.hash)
         throw failed('server', `block #${number - 1} is no longer canonical`)
       parent = block
+
       // As in geth, the last block is always sent, which signals that the range is complete.
       if (block.transactions.length === 0 && number < to) continue
       const traces = await tracesOf(block, config, deps)
@@ -102,8 +105,8 @@ function displayNumber(selector: NumberSelector): number | bigint {
 }
 
 /**
- * Traces a block. A failure is reported as in geth: an error instead of a trace, and null for the remaining
- * transactions. A closing brace follows, as in `resultOf`.
+ * Traces a block, and returns the traces followed by a closing brace, as `resultOf` does. A failure is
+ * reported as in geth: an error instead of the first trace, and null for the remaining transactions.
  */
 async function tracesOf(
   { hash, transactions }: Block,
@@ -135,8 +138,8 @@ async function withRetry<T>(read: () => Promise<T>, { clock, signal }: TraceChai
 }
 
 /**
- * Executes a call and returns the JSON bytes of its result without parsing them, followed by the brace that closes
- * the response, which a stream could not drop.
+ * Executes a call and returns the JSON bytes of its result without parsing them. They are followed by the
+ * brace that closes the response, because it cannot be removed from the end of a stream.
  *
  * @throws RpcFailure
  */
@@ -148,7 +151,9 @@ async function resultOf(
   const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
   const call = { idText: '1', method, params, requestText, notification: false }
   const response = await request(call, signal)
-  // Only results are streamed.
+
+  // A streamed response always has a result, because errors are never streamed.
+
   if ('next' in response) return (await readThrough(response, BEFORE, BEFORE.length)).rest
   const bytes = joinParts(response)
   if (String.fromCharCode(...bytes.subarray(0, BEFORE.length)) === BEFORE)
