@@ -10,22 +10,24 @@ interface Steps<T> {
 }
 
 /**
- * Dials a node at `nearHost`, and then at the host in its enode URL.
+ * Dials a node at `nearHost`, and if that turns out to be the wrong host, at the host in its enode URL.
  *
  * @throws Fault peer/address, and the errors of `dial` and `admit`
  */
 export async function dialClient<T>(enode: string, nearHost: string, { dial, admit }: Steps<T>): Promise<T> {
-  const admitted = (address: PeerAddress): Promise<T> =>
+  const dialWithAdmission = (address: PeerAddress): Promise<T> =>
     dial(address).catch(async (error: unknown) => {
       if (faultCode(error) !== 'peer/full') throw error
       await admit()
       return dial(address)
     })
+
   const [near, advertised] = dialCandidates(parseEnode(enode), nearHost)
-  return admitted(near).catch((error: unknown) => {
+  return dialWithAdmission(near).catch((error: unknown) => {
     const isWrongHost = faultCode(error) === 'peer/lost' || faultCode(error) === 'peer/protocol'
     if (advertised === undefined || !isWrongHost) throw error
-    return admitted(advertised).catch((second: unknown) => {
+
+    return dialWithAdmission(advertised).catch((second: unknown) => {
       if (faultCode(second) !== 'peer/lost') throw second
       throw new Fault('peer/lost', `${messageOf(error)}; ${messageOf(second)}`)
     })

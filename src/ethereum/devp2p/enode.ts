@@ -22,8 +22,8 @@ export function parseEnode(enode: string): PeerAddress {
 
 /**
  * Lists the addresses to dial, in order. A node advertises its public address, which is often unreachable
- * from its own network. So `nearHost`, which is its master's or that of its RPC endpoint, is tried first. A wrong
- * host cannot complete the handshake, because it lacks the key.
+ * from its own network, so `nearHost` is tried first. That is the host of the node's master or of its RPC
+ * endpoint. Trying a wrong host is safe, because it lacks the node's key and cannot complete the handshake.
  */
 export function dialCandidates(peer: PeerAddress, nearHost: string): [PeerAddress, ...PeerAddress[]] {
   const host = nearHost.replace(/^\[|\]$/g, '')

@@ -40,9 +40,10 @@ export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4, nodes: 6 } as co
 const P2P_VERSION = 5
 /** Timeout of the handshake and of each request; the connection is then reopened. */
 const TIMEOUT_MS = 30_000
-/** A Hello ends up in log lines, so only this much of it is kept. */
+/** The most bytes that are kept of a name in a Hello message, because these names end up in log lines. */
 const NAME_BYTES_MAX = 80
 const CAPABILITIES_MAX = 32
+/** The reasons of a Disconnect message. */
 const REQUESTED = 0
 const TOO_MANY_PEERS = 4
 const REASONS: Readonly<Record<number, string>> = {
@@ -55,7 +56,7 @@ const REASONS: Readonly<Record<number, string>> = {
   16: 'subprotocol error',
 }
 
-/** What a node says about itself in its Hello message. */
+/** What a node reports about itself in its Hello message. */
 export interface PeerHello {
   /** For example `Geth/v1.17.8-stable/linux-amd64/go1.25`. */
   readonly clientId: string
@@ -105,8 +106,11 @@ export async function dialSnap(
       `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but Drover needs snap/1 and one of eth/68 to eth/72`,
     )
   }
+
+  // Wait for the peer's Status first, because ours is derived from it.
   send(connection, STATUS, ownStatus(await withTimeout(expect(connection, STATUS)), chain))
 
+  // Read messages in the background: respond to those of eth, and match those of snap with the pending requests.
   const snapFrom = STATUS + eth.codes
   let lastId = 0
   let previous: Promise<unknown> = Promise.resolve()
@@ -114,8 +118,9 @@ export async function dialSnap(
   const listen = async (): Promise<never> => {
     for (;;) {
       const message = await receive(connection)
-      if (message.code < snapFrom) respondToEth(connection, message, { eth, header: chain.header })
-      else if (pending.size > 0) {
+      if (message.code < snapFrom) {
+        respondToEth(connection, message, { eth, header: chain.header })
+      } else if (pending.size > 0) {
         const [id, ...fields] = rlpList(decodeRlp(message.data), 'a response')
         const request = pending.get(rlpNumber(id, 'the id of a response'))
         if (request?.code === message.code) request.resolve(fields)
@@ -126,13 +131,16 @@ export async function dialSnap(
     failed.abort(error)
     for (const request of pending.values()) request.reject(error)
   })
+
   return async (what, fields) => {
     failed.signal.throwIfAborted()
+
     const id = ++lastId
     const code = snapFrom + SNAP_REQUESTS[what]
     const request = { ...Promise.withResolvers<readonly RlpItem[]>(), code: code + 1 }
     pending.set(id, request)
     send(connection, code, [rlpOf(id), ...fields])
+
     // A node serves a peer's requests in order, so the timeout starts when the previous one has ended.
     const response = previous.then(() => withTimeout(request.promise))
     previous = Promise.allSettled([request.promise, response]).then(() => pending.delete(id))
@@ -159,6 +167,7 @@ export async function readPeerHello(
 /** Opens a connection and exchanges Hello messages. Aborting `failed` closes the connection. */
 async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal: AbortSignal) {
   const failed = new AbortController()
+
   const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
     const timer = clock.after(TIMEOUT_MS, () =>
       failed.abort(new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)),
@@ -172,6 +181,7 @@ async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal
       timer.cancel()
     }
   }
+
   const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)))
   const offered = [
     ...ETH_VERSIONS.toReversed().map(({ version }) => [utf8('eth'), rlpOf(version)]),
@@ -191,11 +201,15 @@ function decodeHello([, name, offered]: readonly RlpItem[]): PeerHello {
       const [protocol, version] = rlpList(item, 'a capability')
       return `${text(protocol)}/${rlpNumber(version, 'its version')}`
     })
+
   const servesState = capabilities.includes('snap/1') && sharedEth(capabilities) !== undefined
   return { clientId: text(name) || 'the peer', capabilities, servesState }
 }
 
-/** Both sides use the highest version that they share. */
+/**
+ * Returns the highest version of eth that both sides support, which is the one they use. Undefined if there
+ * is none.
+ */
 function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
   return ETH_VERSIONS.find(({ version }) => capabilities.includes(`eth/${version}`))
 }
@@ -213,49 +227,61 @@ function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
 function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain): RlpItem[] {
   const forkIdAt = theirs.findIndex((field) => Array.isArray(field))
   if (forkIdAt < 3) throw new Fault('peer/protocol', 'peer sent a Status message without a fork ID')
+
   const genesis = toHex(rlpFixed(theirs[forkIdAt - 1], 32, 'the genesis hash'))
   if (genesisHash !== undefined && genesis !== genesisHash)
     throw new Fault(
       'peer/other-chain',
       `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
     )
+
+  // Replace the fields between the network ID and the genesis, as far as the layout has them. A minimal total difficulty
+  // keeps the peer from trying to sync from us.
   const number = rlpOf(header.number)
   const hash = fromHex(header.hash)
-  // A minimal total difficulty keeps the peer from trying to sync from us.
   const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))
-  const chainFields = [difficulty, hash].slice(0, forkIdAt - 3)
+  const beforeGenesis = [difficulty, hash].slice(0, forkIdAt - 3)
+
+  // Replace the block range after the fork ID, and repeat all other fields.
   const blockRange = [number, number, hash]
-  return theirs.map(
-    (field, at) => (at > forkIdAt ? blockRange[at - forkIdAt - 1] : chainFields[at - 2]) ?? field,
-  )
+  return theirs.map((field, at) => {
+    const own = at > forkIdAt ? blockRange[at - forkIdAt - 1] : beforeGenesis[at - 2]
+    return own ?? field
+  })
 }
 
-/** Responds to a request for the announced header with that header, and to other requests with nothing. */
+/**
+ * Responds to a request for the announced header with that header, and to other requests with an empty list.
+ */
 function respondToEth(
   connection: PeerConnection,
   { code, data }: PeerMessage,
   { eth, header }: { readonly eth: EthVersion; readonly header: OwnChain['header'] },
 ): void {
   const what = code - STATUS
-  // The peer waits for ours before it completes the handshake. The flag asks it not to broadcast transactions.
+  // Reply to an UpgradeStatus with ours, which the peer needs to complete the handshake. Its flag asks the
+  // peer not to broadcast transactions.
   if (what === UPGRADE_STATUS) return send(connection, code, [[rlpOf(1)]])
   if (![GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS].includes(what)) return
+
   const [id, query] = rlpList(decodeRlp(data), 'a request')
   const origin = what === GET_HEADERS ? rlpBytes(rlpList(query, 'a query')[0], 'its origin') : undefined
   const isAnnounced =
     origin && [fromHex(header.hash), rlpOf(header.number)].some((own) => equalBytes(own, origin))
+
   // From eth/70 on, a flag for an incomplete last block precedes the receipts (EIP-7975).
   const flags = what === GET_RECEIPTS && eth.version >= 70 ? [rlpOf(0)] : []
   send(connection, code + 1, [rlpBytes(id, 'its id'), ...flags, isAnnounced ? [decodeRlp(header.rlp)] : []])
 }
 
+/** Receives a handshake message and returns its fields. @throws Fault peer/protocol if it has another code */
 async function expect(connection: PeerConnection, wanted: number): Promise<readonly RlpItem[]> {
   const { code, data } = await receive(connection)
   if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')
   throw new Fault('peer/protocol', `expected handshake message ${wanted} from peer, got ${code}`)
 }
 
-/** Returns the next message that is not a ping. */
+/** Returns the next message that is not a ping. It replies to pings, and throws on a Disconnect. */
 async function receive(connection: PeerConnection): Promise<PeerMessage> {
   for (;;) {
     const message = await connection.receive()
@@ -270,8 +296,9 @@ function send(connection: PeerConnection, code: number, item: RlpItem): void {
 }
 
 /**
- * Builds the Fault for a Disconnect. Execution clients send the reason bare or in a list; it is the last byte in both
- * cases, and the RLP of zero and of an empty list have no low bits.
+ * Builds the Fault for a Disconnect message from its last byte. Nodes send the reason bare or in a list, and
+ * it is the last byte in both cases. The mask turns the RLP of zero (0x80) and of an empty list (0xc0) into
+ * reason 0.
  */
 function disconnected(lastByte: number): Fault {
   const reason = lastByte & 0x3f

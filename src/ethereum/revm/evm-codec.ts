@@ -22,6 +22,7 @@ const NO_LIMIT = (1n << 64n) - 1n
 export const RUN_MEMORY_BYTES = 256n * 1024n * 1024n
 /** Only the chain's gas limit bounds the memory of a block's transaction. This is revm's default, as in reth. */
 const TRANSACTION_MEMORY_BYTES = 2n ** 32n - 1n
+/** The flags of an environment (from `call`), a transaction (from `hasTo`) and a changed account (from `exists`). */
 const FLAG = {
   call: 1,
   prices: 2,
@@ -50,6 +51,7 @@ const STATUS = [
   'invalid', // refused by the guard
 ] as const
 
+/** Encodes the block and the rules for the following runs. The result is valid until the writer is used again. */
 export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8Array {
   const w = writer.restart()
   const isCall = e.checks === 'call'
@@ -58,6 +60,7 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
       (e.surcharges?.length ? FLAG.prices : 0) |
       (e.confirmedOpcodes ? FLAG.guard : 0),
   )
+
   w.u8(e.spec)
   w.u64(e.chainId)
   w.u64(BigInt(e.number))
@@ -69,15 +72,19 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
   w.u8(e.prevRandao === undefined ? 0 : 1)
   if (e.prevRandao === undefined) w.zeros(32)
   else w.bytes(e.prevRandao, 32)
+
   w.u8(e.blob === undefined ? 0 : 1)
   w.u64(e.blob?.excessGas ?? 0n)
   w.u128(e.blob?.gasPrice ?? 1n)
   w.u64(e.blob?.fraction ?? 0n)
   w.u64(e.blob === undefined ? NO_LIMIT : BigInt(e.blob.blobsPerTransactionMax))
-  // 0 means the fork's own gas cap for a transaction (EIP-7825). geth does not apply that cap to calls.
+
+  // Write the gas cap of a transaction (EIP-7825), where 0 selects the fork's own. geth does not apply that
+  // cap to calls.
   w.u64(isCall ? (e.executionGasMax ?? NO_LIMIT) : (e.chain?.transactionGasMax ?? 0n))
   w.u64(isCall ? RUN_MEMORY_BYTES : TRANSACTION_MEMORY_BYTES)
   w.u64(e.slot ?? 0n)
+
   w.u32(e.precompiles?.length ?? 0)
   for (const { at, runs } of e.precompiles ?? NONE) {
     w.bytes(at, 20)
@@ -85,6 +92,7 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
     if (runs === undefined) w.zeros(20)
     else w.bytes(runs, 20)
   }
+
   w.u8(e.chain?.ruleSet ?? 0)
   if (e.chain !== undefined) encodeRules(w, e.chain)
   for (const gas of e.surcharges ?? NONE) w.u32(gas >>> 0)
@@ -101,6 +109,7 @@ function encodeRules(
   w.u32(codeBytesMax)
   w.u8(storageGas === 'pip88' ? 1 : 0)
   w.u8(resetsSystemCalls ? 1 : 0)
+
   w.u32(precompiles.length)
   for (const { number, version, inputBytesMax = 2 ** 32 - 1 } of precompiles) {
     w.u32(number)
@@ -109,6 +118,7 @@ function encodeRules(
   }
 }
 
+/** Encodes a transaction. The result is valid until the writer is used again. */
 export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array {
   w.restart()
   const { to, chainId, priorityFee, accessList = NONE, blobHashes = NONE, authorizationList = NONE } = t
@@ -119,6 +129,7 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
       (priorityFee === undefined ? 0 : FLAG.hasPriorityFee) |
       (t.payment === undefined ? 0 : FLAG[t.payment.kind]),
   )
+
   w.bytes(t.from, 20)
   if (to === undefined) w.zeros(20)
   else w.bytes(to, 20)
@@ -129,12 +140,14 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
   w.u64(t.nonce)
   w.u64(chainId ?? 0n)
   w.u128(t.maxFeePerBlobGas ?? 0n)
+
   w.u32(accessList.length)
   for (const { address, storageKeys } of accessList) {
     w.bytes(address, 20)
     w.u32(storageKeys.length)
     for (const key of storageKeys) w.bytes(key, 32)
   }
+
   w.u32(blobHashes.length)
   for (const hash of blobHashes) w.bytes(hash, 32)
   w.u32(authorizationList.length)
@@ -146,6 +159,7 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
     w.u256(authorization.r)
     w.u256(authorization.s)
   }
+
   w.u32(t.data.length)
   w.bytes(t.data)
   if (t.payment !== undefined) encodePayment(w, t.payment)
@@ -205,13 +219,16 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const gasUsed = r.u64()
   const gasSpent = r.u64()
   const settlement = { refund: r.u64(), regular: r.u64(), state: r.u64() }
-  const created = r.u8() === 1 ? r.bytes(20) : void r.skip(20)
+  let created: Uint8Array | undefined
+  if (r.u8() === 1) created = r.bytes(20)
+  else r.skip(20)
   const output = r.sized()
   const reason = r.text()
   const opcode = r.u8()
   const immediate = r.u8()
   const stackItems = r.u32()
   const operands = readOperands(r)
+
   if (missing.length > 0) return { kind: 'missing', keys: missing }
   const ran = { gasUsed, gasSpent, settlement, output }
   switch (kind) {
@@ -231,13 +248,17 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   }
 }
 
-/** The offset in an outcome of the length of its output. */
+/**
+ * The offset of the output's length in an outcome: after the status, five gas values, and a flag with the
+ * created address.
+ */
 const OUTPUT_AT = 1 + 5 * 8 + 1 + 20
 
 /** Returns a view of the output if the outcome is a success, without decoding the rest. */
 export function outputOfSuccess(bytes: Uint8Array): Uint8Array | undefined {
   if (STATUS[bytes[0] as number] !== 'success') return undefined
 
+  // Read the output's length, a little-endian u32.
   let length = 0
   for (let i = 3; i >= 0; i--) length = 256 * length + (bytes[OUTPUT_AT + i] as number)
   return bytes.subarray(OUTPUT_AT + 4, OUTPUT_AT + 4 + length)
@@ -247,6 +268,7 @@ function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
 }
 
+/** Decodes the net changes of a block session. */
 export function decodeChanges(bytes: Uint8Array): BlockChanges {
   const r = new FlatReader(bytes)
   const accounts = r.list(r.u32(), () => {
@@ -264,6 +286,7 @@ export function decodeChanges(bytes: Uint8Array): BlockChanges {
       slots: r.list(r.u32(), () => ({ key: r.bytes(32), value: r.bytes(32) })),
     }
   })
+
   const codes = r.list(r.u32(), () => ({ hash: r.bytes(32), code: r.sized() }))
   const accessList = r.sized()
   return { accounts, codes, ...(accessList.length > 0 && { accessList }) }

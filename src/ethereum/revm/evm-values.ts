@@ -3,8 +3,9 @@ import type { Hex } from '#base/lib/bytes.ts'
 import type { Usage } from './usage.ts'
 
 /**
- * State as the EVM reads it; `ethereum/chain/state-view.ts` implements it. Lookups return −1 for missing, 0 for
- * absent, 1 for found. The arrays are valid only during the call.
+ * State as the EVM reads it; `ethereum/chain/state-view.ts` implements it. A lookup writes its value to
+ * `out`, and returns 1 if it has found the key, 0 if the key is absent from the state, and −1 if the key is
+ * missing, which means that the host does not know its value. The arrays are valid only during the call.
  */
 export interface HostState {
   account(address: Uint8Array, out: Uint8Array): number
@@ -42,7 +43,10 @@ export interface EvmEnvironment {
   readonly timestamp: number
   readonly gasLimit: bigint
   readonly baseFee: bigint
-  /** The block has no base fee, even if its fork's rules have one. A call in it uses legacy fees. */
+  /**
+   * True if the block has no base fee, even if its fork's rules have one. A call in such a block uses legacy
+   * fees.
+   */
   readonly legacyFees?: boolean
   readonly beneficiary: Uint8Array
   readonly difficulty: bigint
@@ -69,8 +73,9 @@ export interface EvmEnvironment {
   /** Gas that is added to five of the fork's prices (`add_to_prices` in crates/evm/src/guard.rs). */
   readonly surcharges?: readonly number[]
   /**
-   * Guards the runs of portable calls: 32 bytes with a bit for each opcode that may run. A run that fails one of the
-   * guard's conditions is `invalid`, with its name as the reason: `opcode`, `halt`, `size` or `no_code`.
+   * The opcodes that a portable call may run: 32 bytes with one bit for each. Setting this enables the guard
+   * (crates/evm/src/guard.rs). A run that fails one of the guard's conditions is `invalid`, with the
+   * condition's name as the reason: `opcode`, `halt`, `size` or `no_code`.
    */
   readonly confirmedOpcodes?: Uint8Array
 }
@@ -81,7 +86,7 @@ export const RULE_SET = { opStack: 1, bor: 2 } as const
 /** How a chain's EVM differs from Ethereum's within a transaction. */
 export interface EvmChainRules {
   readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
-  /** 20 bytes. Undefined: the base fee is burnt. */
+  /** The address that receives the base fee. If undefined, the base fee is burnt. */
   readonly baseFeeRecipient: Uint8Array | undefined
   /** Replaces the code size limit of EIP-170. */
   readonly codeBytesMax?: number
@@ -95,8 +100,8 @@ export interface EvmChainRules {
 }
 
 /**
- * `fork` is Ethereum's precompile at the same fork, and `pip88` the same at Polygon's price. `rip7212` is P256VERIFY
- * at half of Osaka's price.
+ * The versions of a precompile that a chain can select. `fork` is Ethereum's precompile at the same fork, and
+ * `pip88` the same at Polygon's price. `rip7212` is P256VERIFY at half of Osaka's price.
  */
 export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212', 'pip88'] as const
 
@@ -104,7 +109,7 @@ export interface PrecompileRule {
   /** The address as a number. */
   readonly number: number
   readonly version: (typeof PRECOMPILE_VERSIONS)[number]
-  /** A longer input fails. */
+  /** The longest input that the precompile accepts. */
   readonly inputBytesMax?: number
 }
 
@@ -139,10 +144,10 @@ interface EvmAuthorization {
 export interface EvmTransaction {
   readonly type: number
   readonly from: Uint8Array
-  /** Absent: contract creation. */
+  /** The recipient. It is absent for a contract creation. */
   readonly to?: Uint8Array | undefined
   readonly gas: bigint
-  /** For types 2 and up the fee cap. */
+  /** The gas price or, for types 2 and up, the fee cap. */
   readonly gasPrice: bigint
   readonly priorityFee?: bigint | undefined
   readonly value: bigint
@@ -187,15 +192,15 @@ export interface GasSettlement {
 }
 
 interface RunResult {
-  /** After refunds, and at least the floor of EIP-7623. Receipts have this value. */
+  /** The gas after refunds, and at least the floor of EIP-7623. Receipts have this value. */
   readonly gasUsed: bigint
-  /** Before refunds. */
+  /** The gas before refunds. */
   readonly gasSpent: bigint
   readonly settlement: GasSettlement
   readonly output: Uint8Array
   /** Empty for a failed run, unless the chain logs fees. */
   readonly logs: readonly EvmLog[]
-  /** Present if the run was guarded. */
+  /** What the run depended on. It is present only if the run was guarded (see `confirmedOpcodes`). */
   readonly usage?: Usage
 }
 
@@ -238,8 +243,8 @@ export interface BlockChange {
   readonly exists: boolean
   readonly existed: boolean
   /**
-   * The existence, nonce, balance or code hash changed. Otherwise the account is listed for its slots or
-   * because it was wiped.
+   * True if the account's existence, nonce, balance or code hash changed. Otherwise it is listed for its
+   * slots or because it was wiped.
    */
   readonly changed: boolean
   /**

@@ -36,9 +36,12 @@ import { createHost } from './host-imports.ts'
 import { flagsOf, type JsonCallLimits, type JsonOutcome } from './json-call.ts'
 import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
-/** Enough for most inputs; the writer grows for larger ones. */
+/** The initial size of the buffer for inputs. It is enough for most, and the writer grows for larger ones. */
 const INPUT_BYTES = 1_024
-/** Limit of the analysed bytecode and the superblocks that an instance caches. */
+/**
+ * The size limit of an instance's code cache, which holds analysed bytecode and its superblocks (translated
+ * hot paths; see crates/evm/src/superblocks).
+ */
 export const CODE_CACHE_BYTES = 64 * 1024 * 1024
 
 /**
@@ -54,8 +57,9 @@ export interface Evm {
   /** Runs one transaction and discards its changes. */
   call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /**
-   * Like `call`, but suspends the run at the first poll at which `isSliceOver` is true. Other runs, with other
-   * state and blocks, may take place until it is resumed. Of the watchers, only `touched` is supported.
+   * Like `call`, but suspends the run as soon as `isSliceOver` returns true, which the EVM polls
+   * periodically. Other runs, with other state and blocks, may take place until it is resumed. Of the
+   * watchers, only `touched` is supported.
    */
   callInSteps(
     transaction: EvmTransaction,
@@ -100,7 +104,7 @@ export interface Evm {
   nativeBytes(): number
 }
 
-/** What a resumable run uses of its host. */
+/** The state and callbacks that a resumable run uses. */
 export interface RunHost {
   readonly state: HostState | undefined
   readonly pace: Pace
@@ -110,8 +114,8 @@ export interface RunHost {
 
 type ChangeResult = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
-// Part of the thread's only allowed singleton (`module.ts`). An instance costs up to 9 MB, and its code cache
-// is reused between runs.
+// This thread's shared EVMs, which belong to the singleton of `module.ts`. They are shared because an
+// instance costs up to 9 MB, and its code cache is reused between runs.
 let blockEvmInstance: Evm | undefined
 let callEvmInstance: Evm | undefined
 
@@ -127,7 +131,7 @@ export function dropInstances(): void {
   }
 }
 
-/** Returns the memory of this thread's instances that V8 does not count, which is that of the native ones. */
+/** Returns the memory of this thread's native instances, which V8 does not count. */
 export function nativeEvmBytes(): number {
   return [...liveEvms].reduce((sum, ref) => sum + (ref.deref()?.nativeBytes() ?? 0), 0)
 }
@@ -150,11 +154,13 @@ export function callEvm(): Evm {
   return callEvmInstance
 }
 
+/** Creates an EVM with its own instance, which is allocated on first use. */
 export function createEvm(): Evm {
   const wasm = new GuardedInstance()
   let session = false
-  /** Reused for every input. */
+  /** The writer that is reused for every input. */
   const writer = new FlatWriter(INPUT_BYTES)
+
   const evm: Evm = {
     bind(state, environment, pace = unpaced) {
       wasm.host.state = state
@@ -226,6 +232,7 @@ export function createEvm(): Evm {
     },
     nativeBytes: () => wasm.nativeBytes(),
   }
+
   liveEvms.add(new WeakRef(evm))
   return evm
 }
@@ -235,8 +242,9 @@ class GuardedInstance {
   readonly host = createHost(() => this.#getInstance())
   #instance: EvmInstance | undefined
   #environment: EvmEnvironment | undefined
+
   #isRunning = false
-  /** The numbers of the suspended calls. */
+  /** The IDs of the suspended calls. */
   readonly #suspended = new Set<number>()
 
   /** Sends the environment to the instance, unless it has it already. A new instance receives it too. */
@@ -251,6 +259,7 @@ class GuardedInstance {
     assert(!this.#isRunning, 'host import must not re-enter the instance')
     this.host.error = undefined
     if (this.host.missing.length > 0) this.host.missing = []
+
     this.#isRunning = true
     try {
       return run(this.#getInstance())
@@ -261,6 +270,7 @@ class GuardedInstance {
     }
   }
 
+  /** Sets the input, calls the export that `run` chooses, and decodes its outcome. */
   outcomeOf(input: Uint8Array, run: (wasm: EvmInstance) => void): EvmOutcome {
     const output = this.enter((entered) => {
       entered.input(input)
@@ -272,7 +282,7 @@ class GuardedInstance {
   }
 
   /**
-   * Runs a call that may be suspended.
+   * Runs a call that may be suspended. At each suspension, it yields the bytes of memory that the call holds.
    *
    * @param start calls the export under the given id, and returns its result
    */
@@ -293,6 +303,7 @@ class GuardedInstance {
 
     try {
       for (;;) {
+        // Bind this call's state before each step, because other runs may have taken place in between.
         host.state = run.state
         host.pace = run.pace
         host.watcher = run.watcher
@@ -303,6 +314,7 @@ class GuardedInstance {
           host.watcher = undefined
           host.isSliceOver = undefined
         }
+
         this.#rethrow()
         if (heldBytes === 0) return decode(instance.outputView(), host.missing)
 
@@ -331,17 +343,20 @@ class GuardedInstance {
     }
   }
 
+  /** Calls an export that changes the session's state. */
   change(name: 'block_credit' | 'block_set_code', input: Uint8Array): ChangeResult {
     const status = this.enter((entered) => {
       entered.input(input)
       return entered.exports[name](input.length)
     })
     this.#rethrow()
+
     if (this.host.missing.length > 0) return { kind: 'missing', keys: this.host.missing }
     expectDone(status)
     return 'done'
   }
 
+  /** Calls an export that reads the session's state. The result is as in {@link HostState}. */
   read(name: 'block_account' | 'block_slot', key: Uint8Array, out: Uint8Array): number {
     const found = this.enter((entered) => {
       entered.input(key)
@@ -387,8 +402,8 @@ class GuardedInstance {
   }
 
   /**
-   * A trapped instance has a leaked stack, so the next run gets a new one. An import can trap too, when it
-   * allocates.
+   * Frees the instance after a trap, and returns the Fault to throw. A trap leaks the instance's stack, so
+   * the next run gets a new instance. A host import can trap too, when it allocates in the instance.
    */
   #trapped(cause: unknown): Fault {
     const message = this.#instance?.panicText || messageOf(cause)
@@ -397,10 +412,12 @@ class GuardedInstance {
   }
 }
 
+/** Decodes the outcome of `call_json`. An empty one means that the native code has declined the request. */
 function decodeJsonOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
   return bytes.length === 0 ? { kind: 'declined' } : decodeOutcome(bytes, missing)
 }
 
+/** Like `decodeJsonOutcome`, but returns only the output of a successful call, which saves decoding the rest. */
 function decodeOutputOrOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
   const output = missing.length === 0 ? outputOfSuccess(bytes) : undefined
   return output === undefined ? decodeJsonOutcome(bytes, missing) : { kind: 'output', output }

@@ -24,6 +24,7 @@ export interface Host {
   isSliceOver: (() => boolean) | undefined
   /** The watcher of the current run. */
   watcher: RunWatcher | undefined
+  /** The exception that an import has caught. It is wrapped, because anything can be thrown, even undefined. */
   error: { readonly by: unknown } | undefined
   missing: MissingKey[]
 }
@@ -35,20 +36,26 @@ export interface Host {
  */
 export function createHost(getInstance: () => EvmInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => getInstance().view(at, length)
-  /** Code can make many reads without a jump, so each read that reaches the host also calls `pace`. */
+
+  /**
+   * Returns the bound state for one read. It also calls `pace`, because code can make many reads without a
+   * jump, and so without reaching `tick`.
+   */
   const state = (): HostState => {
     assert(host.state !== undefined, 'state must be bound before a run')
     host.pace()
     return host.state
   }
+
   const failed = (by: unknown): number => {
     host.error = { by }
     return -1
   }
-  const noted = (key: MissingKey): number => {
+  const missed = (key: MissingKey): number => {
     if (host.missing.length < MISSING_KEYS_MAX) host.missing.push(key)
     return -1
   }
+
   const host: Host = {
     state: undefined,
     pace: unpaced,
@@ -60,7 +67,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
       account(address, out) {
         try {
           const found = state().account(bytes(address, 20), bytes(out, ACCOUNT_BYTES))
-          return found < 0 ? noted({ kind: 'account', address: toHex(bytes(address, 20)) }) : found
+          return found < 0 ? missed({ kind: 'account', address: toHex(bytes(address, 20)) }) : found
         } catch (by) {
           return failed(by)
         }
@@ -69,7 +76,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
         try {
           const found = state().slot(bytes(address, 20), bytes(slot, 32), bytes(out, 32))
           if (found >= 0) return found
-          return noted({ kind: 'slot', address: toHex(bytes(address, 20)), slot: toHex(bytes(slot, 32)) })
+          return missed({ kind: 'slot', address: toHex(bytes(address, 20)), slot: toHex(bytes(slot, 32)) })
         } catch (by) {
           return failed(by)
         }
@@ -77,7 +84,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
       code(hash, outPointer) {
         try {
           const code = state().code(bytes(hash, 32))
-          if (code === undefined) return noted({ kind: 'code', hash: toHex(bytes(hash, 32)) })
+          if (code === undefined) return missed({ kind: 'code', hash: toHex(bytes(hash, 32)) })
           if (code.length > 0) getInstance().provideCode(code, outPointer)
           return code.length
         } catch (by) {
@@ -88,7 +95,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
         const number = (high >>> 0) * 2 ** 32 + (low >>> 0)
         try {
           const found = state().blockHash(number, bytes(out, 32))
-          return found < 0 ? noted({ kind: 'blockHash', number }) : found
+          return found < 0 ? missed({ kind: 'blockHash', number }) : found
         } catch (by) {
           return failed(by)
         }
@@ -99,8 +106,10 @@ export function createHost(getInstance: () => EvmInstance): Host {
           if (isLongPrecompile(address, input)) host.pace('long')
         } catch (by) {
           host.error = { by }
-          // This import cannot abort the run. Skip the work: the result of the run is discarded.
-          return bytes(out, GAS_USED_BYTES).fill(0).length
+          // Skip the work and report no gas and no output, because this import cannot abort the run. The run's result is
+          // discarded anyway.
+          bytes(out, GAS_USED_BYTES).fill(0)
+          return GAS_USED_BYTES
         }
         return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
       },
@@ -108,7 +117,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
         try {
           return host.state?.select?.() ?? 0
         } catch {
-          return 0 // the first read then meets the same error
+          return 0 // the run's first read throws the same error, and reports it
         }
       },
       tick() {
@@ -136,31 +145,44 @@ export function createHost(getInstance: () => EvmInstance): Host {
   return host
 }
 
+/** A precompile's result begins with the gas that it used, in this many bytes. */
 const GAS_USED_BYTES = 4
-const MODEXP = 5
-const BLAKE2F = 9
+
+// The addresses of precompiles.
 const SHA256 = 2
 const RIPEMD160 = 3
-/** The exponent's length times the square of the operands' length, in bytes: 256 for each. */
+const MODEXP = 5
+const BLAKE2F = 9
+
+/** The most work of a short MODEXP (see `modexpWork`). It is reached when exponent and operands have 256 bytes each. */
 const MODEXP_WORK_MAX = 2 ** 24
+/** The longest input of a short SHA-256 or RIPEMD-160. */
+const HASH_INPUT_BYTES_MAX = 1_048_576
+/** The longest input of any other short precompile. */
+const INPUT_BYTES_MAX = 16_384
 
 /**
  * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input, the
  * rounds of BLAKE2 F and the work of MODEXP, and a node's cap may be far above the default.
  */
 function isLongPrecompile(address: number, input: Uint8Array): boolean {
+  // BLAKE2 F's input begins with the number of rounds, a big-endian u32. It is long from 65,536 rounds on.
   if (address === BLAKE2F) return input[0] !== 0 || input[1] !== 0
   if (address === MODEXP && modexpWork(input) > MODEXP_WORK_MAX) return true
-  return input.length > (address === SHA256 || address === RIPEMD160 ? 1_048_576 : 16_384)
+
+  const isHash = address === SHA256 || address === RIPEMD160
+  return input.length > (isHash ? HASH_INPUT_BYTES_MAX : INPUT_BYTES_MAX)
 }
 
+/** Estimates the work of a MODEXP: the exponent's length times the square of the operands' length, in bytes. */
 function modexpWork(input: Uint8Array): number {
   const lengthAt = (at: number): number =>
     input.subarray(at, at + 32).reduce((sum, byte) => 256 * sum + byte, 0)
   const base = lengthAt(0)
   const exponent = lengthAt(32)
   const modulus = lengthAt(64)
-  // RSA verifiers pad a short exponent with zeros.
+
+  // Ignore the exponent's leading zeros, because RSA verifiers pad a short exponent with them.
   const digits = input.subarray(96 + base, 96 + base + exponent)
   const first = digits.findIndex((byte) => byte !== 0)
   return Math.max(base, modulus) ** 2 * (first < 0 ? 1 : exponent - first)

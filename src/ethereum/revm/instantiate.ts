@@ -6,7 +6,7 @@ export function instantiate<Exports>(module: WebAssembly.Module, imports?: WebAs
   try {
     return new WebAssembly.Instance(module, imports).exports as Exports
   } catch (cause) {
-    // A stack overflow is a RangeError too.
+    // Check the message too, because a stack overflow is also a RangeError.
     if (!(cause instanceof RangeError && cause.message.includes('memory'))) throw cause
     const message =
       'cannot reserve address space for a WebAssembly memory: raise `ulimit -v` (LimitAS= in a unit), or set NODE_OPTIONS=--disable-wasm-trap-handler and use fewer threads'

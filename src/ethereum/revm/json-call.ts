@@ -6,42 +6,54 @@ import { fromUtf8 } from '#base/lib/bytes.ts'
 import type { EvmEnvironment, EvmOutcome } from './evm-values.ts'
 import { nativeCode } from './module.ts'
 
+/** How many numbers a scan writes for each call: a flag for fees, and the start and end of each part. */
 const CALL_NUMBERS = 11
 /** geth's default limit of a batch. */
 const CALLS_MAX = 1_000
-/** Shared, because each scan is read at once. */
+/**
+ * The output of a scan. One buffer is enough, because each scan's numbers are copied before the next begins.
+ */
 const scanned = new Uint32Array(CALL_NUMBERS * CALLS_MAX)
 
-/** The place of each part among a call's numbers, which have its start and its end. */
+/** The index of each part's start offset among a call's numbers. Its end offset follows. */
 const PART = { request: 1, id: 3, block: 5, call: 7, input: 9 } as const
 const IGNORES_FEES = 1
 const LEGACY_FEES = 2
 /** Up to this length, a loop makes a string faster than the decoder does. */
 const SHORT_TEXT_BYTES = 16
 
-/** How a request runs. */
+/** The environment and limits with which a request runs. */
 export interface JsonCallLimits {
   readonly environment: EvmEnvironment
-  /** At most `Number.MAX_SAFE_INTEGER`, or Infinity for 2^64 - 1. */
+  /** The gas cap: at most `Number.MAX_SAFE_INTEGER`, or Infinity for 2^64 - 1. */
   readonly gasMax: number
-  /** If true, it runs without its fees. Otherwise the environment's base fee must be 0 unless it has some. */
+  /**
+   * If true, the call runs without its fees. Otherwise, a call that sets no fees needs an environment whose
+   * base fee is 0.
+   */
   readonly ignoresFees?: boolean
 }
 
-/** The outcome of a request. One that has returned without a guard has only its output, which the next run overwrites. */
+/**
+ * The outcome of a request. A successful call that was not guarded has only its `output`, which the next run
+ * overwrites. `declined` means that the native code cannot run the request from its text.
+ */
 export type JsonOutcome =
   | EvmOutcome
   | { readonly kind: 'output'; readonly output: Uint8Array }
   | { readonly kind: 'declined' }
 
-/** Holds the bytes of a body for its calls, so that they can be replaced with a copy. */
+/**
+ * A request body that its scanned calls share. They reach the bytes through it, so that these can be replaced
+ * with a copy.
+ */
 export interface ScannedBody {
   bytes: Uint8Array
 }
 
 /** One request of a body. All its text is ASCII and valid JSON, but its hex may be invalid. */
 export class ScannedCall {
-  /** True if it pays for its gas. */
+  /** True if the call sets a gas price or fee cap, and so pays for its gas. */
   readonly hasFees: boolean
   readonly #body: ScannedBody
   readonly #numbers: number[] = []
@@ -59,12 +71,12 @@ export class ScannedCall {
     return to - from === bytes.length ? bytes : bytes.subarray(from, to)
   }
 
-  /** Returns the JSON of a part. That of the block is empty for `latest`. */
+  /** Returns the JSON of a part. The block's JSON is empty for `latest`. */
   text(part: 'request' | 'id' | 'block' | 'call'): string {
     return this.#text(...this.#range(part))
   }
 
-  /** Returns the JSON of the call object with an empty input, and the bytes that this leaves out. */
+  /** Returns the JSON of the call object with an empty input, and the size of the omitted input in bytes. */
   withoutInput(): { readonly text: string; readonly inputBytes: number } {
     const [from, to] = this.#range('call')
     const [inputFrom, inputTo] = this.#range('input')

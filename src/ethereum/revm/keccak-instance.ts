@@ -3,13 +3,19 @@ import { instantiate } from './instantiate.ts'
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
 const HASH_BYTES = 32
-/** As many blocks as fit in one page of memory. */
+/**
+ * The number of blocks that are absorbed in one call, which is about as many as fit in the module's one page
+ * of memory.
+ */
 const BLOCKS_AT_ONCE = 400
 const PAGE_BYTES = BLOCKS_AT_ONCE * RATE_BYTES
 /** The first and the last bit of Keccak's padding. */
 const FIRST = 0x01
 const LAST = 0x80
-/** Copying zeros costs less than `fill`, which calls into V8's runtime. */
+/**
+ * Zeros for clearing the state and the last block. Copying them costs less than `fill`, which calls into V8's
+ * runtime.
+ */
 const NO_STATE = new Uint8Array(200)
 const NO_BLOCK = new Uint8Array(RATE_BYTES)
 
@@ -28,11 +34,15 @@ export class KeccakInstance {
   hash(data: Uint8Array): Uint8Array {
     const bytes = this.#bytes
     bytes.set(NO_STATE)
+
+    // Absorb whole pages of a long input.
     let at = 0
     for (; data.length - at >= PAGE_BYTES; at += PAGE_BYTES) {
       bytes.set(data.subarray(at, at + PAGE_BYTES), INPUT_AT)
       this.#exports.absorb(INPUT_AT, BLOCKS_AT_ONCE)
     }
+
+    // Pad the remaining bytes to whole blocks, and absorb them.
     const left = data.length - at
     const blocks = Math.floor(left / RATE_BYTES) + 1
     const end = INPUT_AT + blocks * RATE_BYTES

@@ -58,16 +58,19 @@ const LOCALS = 2 * LANES + 10
 /** The address of the round's constant. */
 const ROUND = 2 + LOCALS
 
+/** Returns the binary of the module, whose exports are {@link KeccakExports}. */
 export function keccakModule(): Uint8Array {
   const type = [1, 0x60, 2, I32, I32, 0]
-  // Without a maximum, V8 reserves at least 4 GiB.
+  // Give the memory a maximum of one page, because V8 otherwise reserves at least 4 GiB.
   const onePage = [1, 1, 1, 1]
   const exported = [2, ...name('memory'), 2, 0, ...name('absorb'), 0, 0]
   const body = [2, ...unsigned(LOCALS), I64, 1, I32, ...absorb()]
+
   const constants = new Uint8Array(24 * 8)
   ROUND_CONSTANTS.forEach((value, i) => new DataView(constants.buffer).setBigUint64(8 * i, value, true))
   const data = [1, 0, ...constant(CONSTANTS_AT), Op.end, ...unsigned(constants.length), ...constants]
   const code = [1, ...unsigned(body.length), ...body]
+
   const magic = [0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00]
   return Uint8Array.from([
     ...magic,
@@ -80,29 +83,42 @@ export function keccakModule(): Uint8Array {
   ])
 }
 
+/** Returns the instructions of `absorb`. */
 function absorb(): number[] {
   const out: number[] = []
+
+  // Load the state into the locals.
   for (let i = 0; i < LANES; i++)
     out.push(...constant(0), Op.load64, ALIGNED_8, ...unsigned(8 * i), Op.set, lane(i))
+
+  // For each block, XOR it into the state.
   out.push(Op.loop, NO_RESULT)
   for (let i = 0; i < RATE_BYTES / 8; i++)
     out.push(Op.get, lane(i), Op.get, AT, Op.load64, 0, ...unsigned(8 * i), Op.xor, Op.set, lane(i))
+
+  // Run the 24 rounds in a loop, in which `ROUND` steps through the round constants.
   out.push(...constant(CONSTANTS_AT), Op.set, ROUND, Op.loop, NO_RESULT)
   for (let i = 0; i < ROUNDS_IN_LOOP; i++) out.push(...round(i))
   out.push(Op.get, ROUND, ...constant(8 * ROUNDS_IN_LOOP), Op.add32, Op.tee, ROUND)
   out.push(...constant(PAGE_BYTES), Op.differs32, Op.branchIf, 0, Op.end)
+
+  // Advance to the next block, and repeat until `COUNT` is zero.
   out.push(Op.get, AT, ...constant(RATE_BYTES), Op.add32, Op.set, AT)
   out.push(Op.get, COUNT, ...constant(1), Op.sub32, Op.tee, COUNT, Op.branchIf, 0, Op.end)
+
+  // Store the state.
   for (let i = 0; i < LANES; i++)
     out.push(...constant(0), Op.get, lane(i), Op.store64, ALIGNED_8, ...unsigned(8 * i))
   out.push(Op.end)
   return out
 }
 
+/** Returns the instructions of one round. @param inLoop the round's index within an iteration of the loop */
 function round(inLoop: number): number[] {
   const out: number[] = []
   const rotated = (by: number): number[] =>
     by === 0 ? [] : [Op.const64, ...signed(BigInt(by)), Op.rotateLeft]
+
   // theta
   for (let x = 0; x < 5; x++) {
     out.push(Op.get, lane(x))
@@ -111,12 +127,14 @@ function round(inLoop: number): number[] {
   }
   for (let x = 0; x < 5; x++)
     out.push(Op.get, parity(x + 4), Op.get, parity(x + 1), ...rotated(1), Op.xor, Op.set, added(x))
+
   // theta's end, rho and pi
   for (let y = 0; y < 5; y++)
     for (let x = 0; x < 5; x++) {
       out.push(Op.get, lane(x + 5 * y), Op.get, added(x), Op.xor, ...rotated(ROTATIONS[x + 5 * y] as number))
       out.push(Op.set, moved(y + 5 * ((2 * x + 3 * y) % 5)))
     }
+
   // chi and iota
   const allOnes = [Op.const64, ...signed(-1n)]
   for (let y = 0; y < 5; y++)
@@ -141,7 +159,7 @@ function name(text: string): number[] {
   return [text.length, ...Array.from(text, (char) => char.charCodeAt(0))]
 }
 
-/** LEB128. */
+/** Encodes a number as unsigned LEB128. */
 function unsigned(value: number): number[] {
   const out: number[] = []
   let left = value
@@ -150,7 +168,7 @@ function unsigned(value: number): number[] {
   return out
 }
 
-/** Signed LEB128. */
+/** Encodes a number as signed LEB128. */
 function signed(value: bigint): number[] {
   const out: number[] = []
   for (let left = value; ; left >>= 7n) {

@@ -9,7 +9,7 @@ const HASH_BYTES = 32
 export class KeccakStream {
   readonly #exports = instantiate<KeccakExports>(new WebAssembly.Module(keccakModule()))
   readonly #memory = new Uint8Array(this.#exports.memory.buffer)
-  /** Bytes at INPUT_AT that do not fill a block yet. */
+  /** The number of bytes at INPUT_AT that do not fill a block yet. */
   #buffered = 0
 
   update(data: Uint8Array): this {
@@ -17,6 +17,8 @@ export class KeccakStream {
       const piece = data.subarray(at, at + BUFFER_BYTES - this.#buffered)
       this.#memory.set(piece, INPUT_AT + this.#buffered)
       at += piece.length
+
+      // Absorb the whole blocks, and move the remaining bytes to the start of the input.
       const length = this.#buffered + piece.length
       this.#buffered = length % RATE_BYTES
       if (length < RATE_BYTES) break
@@ -31,6 +33,8 @@ export class KeccakStream {
     const memory = this.#memory
     const end = INPUT_AT + this.#buffered
     const last = INPUT_AT + RATE_BYTES - 1
+
+    // Pad and absorb the last block, and then restore the state so that the stream can continue.
     const saved = memory.slice(0, end)
     memory.fill(0, end, last)
     memory[end] = 0x01

@@ -4,7 +4,7 @@
  */
 import { hashInstance, keccakInstance, nativeCode } from './module.ts'
 
-/** For shorter input, calling native code costs more than it saves. */
+/** The shortest input that is hashed in native code. For a shorter one, the call costs more than it saves. */
 const NATIVE_BYTES_MIN = 136
 const nativeHash = new Uint8Array(32)
 

@@ -15,7 +15,10 @@ import { KeccakInstance } from './keccak-instance.ts'
  * unless it is a length.
  */
 export interface EvmExports {
-  /** Only tests pass `superblocks`, to force them on or off. */
+  /**
+   * Sets the size limit of the code cache. Only tests pass `superblocks`, to force that optimisation on or
+   * off.
+   */
   code_cache(limitBytes: number, superblocks?: number): number
   set_env(length: number): number
   /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
@@ -69,7 +72,10 @@ export interface WasmImports {
   ): number
   tick(): number
   record(events: number, length: number): number
-  /** Not an import. The native build calls it whenever a run begins or continues. See `HostState.select`. */
+  /**
+   * Selects the run's state in the native reader (see `HostState.select`). This is not a WebAssembly import:
+   * only the native build calls it, whenever a run begins or continues.
+   */
   select?(): number
 }
 
@@ -84,7 +90,7 @@ export interface EvmInstance {
   input(bytes: Uint8Array): void
   /** Returns the output of the last export, valid until the next run. */
   outputView(): Uint8Array
-  /** Answers the `code` import. */
+  /** Supplies the code that the `code` import has looked up. */
   provideCode(code: Uint8Array, outPointer: number): void
   /** The memory of the instance that V8 does not count. */
   nativeBytes?(): number
@@ -129,6 +135,7 @@ export class WasmInstance implements EvmInstance {
     const slot = ((at >>> 2) ^ (at >>> 9)) & (VIEWS - 1)
     const known = this.#views[slot]
     if (known !== undefined && known.length === length && known.byteOffset === at) return known
+
     const fresh = this.memory().subarray(at, at + length)
     this.#views[slot] = fresh
     return fresh
@@ -149,7 +156,7 @@ export class WasmInstance implements EvmInstance {
     new DataView(memory.buffer).setUint32(outPointer, pointer, true)
   }
 
-  /** A copy of the output buffer. */
+  /** Returns a copy of the output buffer. */
   output(): Uint8Array {
     return this.outputView().slice()
   }
@@ -160,6 +167,7 @@ export class WasmInstance implements EvmInstance {
   }
 }
 
+/** The imports of an instance that runs no EVM code. Each reports a failure. */
 const unreachableImports: WasmImports = {
   account: () => -1,
   storage: () => -1,
@@ -170,8 +178,8 @@ const unreachableImports: WasmImports = {
   record: () => 1,
 }
 
-// The only singleton allowed in a thread. Pure code hashes everywhere, and passing a hasher to every function
-// would add nothing.
+// This thread's module and its instances for hashing. This is the only singleton allowed in a thread: pure
+// code hashes everywhere, and passing a hasher to every function would add nothing.
 let installed:
   | { readonly module: WebAssembly.Module; readonly hash: WasmInstance; readonly keccak: KeccakInstance }
   | undefined
@@ -216,7 +224,7 @@ export interface StateAddon {
 /** The functions for calls that run from their JSON (json-call.ts). */
 export interface JsonAddon {
   scanCalls(body: Uint8Array, out: Uint32Array): number
-  /** `out` must have 4 bytes more than twice as many as `data`. */
+  /** Writes `data` as a JSON string of hex. `out` must have `2 * data.length + 4` bytes. */
   writeHexString(data: Uint8Array, out: Uint8Array): void
 }
 
@@ -232,7 +240,10 @@ export function nativeCode(): NativeCode | undefined {
   return native
 }
 
-/** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */
+/**
+ * Returns the instance for hashing and signature recovery. It never calls a host import, so host imports may
+ * use it.
+ */
 export function hashInstance(): WasmInstance {
   assert(installed !== undefined, 'installWasm must be called in this thread first')
   return installed.hash
@@ -244,7 +255,7 @@ export function keccakInstance(): KeccakInstance {
   return installed.keccak
 }
 
-/** A fresh instance of the WebAssembly module (about 0.3 ms). */
+/** Creates a new instance of the WebAssembly module, which takes about 0.3 ms. */
 export function newInstance(imports = unreachableImports): WasmInstance {
   assert(installed !== undefined, 'installWasm must be called in this thread first')
   return new WasmInstance(installed.module, imports)

@@ -31,17 +31,28 @@ export interface EvmAddon {
   evmRead(handle: object, out: Uint8Array): void
 }
 
-/** The same limit as the address space of a WebAssembly instance. */
+/** The memory limit of an instance, which equals the address space of a WebAssembly instance. */
 const MEMORY_BYTES_MAX = 2 ** 32
+
+// Offsets in the window, which begins with eight u32 numbers: an import's keys, and then its result.
 const KEY = 32
 const SECOND_KEY = 64
 const OUT = 96
 const RESULT_BYTES = 1_028
-/** The index among the window's numbers of the id under which the run's state is selected. */
+
+/**
+ * The index of the window's number that holds the ID of the run's selected state (see `HostState.select`).
+ */
 const SELECTION = 7
-/** The pointer to the bytes that the instance lends during an import. */
+/**
+ * A pointer just past the window. It stands for the bytes that the instance lends during an import, which
+ * `view` copies.
+ */
 const LENT = OUT + RESULT_BYTES
-/** Fits most outputs and chunks of trace events. Longer ones get a buffer of their own. */
+/**
+ * The size of the reusable buffer for copies. It fits most outputs and chunks of trace events, and longer
+ * ones get a buffer of their own.
+ */
 const COPY_BYTES = 128 * 1024
 const NOTHING = new Uint8Array(new ArrayBuffer(0))
 
@@ -51,19 +62,25 @@ type Numbers = Uint32Array & Record<0 | 1 | 2 | 3 | 4, number>
 export class NativeInstance implements EvmInstance {
   readonly exports: EvmExports
   panicText = ''
+
   readonly #addon: EvmAddon
   readonly #handle: object
   readonly #bytesMax: number
   readonly #imports: WasmImports
+
   readonly #window = new Uint8Array(LENT)
-  /** During an import, its number and its arguments. After an export, the length of the output. */
+  /**
+   * The window's numbers. During an import they are its number and its arguments, and after an export the
+   * first is the length of the output.
+   */
   readonly #numbers = new Uint32Array(this.#window.buffer, 0, KEY / 4) as Numbers
-  /** Views of the window, by their ends. */
+  /** Cached views of the window, indexed by their end offset. */
   readonly #views: (Uint8Array | undefined)[] = new Array(LENT + 1).fill(undefined)
   readonly #copy = new Uint8Array(COPY_BYTES)
+
   #input: Uint8Array = NOTHING
   #code: Uint8Array = NOTHING
-  /** Runs the precompiles that native code does not. */
+  /** A WebAssembly instance for the precompiles that native code does not implement. */
   #fallback: WasmInstance | undefined
 
   constructor(addon: EvmAddon, imports: WasmImports, bytesMax = MEMORY_BYTES_MAX) {
@@ -71,6 +88,8 @@ export class NativeInstance implements EvmInstance {
     this.#imports = imports
     this.#bytesMax = bytesMax
     this.#handle = addon.evmCreate(bytesMax)
+
+    // The first argument of `#enter` and `#run` is the export's number in native.rs.
     this.exports = {
       code_cache: (limitBytes, superblocks) => this.#enter(0, limitBytes, superblocks),
       set_env: () => this.#enter(1),
@@ -93,6 +112,7 @@ export class NativeInstance implements EvmInstance {
 
   view(at: number, length: number): Uint8Array {
     if (at === LENT) return this.#read(length)
+
     const known = this.#views[at + length]
     if (known?.length === length) return known
     const fresh = this.#window.subarray(at, at + length)
@@ -120,6 +140,7 @@ export class NativeInstance implements EvmInstance {
     this.#addon.evmFree(this.#handle)
   }
 
+  /** Copies the bytes that the instance currently exposes: an export's output, or what it lends to an import. */
   #read(length: number): Uint8Array {
     const bytes = length <= COPY_BYTES ? this.#copy.subarray(0, length) : new Uint8Array(length)
     this.#addon.evmRead(this.#handle, bytes)
@@ -136,23 +157,28 @@ export class NativeInstance implements EvmInstance {
     this.#numbers[SELECTION] = this.#imports.select?.() ?? 0
   }
 
+  /** Calls an export with the pending input. @throws the panic's message after a trap */
   #enter(index: number, a = 0, b = 0, c = 0): number {
     const input = this.#input
     this.#input = NOTHING
     const result = this.#addon.evmEnter(this.#handle, this.#window, this.#answer, index, input, a, b, c)
     if (!Number.isNaN(result)) return result
+
     this.panicText = fromUtf8(this.outputView())
     throw new Error(this.panicText)
   }
 
-  /** Answers an import, which may have renewed the view of the state, or selected another state. */
+  /**
+   * Runs an import, and then selects the run's state again, because the import may have renewed its view or
+   * selected another state.
+   */
   readonly #answer = (): number | Uint8Array => {
     const result = this.#callImport()
     this.#select()
     return result
   }
 
-  /** Calls the import that the window describes. */
+  /** Calls the import that the window describes. The cases are those of `enum Import` in native.rs. */
   #callImport(): number | Uint8Array {
     const imports = this.#imports
     const n = this.#numbers

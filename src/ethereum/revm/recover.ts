@@ -23,12 +23,16 @@ export function recoverAddress(
   s: bigint,
 ): Uint8Array | undefined {
   if (r <= 0n || s <= 0n || r >= ORDER || s >= ORDER || yParity < 0 || yParity > 1) return undefined
+
+  // Try the native ECRECOVER precompile, whose input is hash ‖ v ‖ r ‖ s.
   input.set(messageHash, 0)
   input[63] = 27 + yParity
   input.set(bigintTo(r, 32), 64)
   input.set(bigintTo(s, 32), 96)
   const written = nativeCode()?.precompile(SPEC.frontier, ECRECOVER.address, ECRECOVER.gas, input, output)
   if (written === output.length) return output.slice(-20)
+
+  // Fall back to WebAssembly, whose input is hash ‖ r ‖ s ‖ parity.
   const instance = hashInstance()
   instance.input(concatBytes(messageHash, input.subarray(64), Uint8Array.of(yParity)))
   return instance.exports.recover() === 1 ? instance.output() : undefined

@@ -31,7 +31,10 @@ export interface ExitedFrame {
   readonly gasUsed: bigint
   /** `gasUsed` without the state gas that was paid out of it (EIP-8037). */
   readonly regularGasUsed: bigint
-  /** The state gas of the frame and its subcalls. It is negative if they refilled more than they spent. */
+  /**
+   * The state gas of the frame and its subcalls. It is negative if they got back more state gas than they
+   * spent.
+   */
   readonly stateGasUsed: bigint
   /**
    * revm's name for the halt reason, or geth's message for a write in a static call that fails on gas. After a success
@@ -55,10 +58,15 @@ export interface AccountValues {
   readonly code: Uint8Array
 }
 
+/** How a run touched an account or a slot. */
 interface Touch {
-  /** An instruction referenced it, as geth's access list tracer counts references. */
+  /**
+   * True if an instruction referenced the account or slot, as geth's access list tracer counts references.
+   */
   readonly isNamed: boolean
-  /** That instruction had enough gas, or the transaction itself references it. */
+  /**
+   * True if such an instruction had enough gas, or if the transaction itself references the account or slot.
+   */
   readonly isReached: boolean
 }
 
@@ -71,15 +79,18 @@ export interface TouchedSlot extends Touch {
 /** An account that a run touched. One that is neither named nor reached was only loaded. */
 export interface TouchedAccount extends Touch {
   readonly address: Uint8Array
-  /** The run created it, or tried to. */
+  /** True if the run created the account, or tried to. */
   readonly isCreated: boolean
-  /** Its code ran SELFDESTRUCT. */
+  /** True if the account's code ran SELFDESTRUCT. */
   readonly isDestructed: boolean
-  /** It is not in the state before the run. */
+  /** True if the account is not in the state before the run. */
   readonly isAbsentBefore?: boolean
-  /** It is not in the state after the run. An empty account may still be, if the run only read it (EIP-161). */
+  /**
+   * True if the account is not in the state after the run. An empty account stays in the state if the run
+   * only read it (EIP-161).
+   */
   readonly isAbsentAfter?: boolean
-  /** Its creation was not reverted. */
+  /** True if the run created the account, and the creation was not reverted. */
   readonly isDeployed: boolean
   readonly before: AccountValues
   readonly after: AccountValues
@@ -89,8 +100,8 @@ export interface TouchedAccount extends Touch {
 }
 
 /**
- * The callbacks run inside the EVM, so they must not use the EVM. If one throws, the run ends and the
- * exception is rethrown.
+ * The callbacks that receive the events of a run. They run inside the EVM, so they must not use the EVM. If
+ * one throws, the run ends and the exception is rethrown.
  */
 export interface RunWatcher {
   readonly frames?: {
@@ -102,20 +113,20 @@ export interface RunWatcher {
     /** A log of the frame that has just exited. Polygon has one for a fee, and for a transfer that runs no code. */
     lateLog?(log: EvmLog): void
   }
-  /** What the instructions of the current frame use. Needs `frames`. */
+  /** Receives the opcodes, slots and code that the current frame uses. It requires `frames`. */
   readonly opcodes?: OpcodeWatcher
-  /** The input of each KECCAK256, also of one that fails. */
+  /** Receives the input of each KECCAK256, even if the instruction fails. */
   readonly preimage?: (hash: Uint8Array, preimage: Uint8Array) => void
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
   readonly operations?: { readonly form: keyof typeof OPERATIONS_MASK; text(piece: Uint8Array): void }
   /**
-   * Frames end as in revm: an instruction that lacks operands may report another failure than in geth, and a
-   * creation reports only code that was stored.
+   * If true, frames end as in revm and not as in geth: an instruction that lacks operands may report a
+   * different failure, and a creation reports only code that was stored.
    */
   readonly hasRevmHalts?: boolean
-  /** The sender pays no fees, and the beneficiary receives none. Only for Ethereum's fee rules. */
+  /** If true, the sender pays no fees, and the beneficiary receives none. Only for Ethereum's fee rules. */
   readonly isFree?: boolean
   /** Each instruction, as JSON text. Cannot be combined with the other fields. */
   readonly steps?: StepWatcher
@@ -127,9 +138,12 @@ export interface OpcodeWatcher {
   count(opcode: number, times: number): void
   /** An SLOAD with the value that it reads, or an SSTORE, TLOAD or TSTORE. */
   slot(opcode: number, key: Uint8Array, value: Uint8Array): void
-  /** An EXTCODESIZE, EXTCODECOPY or EXTCODEHASH, unless RETURN or REVERT follows it, or ISZERO follows the first. */
+  /**
+   * Reports an EXTCODESIZE, EXTCODECOPY or EXTCODEHASH, unless RETURN or REVERT follows it. An EXTCODESIZE
+   * that is followed by ISZERO is not reported either.
+   */
   codeAccess(address: Uint8Array): void
-  /** One of those three instructions or a call, with the size of the code at its address. */
+  /** Reports the size of the code at the address of an EXTCODESIZE, EXTCODECOPY, EXTCODEHASH or call. */
   codeSize(opcode: number, address: Uint8Array, bytes: number): void
 }
 
@@ -178,6 +192,7 @@ export function eventMaskOf(watcher: RunWatcher): number {
       (steps.hasReturnData ? EVENT_MASK.returnData : 0)
     )
   }
+
   return (
     (frames ? EVENT_MASK.frames : 0) |
     (opcodes ? EVENT_MASK.opcodes : 0) |
@@ -197,6 +212,7 @@ export function eventMaskOf(watcher: RunWatcher): number {
  */
 export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
   if (watcher.steps !== undefined) return watcher.steps.text(record)
+
   const r = new FlatReader(record)
   while (!r.isAtEnd()) {
     const kind = r.u8()
@@ -244,6 +260,7 @@ function readEntered(r: FlatReader): EnteredFrame {
   const to = r.bytes(20)
   const hasValue = r.u8() === 1
   const value = r.u256()
+
   return {
     opcode,
     from,
@@ -261,11 +278,13 @@ function readExited(r: FlatReader): ExitedFrame {
   const gasUsed = r.u64()
   const regularGasUsed = gasUsed - r.u64()
   const stateGasUsed = BigInt.asIntN(64, r.u64())
+
   const reason = r.text()
   const opcode = r.u8()
   const immediate = r.u8()
   const stackItems = r.u32()
   const operands = readOperands(r)
+
   return {
     kind,
     gasUsed,
@@ -305,6 +324,7 @@ function readAccount(r: FlatReader): TouchedAccount {
   const flags = r.u8()
   const before = readValues(r)
   const after = readValues(r, before)
+
   return {
     address,
     ...touchOf(flags),
@@ -326,11 +346,15 @@ function touchOf(flags: number): Touch {
   return { isNamed: (flags & TOUCH.named) !== 0, isReached: (flags & TOUCH.reached) !== 0 }
 }
 
-/** @param earlier values whose code is shared, rather than copied again, if it has not changed */
+/**
+ * Reads an account's values. @param earlier values whose code is shared, rather than copied again, if it has
+ * not changed
+ */
 function readValues(r: FlatReader, earlier = NO_ACCOUNT): AccountValues {
   const nonce = r.u64()
   const balance = r.u256()
   const codeHash = r.bytes(32)
+
   const length = r.u32()
   if (length !== earlier.code.length || !equalBytes(codeHash, earlier.codeHash))
     return { nonce, balance, codeHash, code: r.bytes(length) }

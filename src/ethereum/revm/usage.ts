@@ -1,4 +1,7 @@
-/** Decodes what a guarded run has depended on, as `Usage::write` in crates/evm/src/guard.rs reports it. */
+/**
+ * Decodes what a guarded run (that of a portable call) has depended on, as `Usage::write` in
+ * crates/evm/src/guard.rs reports it.
+ */
 import type { Hex } from '#base/lib/bytes.ts'
 import { FlatReader } from './flat-bytes.ts'
 
@@ -8,31 +11,38 @@ const USAGE_FLAGS = {
 
 /** One call within a run. */
 export interface Callee {
-  /** The address. That of a system account is followed by the selector, or by the size of a precompile's input. */
+  /**
+   * The called address. For a system account, it is followed by the selector, or by the size of a
+   * precompile's input.
+   */
   readonly key: Hex
-  /** It is 0 if the frame halted. */
+  /** The gas that the call used, or 0 if its frame halted. */
   readonly gasUsed: number
-  /** True if it or a frame around it halted, which hides the gas that it used. */
+  /** True if the call or an enclosing frame halted, which hides the gas that the call used. */
   readonly isHidden: boolean
-  /** At most its first 4 KiB. */
+  /** The call's input, truncated to 4 KiB. */
   readonly input: Uint8Array
 }
 
+/** The features of the EVM and the accounts on which a run's result depends. */
 export interface Usage {
-  /** It ran GAS other than right before a call. */
+  /** True if the run executed GAS other than right before a call. */
   readonly readsGas: boolean
-  /** It ran GASPRICE or BASEFEE, or used a balance that fees may change. */
+  /** True if the run executed GASPRICE or BASEFEE, or used a balance that fees may change. */
   readonly readsFees: boolean
-  /** A frame failed and lost all its gas. */
+  /** True if a frame failed and lost all its gas. */
   readonly halts: boolean
   readonly movesValue: boolean
   readonly creates: boolean
-  /** It accessed a system account without calling it. */
+  /** True if the run accessed a system account without calling it. */
   readonly inspectsSystem: boolean
   readonly hasSystemSender: boolean
-  /** The first call with each key, in the order of the run. */
+  /** The calls to system accounts: the first with each key, in the order of the run. */
   readonly systemCallees: readonly Callee[]
-  /** The calls to all other accounts, for {@link decodeCallees}. A Multicall has hundreds, which are rarely needed. */
+  /**
+   * The calls to all other accounts. They are left for {@link decodeCallees}, because a Multicall has
+   * hundreds and they are rarely needed.
+   */
   readonly encodedCallees: Uint8Array
 }
 
@@ -54,7 +64,7 @@ export function decodeUsage(reader: FlatReader): Usage | undefined {
   }
 }
 
-/** Most runs have none, which then costs no copy. */
+/** Reads the calls to system accounts. Most runs have none, in which case nothing is copied. */
 function readSystemCallees(reader: FlatReader): Callee[] {
   const length = reader.u32()
   return length === 0 ? [] : decodeCallees(reader.bytes(length))

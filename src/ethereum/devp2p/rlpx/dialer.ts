@@ -58,6 +58,7 @@ export function wireOf(socket: Socket, address: string): Wire {
   }
   socket.on('error', () => {}) // the next read reports it
   let rest: Buffer = Buffer.alloc(0)
+
   return {
     write(bytes) {
       if (socket.writableLength > UNSENT_BYTES_MAX) socket.destroy(new Error('peer is not reading'))
@@ -71,6 +72,7 @@ export function wireOf(socket: Socket, address: string): Wire {
         parts.push(next.value)
         have += next.value.length
       }
+
       const all = parts.length === 1 ? rest : Buffer.concat(parts)
       rest = all.subarray(length)
       return all.subarray(0, length)
@@ -82,32 +84,47 @@ export function wireOf(socket: Socket, address: string): Wire {
 export function frames(wire: Wire, secrets: Secrets): PeerConnection {
   const egress = direction(secrets, secrets.egress)
   const ingress = direction(secrets, secrets.ingress)
-  const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
+
+  /** Reads `length` encrypted bytes and their MAC, verifies the MAC, and returns the decrypted bytes. */
+  const readVerified = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
     const bytes = await wire.read(length + BLOCK_BYTES)
     const text = bytes.subarray(0, length)
     if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw protocolFault('frame has an invalid MAC')
     return ingress.crypt(text)
   }
+
   return {
     send({ code, data }) {
-      const payload = egress.messages++ === 0 ? data : snappy.compress(data)
+      // Every message after the Hello is compressed (EIP-706).
+      const isHello = egress.messages === 0
+      egress.messages++
+      const payload = isHello ? data : snappy.compress(data)
+
+      // The header begins with the frame's size in three bytes. The frame is the RLP of the code, and the payload.
       const header = Buffer.alloc(BLOCK_BYTES)
-      header.set(HEADER_DATA, header.writeUIntBE(1 + payload.length, 0, 3))
+      header.writeUIntBE(1 + payload.length, 0, 3)
+      header.set(HEADER_DATA, 3)
       const frame = new Uint8Array(padded(1 + payload.length))
       frame[0] = code === 0 ? RLP_ZERO : code
       frame.set(payload, 1)
+
       const headerText = egress.crypt(header)
       const frameText = egress.crypt(frame)
       wire.write(concatBytes(headerText, egress.headerMac(headerText), frameText, egress.frameMac(frameText)))
     },
     async receive() {
-      const size = (await open(BLOCK_BYTES, ingress.headerMac)).readUIntBE(0, 3)
+      const size = (await readVerified(BLOCK_BYTES, ingress.headerMac)).readUIntBE(0, 3)
       if (size === 0) throw protocolFault('empty frame')
-      const frame = await open(padded(size), ingress.frameMac)
+      const frame = await readVerified(padded(size), ingress.frameMac)
+
       const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
       const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
-      // Some execution clients do not compress a Disconnect. A compressed one with a reason has at least three bytes.
-      const isPlain = ingress.messages++ === 0 || (code === DISCONNECT && payload.length < 3)
+
+      // The Hello is not compressed, and some nodes do not compress a Disconnect either. A compressed Disconnect with a
+      // reason has at least three bytes.
+      const isHello = ingress.messages === 0
+      ingress.messages++
+      const isPlain = isHello || (code === DISCONNECT && payload.length < 3)
       return { code, data: isPlain ? payload : uncompress(payload) }
     },
   }
@@ -117,11 +134,13 @@ export function frames(wire: Wire, secrets: Secrets): PeerConnection {
 function direction({ aes, mac }: Secrets, hash: IncrementalHash) {
   const stream = createCipheriv('aes-256-ctr', aes, new Uint8Array(BLOCK_BYTES))
   const block = createCipheriv('aes-256-ecb', mac, null)
+
   const digest = (): Uint8Array => hash.digest().subarray(0, BLOCK_BYTES)
   const headerMac = (seed: Uint8Array): Uint8Array => {
     hash.update(xor(block.update(digest()), seed))
     return digest()
   }
+
   return {
     messages: 0,
     crypt: (bytes: Uint8Array): Buffer => stream.update(bytes),

@@ -18,6 +18,7 @@ export interface IncrementalHash {
   digest(): Uint8Array
 }
 
+/** The keys of a session, and the MAC state of each direction. */
 export interface Secrets {
   readonly aes: Uint8Array
   readonly mac: Uint8Array
@@ -25,11 +26,13 @@ export interface Secrets {
   readonly ingress: IncrementalHash
 }
 
+/** A byte stream to the peer. `read` resolves with exactly `length` bytes. */
 export interface Wire {
   write(bytes: Uint8Array): void
   read(length: number): Promise<Buffer>
 }
 
+/** The prefix of an uncompressed public key. A node ID is such a key without it. */
 const UNCOMPRESSED = Uint8Array.of(4)
 const VERSION = 4
 /** EIP-8 requires at least this much padding, to distinguish the message from the older format. */
@@ -61,12 +64,15 @@ export async function initiateHandshake(
     prehash: false,
     format: 'recovered',
   })
-  // The RLP of [r ‖ s ‖ recovery id, public key, nonce, version]. All lengths are fixed.
+
+  // Encode the RLP of [r ‖ s ‖ recovery id, public key, nonce, version] by hand, because all lengths are
+  // fixed.
   const body = concatBytes(
     ...[Uint8Array.of(0xf8, 167, 0xb8, 65), signed.subarray(1), signed.subarray(0, 1)],
     ...[Uint8Array.of(0xb8, 64), own.getPublicKey().subarray(1)],
     ...[Uint8Array.of(0xa0), nonce, Uint8Array.of(VERSION)],
   )
+
   const auth = encrypt(concatBytes(body, randomBytes(PADDING_BYTES)), remoteId)
   wire.write(auth)
 
@@ -96,26 +102,29 @@ export function secretsOf(
 
 /** Parses an `ack` body: the RLP of [public key, nonce, version, …], followed by padding. */
 function readAck(body: Uint8Array): { readonly ephemeralId: Uint8Array; readonly nonce: Uint8Array } {
+  // Skip the list's header. Then expect a 64-byte string (0xb8, 64) and a 32-byte string (0xa0).
   const items = body.subarray(body[0] === 0xf8 ? 2 : 3)
-  if (items.length < 99 || items[0] !== 0xb8 || items[1] !== 64 || items[66] !== 0xa0)
-    throw protocolFault('malformed handshake')
+  const isWellFormed = items.length >= 99 && items[0] === 0xb8 && items[1] === 64 && items[66] === 0xa0
+  if (!isWellFormed) throw protocolFault('malformed handshake')
   return { ephemeralId: items.subarray(2, 66), nonce: items.subarray(67, 99) }
 }
 
 /** Encrypts a handshake message with ECIES, and puts its size before it. */
 export function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
-  const once = keyPair()
+  const oneTimeKey = keyPair()
   const size = Buffer.alloc(2)
   size.writeUInt16BE(KEY_BYTES + IV_BYTES + plain.length + TAG_BYTES)
+
   const iv = randomBytes(IV_BYTES)
-  const { crypt, tag } = ecies(sharedSecret(once, remoteId), iv, size)
+  const { crypt, tag } = ecies(sharedSecret(oneTimeKey, remoteId), iv, size)
   const text = crypt(plain)
-  return concatBytes(size, once.getPublicKey(), iv, text, tag(text))
+  return concatBytes(size, oneTimeKey.getPublicKey(), iv, text, tag(text))
 }
 
 /** Decrypts the handshake message that followed `size`. */
 export function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
   if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw protocolFault('handshake is too short')
+
   const iv = message.subarray(KEY_BYTES, KEY_BYTES + IV_BYTES)
   const text = message.subarray(KEY_BYTES + IV_BYTES, -TAG_BYTES)
   const { crypt, tag } = ecies(sharedSecret(own, message.subarray(1, KEY_BYTES)), iv, size)
@@ -124,7 +133,10 @@ export function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8
   return crypt(text)
 }
 
-/** The keys come from one round of the concatenation KDF (NIST SP 800-56A). */
+/**
+ * Returns the cipher and the MAC function of one ECIES message. Their keys come from one round of the
+ * concatenation KDF (NIST SP 800-56A).
+ */
 function ecies(agreed: Uint8Array, iv: Uint8Array, size: Uint8Array) {
   const keys = createHash('sha256')
     .update(Uint8Array.of(0, 0, 0, 1))

@@ -12,6 +12,7 @@ export function loadOrCreateNodeKey(stem: string, log = silent): Uint8Array {
   const path = `${stem}.checked`
   const stored = readCheckedFile(path, log)
   if (stored?.length === 2 * KEY_BYTES) return Buffer.from(stored, 'hex')
+
   const key = randomBytes(KEY_BYTES)
   writeCheckedFile(path, key.toString('hex'), 0o600)
   return key

@@ -12,7 +12,7 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
-import type { PeerAddress, PeerDialer, PeerMessage } from '#base/io/net/peer.ts'
+import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#base/io/net/peer.ts'
 import { SNAP_REQUESTS } from '#ethereum/devp2p/peer.ts'
 
 export const ENODE = `enode://${'ab'.repeat(64)}@127.0.0.1:30303`
@@ -21,9 +21,14 @@ const ZERO_HASH = new Uint8Array(32)
 
 export interface ServedState {
   readonly accounts: ServedTrie
-  /** By the hash of the address. */
+  /** The storage tries, by the hash of their account's address. */
   readonly storages: ReadonlyMap<Hex, ServedTrie>
 }
+
+/** The codes of the devp2p and eth messages that the node uses. */
+const CODE = { hello: 0, disconnect: 1, status: 16, getHeaders: 19, headers: 20, upgradeStatus: 27 } as const
+/** The reasons with which it disconnects. */
+const REASON = { breachOfProtocol: 2, uselessPeer: 3 } as const
 
 /** The number of message codes in each version of eth. */
 const ETH_CODES: Readonly<Record<number, number>> = { 68: 17, 69: 18, 70: 18, 71: 20, 72: 22 }
@@ -58,62 +63,99 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
     id: new Uint8Array(64),
     async dial(address, signal) {
       node.onDial?.(address, signal)
-      let version = 0
-      let announced: Uint8Array | undefined
-      // Over a real connection, requests can overtake the announced header.
-      const accepted = Promise.withResolvers<boolean>()
-      const sent: PeerMessage[] = []
-      let notify = Promise.withResolvers<void>()
-      const emit = (code: number, item: RlpItem): void => {
-        const message = (node.tamper ?? ((same) => same))({ code, data: encodeRlp(item) })
-        if (message !== undefined) sent.push(message)
-        notify.resolve()
+      return connectTo(node, clock, signal)
+    },
+  }
+}
+
+/** Creates a connection to the simulated node, which begins by sending its Hello. */
+function connectTo(node: SnapNode, clock: Clock, signal: AbortSignal): PeerConnection {
+  let version = 0
+  /** The hash of the latest block in the dialer's Status. */
+  let announced: Uint8Array | undefined
+  /** Resolves with whether the dialer has returned that block's header. Snap requests can arrive earlier, and wait for it. */
+  const accepted = Promise.withResolvers<boolean>()
+  const sent: PeerMessage[] = []
+  let notify = Promise.withResolvers<void>()
+
+  const emit = (code: number, item: RlpItem): void => {
+    const original = { code, data: encodeRlp(item) }
+    const message = node.tamper === undefined ? original : node.tamper(original)
+    if (message !== undefined) sent.push(message)
+    notify.resolve()
+  }
+  const requestHeader = () =>
+    emit(CODE.getHeaders, [rlpOf(7), [announced ?? [], rlpOf(1), rlpOf(0), rlpOf(0)]])
+
+  /** Selects the highest shared version of eth, and sends the Status. */
+  const onHello = (fields: readonly RlpItem[]): void => {
+    const capabilities = rlpList(fields[2], 'capabilities').map((one) => rlpStrings(one, 'one'))
+    for (const [name, offered] of capabilities) {
+      if (name && offered && fromUtf8(name) === 'eth' && node.capabilities.includes(`eth/${offered[0]}`))
+        version = Math.max(version, offered[0] as number)
+    }
+    emit(CODE.status, statusOf(node, version))
+  }
+
+  /** Checks the dialer's layout, version, network, genesis and fork ID, and continues the handshake. */
+  const onStatus = (fields: readonly RlpItem[]): void => {
+    const own = statusOf(node, version)
+    const isSame = (at: number) => equalBytes(encodeRlp(own[at] ?? []), encodeRlp(fields[at] ?? []))
+    const forkIdAt = own.findIndex((field) => Array.isArray(field))
+    if (fields.length !== own.length || ![0, 1, forkIdAt - 1, forkIdAt].every(isSame))
+      return emit(CODE.disconnect, [rlpOf(REASON.breachOfProtocol)])
+
+    announced = rlpBytes(fields[version === 68 ? 3 : forkIdAt + 3], 'the latest hash')
+    if (node.upgradesStatus) emit(CODE.upgradeStatus, [[rlpOf(0)]])
+    else requestHeader()
+  }
+
+  const onSnapRequest = (code: number, snapFrom: number, [id = [], ...request]: readonly RlpItem[]): void => {
+    node.onRequest?.()
+    void accepted.promise.then((isAccepted) =>
+      clock.after(node.delayMs(), () => {
+        if (isAccepted) emit(code + 1, [id, ...respond(node, code - snapFrom, request)])
+        else emit(CODE.disconnect, [rlpOf(REASON.uselessPeer)])
+      }),
+    )
+  }
+
+  signal.addEventListener('abort', () => notify.resolve())
+  const offered = node.capabilities.map((one) => one.split('/'))
+  emit(CODE.hello, [
+    rlpOf(5),
+    utf8('Node/v1'),
+    offered.map(([name = '', at]) => [utf8(name), rlpOf(Number(at))]),
+  ])
+
+  return {
+    send({ code, data }) {
+      const fields = rlpList(decodeRlp(data), 'a message')
+      const snapFrom = CODE.status + (ETH_CODES[version] ?? 0)
+      if (code === CODE.hello) {
+        onHello(fields)
+      } else if (code === CODE.status) {
+        onStatus(fields)
+      } else if (
+        code === CODE.upgradeStatus &&
+        node.upgradesStatus &&
+        rlpList(fields[0], 'an extension').length === 1
+      ) {
+        requestHeader()
+      } else if (code === CODE.headers) {
+        const [header = []] = rlpList(fields[1], 'headers')
+        accepted.resolve(announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced))
+      } else if (code >= snapFrom) {
+        onSnapRequest(code, snapFrom, fields)
       }
-      const requestHeader = () => emit(19, [rlpOf(7), [announced ?? [], rlpOf(1), rlpOf(0), rlpOf(0)]])
-      signal.addEventListener('abort', () => notify.resolve())
-      const offered = node.capabilities.map((one) => one.split('/'))
-      emit(0, [rlpOf(5), utf8('Node/v1'), offered.map(([name = '', at]) => [utf8(name), rlpOf(Number(at))])])
-      return {
-        send({ code, data }) {
-          const fields = rlpList(decodeRlp(data), 'a message')
-          const snapFrom = 16 + (ETH_CODES[version] ?? 0)
-          if (code === 0) {
-            for (const [name, at] of rlpList(fields[2], 'capabilities').map((one) => rlpStrings(one, 'one')))
-              if (name && at && fromUtf8(name) === 'eth' && node.capabilities.includes(`eth/${at[0]}`))
-                version = Math.max(version, at[0] as number)
-            emit(16, statusOf(node, version))
-          } else if (code === 16) {
-            const own = statusOf(node, version)
-            const isSame = (at: number) => equalBytes(encodeRlp(own[at] ?? []), encodeRlp(fields[at] ?? []))
-            const forkIdAt = own.findIndex((field) => Array.isArray(field))
-            if (fields.length !== own.length || ![0, 1, forkIdAt - 1, forkIdAt].every(isSame))
-              return emit(1, [rlpOf(2)])
-            announced = rlpBytes(fields[version === 68 ? 3 : forkIdAt + 3], 'the latest hash')
-            if (node.upgradesStatus) emit(27, [[rlpOf(0)]])
-            else requestHeader()
-          } else if (code === 27 && node.upgradesStatus && rlpList(fields[0], 'an extension').length === 1) {
-            requestHeader()
-          } else if (code === 20) {
-            const [header = []] = rlpList(fields[1], 'headers')
-            accepted.resolve(announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced))
-          } else if (code >= snapFrom) {
-            const [id = [], ...request] = fields
-            node.onRequest?.()
-            void accepted.promise.then((isAccepted) =>
-              clock.after(node.delayMs(), () =>
-                isAccepted
-                  ? emit(code + 1, [id, ...respond(node, code - snapFrom, request)])
-                  : emit(1, [rlpOf(3)]),
-              ),
-            )
-          }
-        },
-        async receive() {
-          while (sent.length === 0 && !signal.aborted) await (notify = Promise.withResolvers()).promise
-          if (signal.aborted) throw new Fault('peer/lost', 'the connection is closed')
-          return sent.shift() as PeerMessage
-        },
+    },
+    async receive() {
+      while (sent.length === 0 && !signal.aborted) {
+        notify = Promise.withResolvers()
+        await notify.promise
       }
+      if (signal.aborted) throw new Fault('peer/lost', 'the connection is closed')
+      return sent.shift() as PeerMessage
     },
   }
 }
@@ -134,6 +176,7 @@ function statusOf({ genesisHash, keepsDifficulty, extraStatus = [] }: SnapNode, 
   ]
 }
 
+/** Returns the fields of the response to a snap request. */
 function respond(node: SnapNode, code: number, [first, second, third]: readonly RlpItem[]): RlpItem[] {
   const size = node.pageSize()
   if (code === SNAP_REQUESTS.codes)
@@ -142,13 +185,16 @@ function respond(node: SnapNode, code: number, [first, second, third]: readonly 
         .flatMap((hash) => node.codeOf(toHex(hash)) ?? [])
         .slice(0, size),
     ]
+
   const state = node.stateOf(toHex(first as Uint8Array))
   if (code === SNAP_REQUESTS.nodes) return [state === undefined ? [] : nodesAt(state, second).slice(0, size)]
   if (state === undefined) return [[], []]
+
   if (code === SNAP_REQUESTS.slots) {
     const storages = rlpStrings(second, 'accounts').flatMap((hash) => state.storages.get(toHex(hash)) ?? [])
     return slots(storages, third as Uint8Array, size)
   }
+
   const { leaves, proof } = state.accounts.range(second as Uint8Array, size)
   return [leaves.map(({ key, value }) => [key, rlpStrings(decodeRlp(value), 'an account').map(slim)]), proof]
 }
@@ -165,13 +211,14 @@ function nodesAt({ accounts, storages }: ServedState, pathSets: RlpItem | undefi
   })
 }
 
+/** Converts an account's field to snap's slim format, in which an empty storage root or code hash is left empty. */
 function slim(field: Uint8Array): Uint8Array {
   return [EMPTY_TRIE_ROOT, EMPTY_CODE_HASH].includes(toHex(field)) ? new Uint8Array(0) : field
 }
 
 /**
- * Builds a StorageRanges response. Complete storage tries have no proof; the first partial one has one and
- * ends the response.
+ * Builds a StorageRanges response. A complete storage trie needs no proof. The first partial trie has one,
+ * and ends the response.
  */
 function slots(storages: readonly ServedTrie[], origin: Uint8Array, size: number): RlpItem[] {
   const lists: RlpItem[] = []
@@ -180,7 +227,9 @@ function slots(storages: readonly ServedTrie[], origin: Uint8Array, size: number
     const { leaves, proof } = storage.range(origin, left)
     if (leaves.length > 0) lists.push(leaves.map(({ key, value }) => [key, value]))
     if (leaves.length < storage.leaves.length || origin.some((byte) => byte > 0)) return [lists, proof]
-    if ((left -= leaves.length) === 0) break
+
+    left -= leaves.length
+    if (left === 0) break
   }
   return [lists, []]
 }

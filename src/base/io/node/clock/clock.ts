@@ -3,7 +3,7 @@ import { performance } from 'node:perf_hooks' // the global is a getter
 import type { Clock, Timer } from '#base/io/clock.ts'
 import { untilTickMs } from '#base/io/ticks.ts'
 
-/** Longer delays overflow Node's timers. */
+/** The longest delay that Node's timers support. A longer one would overflow. */
 const DELAY_MS_MAX = 2_147_483_647
 
 /** Creates a Clock on `Date.now`, `performance.now` and `setTimeout`. */
@@ -21,6 +21,7 @@ export function createClock(): Clock {
         reject(signal.reason)
         return promise
       }
+
       const aborted = (): void => {
         clearTimeout(timer)
         reject(signal?.reason)
@@ -30,6 +31,7 @@ export function createClock(): Clock {
         resolve()
       }, delayMs)
       signal?.addEventListener('abort', aborted, { once: true })
+
       return promise
     },
   }
@@ -42,6 +44,7 @@ export function everyTick(intervalMs: number, task: () => void): Timer {
     timer = schedule()
     task()
   }
+
   let timer = schedule()
   return { cancel: () => clearTimeout(timer) }
 }

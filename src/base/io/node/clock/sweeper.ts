@@ -5,9 +5,14 @@
  */
 import { performance } from 'node:perf_hooks'
 
+/** The target duration of one slice. */
 const SLICE_MS = 0.1
+/** The pause between two slices. */
 const PAUSE_MS = 2
-/** Slices grow with the number of connections, so that a sweep ends in a few seconds, even if all of them time out. */
+/**
+ * The maximum number of slices in a sweep. Slices grow with the number of connections, so that a sweep ends in a few
+ * seconds, even if all connections time out.
+ */
 const SLICES_MAX = 2_000
 
 /**
@@ -15,19 +20,25 @@ const SLICES_MAX = 2_000
  * that has closed since the sweep started.
  */
 export function createSweeper<T>(connections: Iterable<T>, sweep: (connection: T) => void): () => void {
-  let rest: T[] = []
-  let sliceMin = 0
+  let remaining: T[] = []
+  let connectionsPerSliceMin = 0
+
   const slice = (): void => {
     const endMs = performance.now() + SLICE_MS
-    for (let count = 1; rest.length > 0; count++) {
-      sweep(rest.pop() as T)
-      if (count % sliceMin === 0 && performance.now() > endMs) return void setTimeout(slice, PAUSE_MS).unref()
+    for (let count = 1; remaining.length > 0; count++) {
+      sweep(remaining.pop() as T)
+      if (count % connectionsPerSliceMin === 0 && performance.now() > endMs) {
+        setTimeout(slice, PAUSE_MS).unref()
+        return
+      }
     }
   }
+
   return () => {
-    if (rest.length > 0) return
-    rest = [...connections]
-    sliceMin = Math.ceil(rest.length / SLICES_MAX)
+    if (remaining.length > 0) return
+
+    remaining = [...connections]
+    connectionsPerSliceMin = Math.ceil(remaining.length / SLICES_MAX)
     slice()
   }
 }

@@ -9,7 +9,7 @@ import type { ByteParts } from '#base/lib/bytes.ts'
 import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
 import type { ContentCoder } from '#base/io/net/content-coding.ts'
 
-/** Output bytes per chunk. Each chunk takes one turn of the event loop. */
+/** Output bytes per chunk. Each chunk takes one iteration of the event loop. */
 const CHUNK_BYTES = 64 * 1024
 const CODERS = {
   zstd: () =>
@@ -27,6 +27,7 @@ export function createContentCoder(): ContentCoder {
   }
 }
 
+/** A stream of the compressed bytes of `source`. */
 class CodedStream implements ByteStream {
   readonly #coder: Coder
   readonly #source: ByteStream
@@ -36,7 +37,7 @@ class CodedStream implements ByteStream {
   constructor(coder: Coder, source: ByteStream) {
     this.#coder = coder
     this.#source = source
-    coder.on('error', () => {}) // the reader receives the error
+    coder.on('error', () => {}) // `next` rejects with the error
     this.#output = coder[Symbol.asyncIterator]()
     void this.#feed()
   }
@@ -52,17 +53,21 @@ class CodedStream implements ByteStream {
     this.#coder.destroy()
   }
 
+  /** Writes the source to the coder, until the source ends, fails or is cancelled. */
   async #feed(): Promise<void> {
     try {
       let needsFlush = false // true once the coder may hold unflushed output
       while (!this.#isSourceDone) {
+        // Flush the coder while waiting for the source, so that the caller receives what has been written so far.
         const next = this.#source.next()
-        const [parts] =
-          next instanceof Promise && needsFlush ? await Promise.all([next, this.#flushed()]) : [await next]
+        const shouldFlush = next instanceof Promise && needsFlush
+        const [parts] = shouldFlush ? await Promise.all([next, this.#flushed()]) : [await next]
         if (parts === undefined) break
+
         for (const piece of coalesceParts(parts)) await this.#written(piece)
         needsFlush = true
       }
+
       this.#isSourceDone = true
       this.#coder.end()
     } catch (error) {

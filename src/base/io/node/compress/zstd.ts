@@ -11,6 +11,7 @@ export function createZstd(): Compressor {
   const context = new ZstdContext()
   const decompress = (packed: Uint8Array, rawLength: number): Uint8Array =>
     context.tryDecompress(packed, rawLength) ?? bytes(zstdDecompressSync(packed, outputLimits(rawLength)))
+
   return {
     codec: 'zstd',
     compress: (raw) => bytes(zstdCompressSync(raw, LEVEL_1)),
@@ -26,6 +27,7 @@ export function createZstd(): Compressor {
           { cause },
         )
       }
+
       if (raw.length !== rawLength) {
         throw new Fault(
           'compress/damaged',
@@ -39,12 +41,14 @@ export function createZstd(): Compressor {
 }
 
 /**
- * Allows one byte more than expected, which detects an oversized result without decompressing all of it. A
- * single chunk holds the whole output, so Node does not have to concatenate.
+ * Returns the zlib options for an output of `rawLength` bytes. They allow one byte more, which detects an
+ * oversized result without decompressing all of it. A single chunk holds the whole output, so Node does not
+ * have to concatenate.
  */
 function outputLimits(rawLength: number): ZstdOptions {
   return { maxOutputLength: rawLength + 1, chunkSize: Math.max(CHUNK_BYTES_MIN, rawLength + 1) }
 }
+
 /** Node's minimum for `chunkSize`. */
 const CHUNK_BYTES_MIN = 64
 

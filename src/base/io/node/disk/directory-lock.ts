@@ -2,19 +2,22 @@
  * Lock files that give one process exclusive use of a directory, or of a port that the operating system would
  * let several processes share.
  *
- * The lock file names its holder. A stale lock is taken over: its PID no longer exists, or belongs to a
- * process that started later, or the machine has rebooted. A PID from another container is meaningless here, so each holder also listens
- * on a Unix socket next to the lock, and the kernel accepts connections for as long as the holder lives.
+ * The lock file names the process that holds it. A lock is stale, and is taken over, if its PID no longer
+ * exists or belongs to a process that started later, or if the machine has rebooted. A PID from another
+ * container is meaningless here, so each holder also listens on a Unix socket next to the lock, and the
+ * kernel accepts connections for as long as the holder lives.
  */
 import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { Fault } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { isSocketAlive, openLivenessSocket } from './liveness-socket.ts'
 
 const ATTEMPTS_MAX = 5
 const ownPidNamespace = readPidNamespace()
 const ownBoot = readLock('/proc/sys/kernel/random/boot_id')?.trim()
 
+/** The content of a lock file, which identifies the process that holds the lock. */
 interface Holder {
   readonly pid: number
   /** The process start time in kernel ticks. Empty if the system does not report it. */
@@ -29,7 +32,7 @@ interface Holder {
 
 /** Describes the error to throw if the directory is already locked. */
 export interface LockConflict {
-  readonly code: 'store/locked' | 'control/locked' | 'feed/locked' | 'dev/locked'
+  readonly code: Extract<FaultCode, `${string}/locked`>
   /** What the directory contains, for the message: a store, a feed, a dev cluster. */
   readonly what: string
 }
@@ -42,13 +45,15 @@ export class LockHeldError extends Error {
   constructor(path: string, holder: Holder | undefined) {
     super(`${path} is held by process ${holder?.pid ?? 'unknown'}`)
     this.pid = holder?.pid
-    this.where =
-      holder === undefined || isInOwnPidNamespace(holder)
-        ? 'here'
-        : holder.socket === undefined
-          ? 'another container, without a socket'
-          : 'another container'
+    this.where = locateHolder(holder)
   }
+}
+
+/** Returns where a lock's holder runs, relative to this process. An unknown holder counts as local. */
+function locateHolder(holder: Holder | undefined): LockHeldError['where'] {
+  if (holder === undefined || isInOwnPidNamespace(holder)) return 'here'
+  if (holder.socket === undefined) return 'another container, without a socket'
+  return 'another container'
 }
 
 /**
@@ -65,14 +70,15 @@ export function lockDirectory(directory: string, { code, what }: LockConflict): 
     if ((cause as NodeJS.ErrnoException).code === 'ENOSPC')
       throw new Fault('disk/full', `no space to create ${path}: free a few kilobytes`, { path }, { cause })
     if (!(cause instanceof LockHeldError)) throw cause
+
     const { pid = 'unknown', where } = cause
     const remedy = {
       here: `stop it, or use a different directory. If this is a copy of its directory, remove ${path}`,
       'another container': 'stop that container first, or use a different directory',
       'another container, without a socket': `this volume does not support sockets, so the process cannot be probed. Make sure that its container has stopped, then remove ${path}`,
     }[where]
-    const process_ = where === 'here' ? `pid ${pid}` : `pid ${pid} of another container`
-    const message = `another process (${process_}) has locked the ${what} in ${directory}: ${remedy}`
+    const holderName = where === 'here' ? `pid ${pid}` : `pid ${pid} of another container`
+    const message = `another process (${holderName}) has locked the ${what} in ${directory}: ${remedy}`
     throw new Fault(code, message, { directory, pid: cause.pid })
   }
 }
@@ -92,9 +98,12 @@ export function lockHolderPid(path: string): number | undefined {
 export function lockFile(path: string): () => void {
   const own = `${path}.${process.pid}.${process.hrtime.bigint()}`
   const folder = dirname(path)
+
   // Listen before the lock becomes visible, so that a live holder's lock never lacks its socket.
   const socket = `${basename(own)}.socket`
   const closeSocket = ownPidNamespace === undefined ? undefined : openLivenessSocket(folder, socket)
+
+  // Write the lock's content to a file of this process, and then link that file to `path`.
   const holder: Holder = {
     pid: process.pid,
     started: startTimeOf('self') ?? '',
@@ -111,6 +120,7 @@ export function lockFile(path: string): () => void {
   } finally {
     rmSync(own, { force: true })
   }
+
   return () => {
     // Remove the lock first. A lock without its socket could be taken over, and this call would then remove
     // the new holder's lock.
@@ -120,31 +130,41 @@ export function lockFile(path: string): () => void {
 }
 
 /**
+ * Makes the file `own` the lock at `path`, or throws LockHeldError.
+ *
  * Only one process may take over from a dead holder, or two that start together would remove each other's
- * lock. So a process first takes a lock named after the dead holder, and renames it over the old one. If it
- * dies in between, that lock is taken over in the same way.
+ * lock. So a process first takes a second lock, named after the dead holder, and renames it over the old one.
+ * If the process dies in between, the second lock is taken over in the same way.
  */
 function takeLock(path: string, own: string): void {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     if (tryLink(own, path)) return
+
     const text = readLock(path)
     if (text === undefined) continue // released meanwhile
     const holder = parseHolder(text)
     if (holder !== undefined && isAlive(holder, path)) throw new LockHeldError(path, holder)
+
+    // The lock is stale or corrupt. Compete for the right to replace it.
     const next = `${path}.after-${holder?.pid ?? 0}-${holder?.started ?? ''}`
     takeLock(next, own)
     if (readLock(path) !== text) {
       rmSync(next) // another process took over first
       continue
     }
+
     renameSync(next, path)
     if (holder?.socket !== undefined) rmSync(join(dirname(path), basename(holder.socket)), { force: true })
     return
   }
+
   throw new LockHeldError(path, readHolder(path))
 }
 
-/** Creating a hard link is atomic, unlike creating a file and then writing it. */
+/**
+ * Links `own` to `path`, and returns false if `path` exists. Creating a hard link is atomic, unlike creating
+ * a file and then writing it.
+ */
 function tryLink(own: string, path: string): boolean {
   try {
     linkSync(own, path)
@@ -173,9 +193,8 @@ function readLock(path: string): string | undefined {
 function parseHolder(text: string): Holder | undefined {
   try {
     const { pid, started, boot, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
-    return typeof pid === 'number' && pid > 0 && typeof started === 'string'
-      ? { pid, started, boot, pids, socket }
-      : undefined
+    const isValid = typeof pid === 'number' && pid > 0 && typeof started === 'string'
+    return isValid ? { pid, started, boot, pids, socket } : undefined
   } catch (cause) {
     if (cause instanceof SyntaxError) return undefined
     throw cause
@@ -196,13 +215,18 @@ function isInOwnPidNamespace({ pids }: Holder): boolean {
   return pids === undefined || ownPidNamespace === undefined || pids === ownPidNamespace
 }
 
+/** Returns whether a holder in this PID namespace is still running. */
 function isRunning(holder: Holder): boolean {
   if (holder.boot && ownBoot && holder.boot !== ownBoot) return false
+
+  // Signal 0 only checks that the PID exists. EPERM means that it belongs to another user.
   try {
     process.kill(holder.pid, 0)
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code !== 'EPERM') return false
   }
+
+  // Compare the start times, if both are known, because the PID may have been reused.
   return holder.started === '' || holder.started === (startTimeOf(holder.pid) ?? holder.started)
 }
 
@@ -218,9 +242,9 @@ function readPidNamespace(): string | undefined {
  * Returns a process's start time: field 22 of /proc/PID/stat, counted from after the name, which may contain
  * spaces.
  */
-function startTimeOf(process_: number | 'self'): string | undefined {
+function startTimeOf(pid: number | 'self'): string | undefined {
   try {
-    const stat = readFileSync(`/proc/${process_}/stat`, 'utf8')
+    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
   } catch {
     return undefined

@@ -21,6 +21,7 @@ export function createDisk(dir: string, floorBytes = 0): Disk {
   } catch (error) {
     throw toDiskFault(error, dir)
   }
+
   const syncDirectory = (): Promise<void> =>
     guard(dir, async () => {
       const handle = await open(dir, 'r')
@@ -30,6 +31,7 @@ export function createDisk(dir: string, floorBytes = 0): Disk {
         await handle.close()
       }
     })
+
   return {
     list: () => guard(dir, async () => (await readdir(dir)).sort()),
     open: (name) =>
@@ -40,6 +42,7 @@ export function createDisk(dir: string, floorBytes = 0): Disk {
       guard(join(dir, name), async () => {
         const uncached = mode && (await readUncached(join(dir, name), offset, length))
         if (uncached) return uncached
+
         await using handle = await open(join(dir, name), 'r')
         return await readFully(handle, offset, length)
       }),
@@ -86,9 +89,11 @@ function createFile(handle: FileHandle, path: string, floorBytes: number): DiskF
     write: (offset, parts) =>
       guard(path, async () => {
         const bytes = parts.reduce((sum, { length }) => sum + length, 0)
+
         const hasFloor = floorBytes > 0 && offset + bytes > SMALL_FILE_BYTES_MAX
         const shortage = hasFloor ? findShortage(path, floorBytes) : undefined
         if (shortage !== undefined) throw new Fault('disk/full', shortage, { path })
+
         // Continue after a short write, so that a full disk surfaces as an error.
         let rest = parts.map((part) => part).filter(({ length }) => length > 0)
         for (let at = offset; rest.length > 0; ) {
@@ -103,15 +108,19 @@ function createFile(handle: FileHandle, path: string, floorBytes: number): DiskF
   }
 }
 
+/** Returns what remains of `parts` after their first `written` bytes. */
 function skipBytes(parts: readonly Uint8Array[], written: number): Uint8Array[] {
+  const rest: Uint8Array[] = []
   let skip = written
-  return parts.flatMap((part) => {
+  for (const part of parts) {
     const taken = Math.min(skip, part.length)
     skip -= taken
-    return taken === part.length ? [] : [part.subarray(taken)]
-  })
+    if (taken < part.length) rest.push(part.subarray(taken))
+  }
+  return rest
 }
 
+/** Runs a file operation on `path`, and converts its error to a disk Fault. */
 async function guard<T>(path: string, act: () => Promise<T>): Promise<T> {
   try {
     return await act()
@@ -126,6 +135,7 @@ function codeOf(error: unknown): string | undefined {
 
 function toDiskFault(error: unknown, path: string): Fault {
   if (error instanceof Fault) return error
+
   const code = codeOf(error)
   if (code === 'ENOSPC' || code === 'EDQUOT')
     return new Fault(
@@ -134,6 +144,7 @@ function toDiskFault(error: unknown, path: string): Fault {
       { path },
       { cause: error },
     )
+
   if (code === 'EACCES' || code === 'EPERM' || code === 'EROFS' || code === 'ENOTDIR' || code === 'EEXIST') {
     return new Fault(
       'disk/not-writable',
@@ -142,6 +153,7 @@ function toDiskFault(error: unknown, path: string): Fault {
       { cause: error },
     )
   }
+
   return new Fault(
     'disk/failed',
     `disk I/O failed on ${path}: ${messageOf(error)}`,

@@ -1,8 +1,10 @@
 /**
- * Enforces the disk floor (base/io/storage/disk-floor.ts), and shares the space above it between copies.
+ * Enforces the disk floor, the space that must stay free (base/io/storage/disk-floor.ts), and shares the
+ * space above it between concurrent copies of state.
  *
- * A copy publishes its claim as the name of an abstract Unix socket. Every process in the network namespace can list
- * those, whatever its user and data directory, and the kernel removes them when their process dies.
+ * Each copy claims the bytes that it has yet to write, and publishes its claim as the name of an abstract
+ * Unix socket. Every process in the network namespace can list these sockets, whatever its user and data
+ * directory, and the kernel removes a socket when its process dies.
  */
 import { randomUUID } from 'node:crypto'
 import { existsSync, statfsSync, statSync } from 'node:fs'
@@ -13,9 +15,12 @@ import { directoryBytes } from '#base/io/node/process/usage.ts'
 import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** A copy that makes no progress for this long gives way, because its source may be waiting for the same space. */
+/**
+ * A claim expires if its copy makes no progress for this long, because the copy's source may be waiting for
+ * the same space.
+ */
 const CLAIM_TTL_MS = 120_000
-/** A claim is published again when it has changed by this share. */
+/** A claim is published again when its size has changed by this fraction. */
 const CLAIM_PRECISION = 0.01
 
 /** Returns the bytes that unprivileged users can still write to the volume of `path`, which need not exist yet. */
@@ -31,10 +36,14 @@ export function nearestExisting(path: string): string {
 
 /** Returns by how much a directory, which need not exist yet, must grow to hold `totalBytes`. */
 export async function bytesToReach(path: string, totalBytes: number): Promise<number> {
-  return totalBytes && Math.max(0, totalBytes - (await directoryBytes(path)))
+  if (totalBytes === 0) return 0
+  return Math.max(0, totalBytes - (await directoryBytes(path)))
 }
 
-/** Says why `bytes` cannot be written to `path` above the floor. Returns undefined if they can. */
+/**
+ * Returns a message if writing `bytes` to `path` would leave less than `floorBytes` free, and otherwise
+ * undefined.
+ */
 export function findShortage(path: string, floorBytes: number, bytes = 0): string | undefined {
   const free = freeDiskBytes(path)
   if (free >= floorBytes + bytes) return undefined
@@ -50,13 +59,13 @@ export function requireFreeSpace(path: string, floorBytes: number, bytes = 0): v
 /** Returns the bytes that running copies have yet to write to the volume of `path`. Returns 0 except on Linux. */
 export function claimedBytes(path: string): number {
   const sockets = tryReadText('/proc/self/net/unix') ?? ''
-  // A set, because each connection to a socket is listed under its name too.
+  // Remove duplicates, because the kernel also lists each connection to a socket under the socket's name.
   const claims = new Set(sockets.match(new RegExp(`(?<=@${claimPrefix(path)})\\d+/\\S+`, 'g')))
   return [...claims].reduce((sum, claim) => sum + Number.parseInt(claim), 0)
 }
 
 /**
- * Creates the claim of one copy into `path`. It holds nothing yet.
+ * Creates the claim of a copy that writes to `path`. The claim reserves no space until `hold` is called.
  *
  * @param reusableBytes returns how much the copy can write without growing its files
  */
@@ -66,28 +75,42 @@ export function createSpaceClaim(
   reusableBytes?: () => number | undefined,
 ): SpaceClaim {
   let held: { readonly bytes: number; readonly socket: Server; readonly expiry: NodeJS.Timeout } | undefined
+
   const release = (): void => {
     held?.socket.close()
     clearTimeout(held?.expiry)
     held = undefined
   }
+
+  /** Requires space for `bytes` and for all other claims. Once this claim is published, only the floor is checked. */
   const check = (bytes: number): void =>
     requireFreeSpace(path, floorBytes, held || bytes <= 0 ? 0 : bytes + claimedBytes(path))
+
+  /** Returns by how much the copy's files grow if it writes `bytes`. The result may be negative. */
   const growthBy = (bytes: number): number => bytes && bytes - (reusableBytes?.() ?? 0)
+
   return {
     check: (bytes) => check(growthBy(bytes)),
     hold(leftBytes) {
       const bytes = growthBy(leftBytes)
       if (bytes <= 0) return release()
       check(bytes)
-      if (held && Math.abs(held.bytes - bytes) < CLAIM_PRECISION * bytes) return void held.expiry.refresh()
+
+      // Only renew the published claim if its size has hardly changed.
+      if (held && Math.abs(held.bytes - bytes) < CLAIM_PRECISION * bytes) {
+        held.expiry.refresh()
+        return
+      }
+
+      // Publish the new size before releasing the old one, so that the space stays claimed throughout.
       const isNew = held === undefined
       const socket = createServer((peer) => peer.destroy()).unref()
       socket.on('error', () => {}) // without abstract sockets, each copy counts only itself
       socket.listen(`\0${claimPrefix(path)}${Math.ceil(bytes)}/${randomUUID()}`)
       release()
       held = { bytes, socket, expiry: setTimeout(release, CLAIM_TTL_MS).unref() }
-      // Another copy may have passed its check at the same time.
+
+      // Check a new claim again now that it is visible, because another copy may have passed its check at the same time.
       const shortage = isNew ? findShortage(path, floorBytes, claimedBytes(path)) : undefined
       if (shortage === undefined) return
       release()
@@ -96,6 +119,7 @@ export function createSpaceClaim(
   }
 }
 
+/** Returns the prefix of the socket names of all claims on the volume of `path`. */
 function claimPrefix(path: string): string {
   return `drover-disk-claim/${statSync(nearestExisting(path)).dev}/`
 }

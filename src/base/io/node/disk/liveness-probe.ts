@@ -3,7 +3,9 @@ import { connect } from 'node:net'
 import { workerData } from 'node:worker_threads'
 import { PROBE_RESULTS, type ProbeData } from './liveness-socket.ts'
 
-/** Error codes that mean that the holder is dead: nothing listens on the socket, or it was removed. */
+/**
+ * Error codes that mean that the socket's process is dead: nothing listens on the socket, or it was removed.
+ */
 const DEAD_ERROR_CODES = ['ECONNREFUSED', 'ENOENT']
 
 const { path, result } = workerData as ProbeData
@@ -12,6 +14,7 @@ const report = (outcome: number): void => {
   Atomics.notify(result, 0)
   socket.destroy()
 }
+
 const socket = connect({ path })
 socket.on('connect', () => report(PROBE_RESULTS.alive))
 socket.on('error', ({ code }: NodeJS.ErrnoException) =>

@@ -15,12 +15,15 @@ export function makeDirectory(path: string, mode?: number): string | undefined {
     return makeOne(path, mode)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || dirname(path) === path) throw error
+
+    // Create the missing parent, and try once more.
     const parent = makeDirectory(dirname(path), mode)
     const own = makeOne(path, mode)
     return parent ?? own
   }
 }
 
+/** Creates one directory durably. Returns its path, or undefined if it already existed. */
 function makeOne(path: string, mode: number | undefined): string | undefined {
   try {
     mkdirSync(path, mode)
@@ -39,7 +42,8 @@ export function syncDirectory(path: string): void {
     directory = openSync(path, 'r')
     fsyncSync(directory)
   } catch (error) {
-    // A directory may be writable but not readable, and some network file systems cannot sync one.
+    // Ignore two errors: a directory may be writable but not readable, and some network file systems cannot
+    // sync one.
     if (!['EACCES', 'EINVAL'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
   } finally {
     if (directory !== undefined) closeSync(directory)

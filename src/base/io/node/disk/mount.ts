@@ -1,4 +1,7 @@
-/** Recognises that a file system may have lost writes which were not synced. */
+/**
+ * Identifies the current boot and mount. If either has changed, a file system may have lost writes that were
+ * not synced.
+ */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { basename } from 'node:path'
@@ -19,9 +22,12 @@ export function bootId(): string | undefined {
  * @param device `dev` in the result of stat
  */
 export function describeMount(device: bigint): string {
-  // The encoding is that of makedev(3).
-  const link = `/sys/dev/block/${(device >> 8n) & 0xfffn}:${(device & 0xffn) | ((device >> 12n) & 0xfff00n)}`
+  // Split the device number as makedev(3) encodes it, and look up the device's name.
+  const major = (device >> 8n) & 0xfffn
+  const minor = (device & 0xffn) | ((device >> 12n) & 0xfff00n)
+  const link = `/sys/dev/block/${major}:${minor}`
   const name = existsSync(link) ? basename(realpathSync(link)) : undefined
+
   // The kernel creates this directory at each mount, and never reuses its inode number.
   const directory = name && [`/sys/fs/ext4/${name}`, `/sys/fs/xfs/${name}`].find(existsSync)
   return [bootId(), device, directory && statSync(directory).ino].join()

@@ -25,10 +25,12 @@ export function compileCacheDir(): string | undefined {
 export function privateTempDir(name: string, parent = tmpdir()): string | undefined {
   const user = process.geteuid?.()
   const path = join(parent, `${name}-${user ?? 'own'}`)
+
   try {
     makeDirectory(path, OWNER_ONLY)
     const found = lstatSync(path)
-    // Windows has no such owners and modes, but each user has a separate temporary directory.
+    // Skip the check on Windows, which has no user IDs or modes, but gives each user a separate temporary
+    // directory.
     const isPrivate = user === undefined || (found.uid === user && (found.mode & GROUP_OR_OTHERS) === 0)
     return found.isDirectory() && isPrivate ? path : undefined
   } catch {

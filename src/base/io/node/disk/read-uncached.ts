@@ -1,6 +1,6 @@
 /**
- * Reads past the page cache. It would hide damage on the disk from a scrub until the next reboot, and a long scan would
- * evict the pages that others need.
+ * File reads that bypass the page cache. The cache would hide damage on the disk from a scrub until the next
+ * reboot, and a long scan would evict the pages that other readers need.
  */
 import { readSync } from 'node:fs'
 import { constants, open } from 'node:fs/promises'
@@ -11,7 +11,7 @@ const SECTOR_BYTES = 4_096
 /**
  * Reads `length` bytes at `offset` with direct I/O, and fewer only at the end of the file.
  *
- * @returns undefined if the file system does not support that
+ * @returns undefined if the file system does not support direct I/O
  */
 export async function readUncached(
   path: string,
@@ -23,10 +23,14 @@ export async function readUncached(
     await using file = await open(path, constants.O_RDONLY | constants.O_DIRECT)
     const available = Math.max(0, Math.min(length, (await file.stat()).size - offset))
     const size = Math.ceil((skipped + available) / SECTOR_BYTES) * SECTOR_BYTES
-    // Only a resizable buffer begins at a page boundary.
+
+    // Use a resizable buffer, because only those begin at a page boundary. Resizing it to 0 frees it on
+    // return.
     const buffer = new ArrayBuffer(size, { maxByteLength: size })
     using _ = { [Symbol.dispose]: () => buffer.resize(0) }
     const bytes = new Uint8Array(buffer, 0, size)
+
+    // Stop after a read that ends within a sector, which happens only at the end of the file.
     let end = 0
     while (end < size && end % SECTOR_BYTES === 0) {
       const { bytesRead } = await file.read(bytes, end, size - end, offset - skipped + end)
@@ -54,6 +58,7 @@ export function createUncachedReader(): (
     const skipped = offset % SECTOR_BYTES
     const size = Math.ceil((skipped + length) / SECTOR_BYTES) * SECTOR_BYTES
     if (size > buffer.length) buffer = new Uint8Array(new ArrayBuffer(size, { maxByteLength: size }), 0, size)
+
     try {
       const end = readSync(file, buffer, 0, size, offset - skipped)
       return buffer.slice(skipped, Math.min(end, skipped + length))

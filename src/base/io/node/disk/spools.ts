@@ -28,8 +28,9 @@ import { makeDirectory } from './make-directory.ts'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'
 import { Fault } from '#base/lib/fault.ts'
 
+/** The size of the pieces in which a spool is streamed. */
 const PIECE_BYTES = 1024 * 1024
-/** The unit of checksums. */
+/** A spool has one checksum for each page of this size. */
 const PAGE_BYTES = 16 * 1024
 
 export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
@@ -39,6 +40,7 @@ export interface SpoolLimits extends Pick<Spools, 'responseBytesMax'> {
   readonly callerBytesMax: number
   /** Disk space that spools must leave free. */
   readonly freeBytesMin: number
+  /** A spool expires this long after its last write. */
   readonly ageMaxMs: number
 }
 
@@ -48,49 +50,60 @@ export function createSpools(
   { responseBytesMax, bytesMax, callerBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
   const drop = (name: string): void => {
-    // Freeing a large file's pages is slow. While it is open, that is left to `close`, which runs in the background.
+    // Keep the file open while unlinking it. Freeing a large file's pages is slow, and this defers the work
+    // to `close`, which runs in the background.
     const file = ifPossible(() => openSync(join(dir, name), 'r'))
     ifPossible(() => unlinkSync(join(dir, name)))
     if (file !== undefined) close(file, () => {})
   }
-  /** Deletes expired files and returns the bytes that this spool may still use. */
+
+  /** Deletes expired files, and returns the bytes that the spool named `own` may still use. */
   const sweep = (own: string): number => {
-    let all = bytesMax
-    let ofCaller = callerBytesMax
+    let leftInTotal = bytesMax
+    let leftForCaller = callerBytesMax
     for (const name of readdirSync(dir)) {
       const stat = statSync(join(dir, name), { throwIfNoEntry: false })
       if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
         drop(name)
         continue
       }
-      all -= stat.size
-      if (extname(name) === extname(own)) ofCaller -= stat.size
+
+      // A file's extension is the key of its caller.
+      leftInTotal -= stat.size
+      if (extname(name) === extname(own)) leftForCaller -= stat.size
     }
-    return Math.min(all, ofCaller)
+    return Math.min(leftInTotal, leftForCaller)
   }
-  const hasRoom = (spool: Spool, { length }: Uint8Array): boolean => {
+
+  const hasCapacity = (spool: Spool, { length }: Uint8Array): boolean => {
     if (spool.length === 0) makeDirectory(dir)
     return length <= sweep(spool.name) && freeDiskBytes(dir) - length >= freeBytesMin
   }
-  /** Removes what a write to a full disk has left, and rethrows any other error. */
+
+  /** Truncates the partial write that a full disk has left, and returns false. Rethrows any other error. */
   const undoIfFull = ({ name, length }: Spool, error: unknown): false => {
     if (!['ENOSPC', 'EDQUOT'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     ifPossible(() => truncateSync(join(dir, name), length))
     return false
   }
+
   const readAt: Spools['readAt'] = (spool, offset, length) => {
     const path = join(dir, spool.name)
+    // Read whole pages, because only whole pages can be verified.
     const from = offset - (offset % PAGE_BYTES)
     const to = Math.min(Math.ceil((offset + length) / PAGE_BYTES) * PAGE_BYTES, spool.length)
+
     const file = openSync(path, 'r')
     const pages = new Uint8Array(to - from)
     try {
-      verify(pages.subarray(0, readSync(file, pages, 0, pages.length, from)), spool, { path, from, to })
+      const bytesRead = readSync(file, pages, 0, pages.length, from)
+      verify(pages.subarray(0, bytesRead), spool, { path, from, to })
       return pages.slice(offset - from, offset - from + length)
     } finally {
       closeSync(file)
     }
   }
+
   return {
     responseBytesMax,
     readAt,
@@ -99,7 +112,7 @@ export function createSpools(
     create: (callerKey) => ({ name: `${randomUUID()}.${callerKey ?? 'own'}`, length: 0, checksums: [] }),
     append(spool, bytes) {
       try {
-        if (!hasRoom(spool, bytes)) return false
+        if (!hasCapacity(spool, bytes)) return false
         appendFileSync(join(dir, spool.name), bytes)
       } catch (error) {
         return undoIfFull(spool, error)
@@ -109,7 +122,7 @@ export function createSpools(
     },
     async write(spool, bytes) {
       try {
-        if (!hasRoom(spool, bytes)) return false
+        if (!hasCapacity(spool, bytes)) return false
         await appendFile(join(dir, spool.name), bytes)
       } catch (error) {
         return undoIfFull(spool, error)
@@ -121,6 +134,8 @@ export function createSpools(
       const pages = Math.floor(length / PAGE_BYTES)
       const rest = readAt(spool, pages * PAGE_BYTES, length % PAGE_BYTES)
       truncateSync(join(dir, spool.name), length)
+
+      // Recompute the checksum of the last, partial page.
       spool.checksums.length = pages
       spool.length = pages * PAGE_BYTES
       extend(spool, rest)
@@ -129,7 +144,7 @@ export function createSpools(
   }
 }
 
-/** Records appended bytes in a handle. */
+/** Updates a spool's length and checksums after `bytes` were appended to its file. */
 function extend(spool: Spool, bytes: Uint8Array): void {
   for (let at = 0; at < bytes.length; ) {
     const page = Math.floor(spool.length / PAGE_BYTES)
@@ -146,20 +161,24 @@ interface Range {
   readonly to: number
 }
 
+/** Checks the pages that were read from a range against the spool's checksums. @throws Fault disk/failed */
 function verify(pages: Uint8Array, { checksums }: Spool, { path, from, to }: Range): void {
   for (let at = from; at < to; at += PAGE_BYTES)
     if (checksum(pages.subarray(at - from, at - from + PAGE_BYTES)) !== checksums[at / PAGE_BYTES])
       throw new Fault('disk/failed', `${path} is damaged after byte ${at}: check the disk`, { path })
 }
 
+/** Streams a spool in pieces, and calls `drop` when the stream ends, fails or is cancelled. */
 function streamOf(spool: Spool, path: string, drop: () => void): ByteStream {
   let offset = 0
   let piece: Uint8Array | undefined
   return {
     cancel: drop,
     async next() {
+      // Free the previous piece now, without waiting for the garbage collector.
       if (piece !== undefined) release(new Uint8Array(piece.buffer))
       piece = undefined
+
       try {
         const to = Math.min(offset + PIECE_BYTES, spool.length)
         const read = await checkedRange(spool, { path, from: offset, to })
@@ -173,6 +192,7 @@ function streamOf(spool: Spool, path: string, drop: () => void): ByteStream {
   }
 }
 
+/** Reads a range of a spool that begins at a page boundary, and verifies its checksums. */
 async function checkedRange(spool: Spool, range: Range): Promise<Uint8Array> {
   const file = await openReadable(range.path)
   try {

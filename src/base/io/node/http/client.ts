@@ -36,6 +36,7 @@ export function createHttpClient(probe = createHostProbe()): HttpClient & { clos
   } as const
   const plain = new PlainAgent(agentOptions)
   const secure = new SecureAgent(agentOptions)
+
   return {
     request: (url, options) =>
       exchange(url, options, { agent: url.startsWith('https:') ? secure : plain, probe }),
@@ -46,6 +47,7 @@ export function createHttpClient(probe = createHostProbe()): HttpClient & { clos
   }
 }
 
+/** Sends one request, and resolves with its whole response. */
 function exchange(
   url: string,
   options: RequestOptions,
@@ -60,6 +62,9 @@ function exchange(
   const open = url.startsWith('https:') ? secureRequest : plainRequest
   const redactedUrl = redactUrl(url)
   const request = open(url, { method: options.method, headers, agent })
+
+  // Abort the request when it times out, when the signal aborts, or when the server's host becomes
+  // unreachable.
   const fail = (fault: unknown): void => {
     reject(fault)
     request.destroy()
@@ -70,6 +75,7 @@ function exchange(
   )
   const aborted = (): void => fail(options.signal?.reason)
   options.signal?.addEventListener('abort', aborted, { once: true })
+
   let stopWatching = (): void => {}
   request.once('socket', (socket) => {
     if (socket.connecting) limitConnectTime(socket, request.host)
@@ -78,8 +84,10 @@ function exchange(
 
   request.on('response', (response) => void collect(response, redactedUrl, options).then(resolve, fail))
   request.on('error', (cause) => reject(unreachable(redactedUrl, cause)))
+
   request.end(body)
   if (options.signal?.aborted === true) aborted()
+
   return promise.finally(() => {
     clearTimeout(deadline)
     stopWatching()
@@ -87,6 +95,12 @@ function exchange(
   })
 }
 
+/**
+ * Reads a response's headers and body. A successful response that exceeds `responseBytesMax` is written to the sink that
+ * `overflow` returns, and its `body` is then empty.
+ *
+ * @throws Fault net/response-too-large, net/unreachable
+ */
 async function collect(
   response: IncomingMessage,
   url: string,
@@ -95,12 +109,14 @@ async function collect(
   const chunks: Uint8Array[] = []
   let length = 0
   let sink: MessageSink | undefined
+
   try {
     for await (const chunk of response as AsyncIterable<Uint8Array>) {
       length += chunk.length
       if (length > bytesMax && response.statusCode === 200) sink ??= overflow?.()
       if (length > bytesMax && sink === undefined)
         throw new Fault('net/response-too-large', `response from ${url} exceeds ${bytesMax} bytes`, { url })
+
       chunks.push(chunk)
       if (sink !== undefined) for (const piece of chunks.splice(0)) sink.write(piece)
       await throttle?.(chunk.length)
@@ -109,6 +125,7 @@ async function collect(
   } catch (error) {
     throw error instanceof Fault ? error : unreachable(url, error)
   }
+
   const headers: Record<string, string> = {}
   for (const [name, value] of Object.entries(response.headers))
     if (value !== undefined) headers[name] = Array.isArray(value) ? value.join(', ') : value

@@ -1,6 +1,6 @@
 /**
- * One request and its response, in HTTP/1.1 or HTTP/2. It passes the gate, collects the body within the limits, and
- * calls the handler.
+ * One request and its response, in HTTP/1.1 or HTTP/2. An exchange asks the gate (the listener's admission
+ * control) to admit the request, collects the body within the limits, and calls the handler.
  *
  *   gate ──▶ body ──▶ handling ──▶ responding ──▶ closed
  *     └────────┴──── rejected ─────────▲
@@ -23,10 +23,14 @@ import type { ConnectionHost, HttpResult } from './connection/host.ts'
 import { Request, type RequestHead } from './request.ts'
 import { releaseRead, retain, viewOf } from './retained-bytes.ts'
 
-/** Other methods are rejected here. The handler decides which of these a target supports. */
+/**
+ * The methods that reach the handler, which decides which of them a target supports. Any other is rejected
+ * with 501.
+ */
 const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
 const INTERNAL_ERROR = plain(500, 'internal error')
 export const REQUEST_TIMEOUT = plain(408, 'request timed out')
+/** The initial size of a body's buffer. */
 const CAPACITY_MIN = 4_096
 const NOTHING = new Uint8Array(0)
 
@@ -37,35 +41,50 @@ export interface ExchangeOwner {
   onAdmitted(): void
 }
 
-/** What a version of HTTP does for an exchange. It calls `close` once the response is over or the caller has gone. */
+/**
+ * The protocol-specific side of an exchange, which HTTP/1.1 and HTTP/2 each implement. A channel calls the
+ * exchange's `close` once the response is over or the caller has disconnected.
+ */
 export interface Channel {
   /** Called when a wait at the gate has ended, which changes `wantsBody` and `heldBytes`. */
   onWaited(): void
   /** Called before the response to a request that breaks a rule or a limit. */
   onRejected?(): void
   sendContinue(): void
-  /** @throws if a header is invalid */
+  /**
+   * Sends the status and headers. `length` is undefined if no content-length is to be sent. @throws if a
+   * header is invalid
+   */
   sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void
   /** Sends parts of a stream, and calls `done` asynchronously once the caller has accepted them. */
   write(parts: ByteParts, done: () => void): void
-  /** Sends the last parts, and calls those of the callbacks that apply. */
+  /**
+   * Sends the last parts. Calls `taken` once their memory is no longer needed, and `sent` once they have been
+   * sent.
+   */
   end(parts: ByteParts, callbacks?: Pick<HttpResponse, 'taken' | 'sent'>): void
-  /** @throws if a header is invalid */
+  /** Sends the head of a 101 response. Only HTTP/1.1 supports this. @throws if a header is invalid */
   upgrade?(response: HttpUpgrade): void
-  /** Breaks off the response, so that the caller cannot take it for a complete one. */
+  /** Aborts the response in such a way that the caller cannot mistake it for a complete one. */
   abort(): void
 }
 
 export class Exchange {
   readonly #request: Request
+  /** The declared length of the body, or undefined if it is chunked. */
   readonly #length: number | undefined
   readonly #owner: ExchangeOwner
   readonly #channel: Channel
   readonly #bodyDeadline: Deadline
+
   #phase: 'gate' | 'body' | 'handling' | 'responding' | 'closed' = 'body'
-  /** Grows by doubling, so that a declared length costs no memory, and a body that arrives byte by byte little. */
+  /**
+   * The body received so far. The buffer grows by doubling, so that a declared length costs no memory, and a
+   * body that arrives byte by byte causes few copies.
+   */
   #buffer: Uint8Array = NOTHING
   #bodyBytes = 0
+  /** True once the whole body has arrived. */
   #hasBody = false
   #isAdmitted = false
   #isResponded = false
@@ -83,50 +102,59 @@ export class Exchange {
   get heldBytes(): number {
     return this.#buffer.length
   }
+
   /** True until the request has been passed to the handler or rejected. */
   get isReceiving(): boolean {
     return this.#phase === 'gate' || this.#phase === 'body'
   }
+
   /** True while the caller waits for the gate or the handler. */
   get isServersTurn(): boolean {
     return this.#phase === 'gate' || this.#phase === 'handling'
   }
-  /** A short body is also read during a wait, so that the gate can see it. */
+
+  /**
+   * True if the channel should pass on body bytes now. A short body is also read during a wait at the gate,
+   * so that the gate can see it.
+   */
   get wantsBody(): boolean {
     if (this.#phase !== 'gate') return this.#phase === 'body'
     return !this.#hasBody && (this.#length ?? Infinity) <= this.#owner.host.limits.pipelinedBytesMax
   }
 
+  /** Checks the request's head, and asks the gate to admit the request. */
   start(): void {
     const { gate, limits } = this.#owner.host
     if (!METHODS.includes(this.#request.method)) return this.reject(plain(501, 'Not Implemented'))
     if ((this.#length ?? 0) > limits.bodyBytesMax) return this.rejectAsTooLarge()
-    const verdict = gate?.enter(this.#request)
-    this.#isAdmitted = verdict === undefined || verdict instanceof Promise
+
+    const decision = gate?.enter(this.#request)
+    this.#isAdmitted = decision === undefined || decision instanceof Promise
     if (this.#isAdmitted) this.#owner.onAdmitted()
+
     this.#bodyDeadline.forBody()
-    this.#obey(verdict)
-    if (this.wantsBody) this.#invite()
+    this.#applyGateDecision(decision)
+    if (this.wantsBody) this.#sendContinueIfExpected()
   }
 
-  /** Adds bytes to the body. It keeps them only if they are the whole of it, and copies any others. */
+  /** Adds bytes to the body. If they are the whole body, it keeps them without a copy. */
   onData(bytes: Buffer): void {
     const { gate, limits } = this.#owner.host
     const lengthMax = this.#length ?? limits.bodyBytesMax
     const needed = this.#bodyBytes + bytes.length
     if (needed > lengthMax) return this.rejectAsTooLarge()
-    if (bytes.length === this.#length) this.#buffer = viewOf(retain(bytes))
-    else {
-      if (needed > this.#buffer.length) {
-        const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_MIN, 2 * this.heldBytes, needed)))
-        grown.set(this.#buffer)
-        releaseRead(this.#buffer)
-        this.#buffer = grown
-      }
+
+    if (bytes.length === this.#length) {
+      this.#buffer = viewOf(retain(bytes))
+    } else {
+      if (needed > this.#buffer.length) this.#growBuffer(needed, lengthMax)
       this.#buffer.set(bytes, this.#bodyBytes)
     }
     this.#bodyBytes = needed
-    if (this.#length === undefined && this.#phase === 'body') this.#obey(gate?.grown?.(this.#request, needed))
+
+    // Ask the gate again as a chunked body grows, because its size was unknown at admission.
+    if (this.#length === undefined && this.#phase === 'body')
+      this.#applyGateDecision(gate?.grown?.(this.#request, needed))
   }
 
   onEnd(): void {
@@ -144,7 +172,7 @@ export class Exchange {
     this.#respond(response)
   }
 
-  /** Uses geth's wording. */
+  /** Rejects the request with 413, in geth's wording. */
   rejectAsTooLarge(): void {
     const { bodyBytesMax } = this.#owner.host.limits
     this.reject(plain(413, `content length too large (${this.#length ?? 'chunked'}>${bodyBytesMax})`))
@@ -153,6 +181,7 @@ export class Exchange {
   /** Releases everything that the exchange holds. */
   close(): void {
     if (this.#phase === 'closed') return
+
     this.#phase = 'closed'
     this.#buffer = NOTHING
     this.#pump?.cancel()
@@ -164,39 +193,56 @@ export class Exchange {
     return this.#bodyBytes === this.#buffer.length ? this.#buffer : this.#buffer.subarray(0, this.#bodyBytes)
   }
 
-  #invite(): void {
+  #growBuffer(needed: number, lengthMax: number): void {
+    const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_MIN, 2 * this.heldBytes, needed)))
+    grown.set(this.#buffer)
+    releaseRead(this.#buffer)
+    this.#buffer = grown
+  }
+
+  #sendContinueIfExpected(): void {
     if (this.#request.headers['expect']?.toLowerCase() === '100-continue') this.#channel.sendContinue()
   }
 
-  #obey(verdict: ReturnType<HttpGate['enter']>): void {
-    if (verdict === undefined) return
-    if (!(verdict instanceof Promise)) return this.#respond(verdict)
+  /**
+   * Acts on the gate's decision: undefined admits the request, a response rejects it, and a promise makes it wait. The
+   * promise resolves with a response, or with the time that the request has waited before its admission.
+   */
+  #applyGateDecision(decision: ReturnType<HttpGate['enter']>): void {
+    if (decision === undefined) return
+    if (!(decision instanceof Promise)) return this.#respond(decision)
+
     this.#phase = 'gate'
-    const isInvited = this.wantsBody || this.#bodyBytes > 0
-    void verdict.then((result) => {
+    const isBodyRequested = this.wantsBody || this.#bodyBytes > 0
+    void decision.then((result) => {
       if (this.#phase !== 'gate') return
-      if (typeof result === 'object') this.#respond(result)
-      else {
+
+      if (typeof result === 'object') {
+        this.#respond(result)
+      } else {
         this.#request.waitedMs = result
         this.#phase = 'body'
         this.#bodyDeadline.forBody()
         if (this.#hasBody) this.#dispatch()
-        else if (!isInvited) this.#invite()
+        else if (!isBodyRequested) this.#sendContinueIfExpected()
       }
       this.#channel.onWaited()
     })
   }
 
+  /** Passes the complete request to the handler, and responds with its result. */
   #dispatch(): void {
     this.#request.body = this.#body
     this.#buffer = NOTHING
     this.#phase = 'handling'
+
     let result: HttpResult | Promise<HttpResult>
     try {
       result = this.#owner.host.handler(this.#request)
     } catch {
       result = INTERNAL_ERROR // a bug that the handler has logged; only this request fails
     }
+
     if (!(result instanceof Promise)) return this.#respond(result)
     result.then(
       (late) => this.#respond(late),
@@ -208,21 +254,29 @@ export class Exchange {
     if (this.#phase === 'closed') return discard(response)
     this.#phase = 'responding'
     this.#buffer = NOTHING
+
     if ('upgrade' in response) return this.#upgrade(response)
+
     const { body, status } = response
     const isEmpty = status === 204 || status === 304
     const isBodiless = isEmpty || this.#request.method === 'HEAD'
     if (isStream(body) && !isBodiless) return this.#stream(response, body)
+
     const parts = isStream(body) ? undefined : partsOf(body)
-    const hasHead = this.#sendHead(response, parts === undefined || isEmpty ? undefined : lengthOf(parts))
-    if (hasHead && parts !== undefined && !isBodiless) return this.#end(parts, response)
+    const length = parts === undefined || isEmpty ? undefined : lengthOf(parts)
+    const isHeadSent = this.#sendHead(response, length)
+    if (isHeadSent && parts !== undefined && !isBodiless) return this.#end(parts, response)
+
+    // The body is not sent, because the response may not have one or because its head was invalid.
     discard(response)
-    if (hasHead) this.#end([])
+    if (isHeadSent) this.#end([])
   }
 
   #stream(response: HttpResponse, body: ByteStream): void {
     this.#pump = new StreamPump(body, {
-      begin: () => void (this.#sendHead(response, undefined) || this.#pump?.cancel()),
+      begin: () => {
+        if (!this.#sendHead(response, undefined)) this.#pump?.cancel()
+      },
       // Yield to the event loop, so that a stream that is always ready cannot starve other connections.
       send: (parts, taken) => this.#channel.write(parts, () => void setImmediate(taken)),
       end: () => this.#end([]),
@@ -236,7 +290,10 @@ export class Exchange {
     this.#pump.pull()
   }
 
-  /** Returns false if a header is invalid. The caller then gets a 500 instead. */
+  /**
+   * Sends the response's head. Returns false if a header is invalid, in which case the caller gets a 500
+   * instead.
+   */
   #sendHead(response: HttpResponse, length: number | undefined): boolean {
     try {
       const headers = this.#owner.host.cors(response.headers, this.#request.headers['origin'])
@@ -257,6 +314,7 @@ export class Exchange {
   #upgrade(response: HttpUpgrade): void {
     if (this.#channel.upgrade === undefined || !offersUpgrade(this.#request, response.protocol))
       return this.#respond(INTERNAL_ERROR)
+
     try {
       this.#channel.upgrade(response)
       this.#end([])

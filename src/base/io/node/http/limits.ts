@@ -86,23 +86,33 @@ export const httpLimits = {
 /** Internal parameters, which tests override together with the limits above. */
 const TUNING = {
   /**
-   * Time after which a caller counts as silent. A program may open thousands of connections before it writes to
-   * the first, which takes seconds. Single bytes do not count, because Slowloris sends them.
+   * Time without a request after which a caller counts as silent. It is this long because a program may open
+   * thousands of connections before it writes to the first. Only whole requests count, because a Slowloris
+   * attack sends single bytes.
    */
   silentTimeMinMs: 5_000,
   /** Time without progress after which a connection's backlog counts towards `stalledBytesMax`. */
   stalledTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
-  /** Sizes, extensions and trailers of one chunked body, enough for 16,384 chunks; more are rejected with 413. */
+  /**
+   * Bytes of chunk sizes, extensions and trailers in one chunked body, enough for 16,384 chunks; more are
+   * rejected with 413.
+   */
   chunkFramingBytesMax: 128 * 1024,
-  /** Extensions and trailers in a row. Up to three times as many bytes may pass; more are rejected with 413. */
+  /**
+   * Bytes of chunk extensions and trailers without data in between; more are rejected with 413. The check is
+   * coarse, so up to three times as many may pass.
+   */
   chunkTextBytesMax: 1_024,
-  /** Pipelined requests read ahead of a pending response; then reading pauses. */
+  /** Bytes of pipelined requests that are read ahead of a pending response; then reading pauses. */
   pipelinedBytesMax: 16_384,
   /** How long input is discarded after a rejection, so that the caller can receive the response. */
   lingerTimeMaxMs: 30_000,
-  /** Input discarded after rejections per 30 s, across all connections; then they are closed unread. */
+  /**
+   * Bytes of input discarded after rejections per 30 s, across all connections; beyond that, connections are
+   * closed unread.
+   */
   droppedBytesMax: 32 * 1024 * 1024,
 }
 
@@ -111,9 +121,7 @@ export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typ
 /** Returns the default values of all limits and tuning parameters. */
 export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
-  const unreadBytesMax = Math.min(
-    httpLimits.unreadBytesMax.value,
-    Math.min(process.constrainedMemory() || Infinity, totalmem()) / 4,
-  )
+  const memoryBytes = Math.min(process.constrainedMemory() || Infinity, totalmem())
+  const unreadBytesMax = Math.min(httpLimits.unreadBytesMax.value, memoryBytes / 4)
   return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
 }

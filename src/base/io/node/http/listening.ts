@@ -22,10 +22,10 @@ export async function listenAt(server: Server, { host, port, shared, kind }: Lis
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const failed = (error: Error): void => reject(listenFault(error, `${host}:${port}`, kind))
   server.once('error', failed)
-  const backlog = BACKLOG
-  server.listen({ host, port, backlog, reusePort: shared === 'reusePort' }, resolve)
+  server.listen({ host, port, backlog: BACKLOG, reusePort: shared === 'reusePort' }, resolve)
   await promise
   server.off('error', failed)
+
   const address = server.address()
   return typeof address === 'object' && address !== null ? address.port : port
 }

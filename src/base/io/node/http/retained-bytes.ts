@@ -6,6 +6,7 @@ import { release } from '#base/lib/bytes.ts'
 
 /** A buffer may be twice as large as the bytes kept from it, plus this margin. */
 const SPARE_BYTES_MAX = 4_096
+/** Smaller buffers are left to the garbage collector. */
 const RELEASED_BYTES_MIN = 4_096
 
 /** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
@@ -16,27 +17,32 @@ export function retain(bytes: Buffer): Buffer {
   return copy
 }
 
-/** The buffers that `append` has allocated with room to spare. */
-const roomy = new WeakSet<ArrayBufferLike>()
+/** The buffers that `append` has allocated with spare capacity. */
+const growableBuffers = new WeakSet<ArrayBufferLike>()
 
 /**
- * Returns `kept` followed by `bytes`. The buffer grows geometrically, or each byte of a slow head would copy all before it.
+ * Returns `kept` followed by `bytes`. The buffer grows geometrically, because otherwise each byte of a slowly
+ * arriving head would cause a copy of all the bytes before it.
  *
- * @param kept a read, or the end of the last result
+ * @param kept bytes read from the socket, or a suffix of the previous result
  */
 export function append(kept: Buffer, bytes: Buffer): Buffer {
   const length = kept.length + bytes.length
   if (bytes.length >= kept.length) return Buffer.concat([kept, bytes])
-  const fits = roomy.has(kept.buffer) && kept.byteOffset + length <= kept.buffer.byteLength
+
+  const fits = growableBuffers.has(kept.buffer) && kept.byteOffset + length <= kept.buffer.byteLength
   const { buffer, byteOffset } = fits ? kept : Buffer.allocUnsafeSlow(length + (length >> 1))
   const all = Buffer.from(buffer, byteOffset, length)
   if (!fits) kept.copy(all)
   bytes.copy(all, kept.length)
-  roomy.add(buffer)
+  growableBuffers.add(buffer)
   return all
 }
 
-/** Frees a large read, or a copy of one, that nothing else refers to. A flood of them would otherwise cause full collections. */
+/**
+ * Frees the buffer of a large read at once, if `bytes` spans all of it. Nothing else may refer to the buffer.
+ * A flood of such buffers would otherwise cause full garbage collections.
+ */
 export function releaseRead(bytes: Uint8Array): void {
   if (bytes.length >= RELEASED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) release(bytes)
 }

@@ -19,10 +19,14 @@ import { type ListenAddress, listenAt } from './listening.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
 
 const SWEEP_MS = 500
+/** The number of sweeps over which the budget for discarded input is refilled. */
 const REFILL_SWEEPS = 60
 /** A socket with more unsent bytes than this gets no further response. */
 const UNSENT_BYTES_MAX = 16_384
-/** Offered in the TLS handshake. Whichever the caller picks, its first bytes select the protocol. */
+/**
+ * The protocols offered in the TLS handshake (ALPN). Whichever the caller picks, its first bytes select the
+ * protocol.
+ */
 const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 
 /** Supplies the connections that another process has accepted at an address. Returns the port. */
@@ -37,45 +41,19 @@ export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) =
 export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
-    async listen(
-      { host, port, kind, link, bodyBytesMax, shared, gate, cors, certificate, onBroken },
-      handler,
-    ) {
+    async listen(options, handler) {
+      const { host, port, kind, shared, certificate } = options
       const connections = new Connections(all.connectionsMax)
       const newConnections = new Connections(all.newConnectionsMax)
-      let unreadBytes = 0
-      let heldBytes = 0
-      const sharedState: ConnectionHost = {
-        handler,
-        gate,
-        cors: cors ?? ((headers) => headers),
-        limits: { ...all, bodyBytesMax },
-        identityHeaders: identityHeaders({ kind, link }),
-        parserServer: createParserServer(all),
-        nowMs: performance.now(),
-        draining: false,
-        endsIdle: false,
-        droppableBytes: all.droppedBytesMax,
-        onBroken: onBroken ?? (() => {}),
-        onHeld(changeBytes) {
-          heldBytes += changeBytes
-          if (changeBytes > 0 && heldBytes > all.heldBytesMax)
-            largestHolder(connections.all, 'heldBytes')?.drop()
-        },
-        onUnread(changeBytes) {
-          unreadBytes += changeBytes
-          if (changeBytes <= 0) return
-          const isScarce = unreadBytes > all.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
-          if (isScarce || unreadBytes > all.unreadBytesMax)
-            largestHolder(connections.all, 'unreadBytes')?.dropUnread()
-        },
-      }
+      const sharedState = createHost(options, { handler, limits: all, connections })
+
+      // Accept connections, and track each one until it closes.
       const blockList = new SilentCallers(connections, newConnections, all)
-      const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
+      const socketOptions = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
       let open = 0
       const emptied = Promise.withResolvers<void>()
-      const server = createServer(options, (plain) => {
+      const server = createServer(socketOptions, (plain) => {
         open++
         const socket = context ? wrapInTls(plain, context) : plain
         const connection: HttpConnection = new HttpConnection(socket, sharedState, () => {
@@ -83,23 +61,33 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
           newConnections.delete(connection)
         })
         socket.on('close', () => {
-          for (const each of [newConnections, connections]) each.delete(connection)
-          if (--open === 0 && sharedState.draining) emptied.resolve()
+          newConnections.delete(connection)
+          connections.delete(connection)
+          open--
+          if (open === 0 && sharedState.draining) emptied.resolve()
         })
         newConnections.add(connection)
         connections.add(connection)
       })
-      // One more than the limit: the listener accepts a new connection and then chooses one to evict.
+      // Allow one more than the limit, because the listener accepts a new connection and then chooses one to
+      // evict.
       server.maxConnections = all.connectionsMax + 1
+
+      // Listen on the port, or adopt the sockets that `source` supplies.
       const address = { host, port, kind, ...(shared !== undefined && { shared }) }
       const adopt = (socket: Socket): void => {
         const { remoteAddress } = socket
-        if (sharedState.draining || remoteAddress === undefined || blockList.check(remoteAddress))
-          return void socket.destroy()
-        socket.allowHalfOpen = options.allowHalfOpen
+        if (sharedState.draining || remoteAddress === undefined || blockList.check(remoteAddress)) {
+          socket.destroy()
+          return
+        }
+        socket.allowHalfOpen = socketOptions.allowHalfOpen
         server.emit('connection', socket)
       }
       const bound = source?.(address, adopt) ?? (await listenAt(server, address))
+
+      // At each sweep, advance the cached time, refill the budget for discarded input, and enforce the
+      // deadlines.
       const sweepAll = createSweeper(connections.all, (connection) => connection.sweep())
       const sweep = everyTick(SWEEP_MS, () => {
         sharedState.nowMs = performance.now()
@@ -109,19 +97,24 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
         )
         blockList.sweep(sharedState.nowMs)
         sweepAll()
-        if (unreadBytes > all.stalledBytesMax) dropStalled(connections.all, sharedState)
+        if (sharedState.unreadBytes() > all.stalledBytesMax) dropStalled(connections.all, sharedState)
       })
 
       const listener: HttpListener = {
         host,
         port: bound,
-        renew: (renewed) => void (context &&= contextOf(renewed)),
+        renew(renewed) {
+          context &&= contextOf(renewed)
+        },
         async close({ graceMs, idleGraceMs = 0 }) {
+          // Stop accepting connections, and announce the shutdown on the open ones.
           const closed = source === undefined ? Promise.withResolvers<void>() : emptied
           if (source === undefined) server.close(() => closed.resolve())
           else if (open === 0) closed.resolve()
           sharedState.draining = true
           for (const connection of connections.all) connection.drain()
+
+          // End idle connections after their grace period, and cut all that remain after `graceMs`.
           const endIdle = (): void => {
             sharedState.endsIdle = true
             for (const connection of connections.all) if (connection.idle) connection.end()
@@ -131,6 +124,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
           const cut = setTimeout(() => {
             for (const connection of connections.all) connection.cut()
           }, graceMs)
+
           await closed.promise
           clearTimeout(idle)
           clearTimeout(cut)
@@ -138,6 +132,52 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
         },
       }
       return listener
+    },
+  }
+}
+
+/** Creates the state that a listener's connections share, which enforces the limits on their total memory. */
+function createHost(
+  { kind, link, bodyBytesMax, gate, cors, onBroken }: Parameters<HttpServer['listen']>[0],
+  {
+    handler,
+    limits,
+    connections,
+  }: {
+    readonly handler: ConnectionHost['handler']
+    readonly limits: HttpLimits
+    readonly connections: Connections
+  },
+): ConnectionHost & { unreadBytes(): number } {
+  let unreadBytes = 0
+  let heldBytes = 0
+
+  return {
+    handler,
+    gate,
+    cors: cors ?? ((headers) => headers),
+    limits: { ...limits, bodyBytesMax },
+    identityHeaders: identityHeaders({ kind, link }),
+    parserServer: createParserServer(limits),
+    nowMs: performance.now(),
+    draining: false,
+    endsIdle: false,
+    droppableBytes: limits.droppedBytesMax,
+    unreadBytes: () => unreadBytes,
+    onBroken: onBroken ?? (() => {}),
+    onHeld(changeBytes) {
+      heldBytes += changeBytes
+      if (changeBytes > 0 && heldBytes > limits.heldBytesMax)
+        largestConnection(connections.all, 'heldBytes')?.drop()
+    },
+    onUnread(changeBytes) {
+      unreadBytes += changeBytes
+      if (changeBytes <= 0) return
+
+      // Apply the lower limit unless the gate reports that the process has enough memory.
+      const isScarce = unreadBytes > limits.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
+      if (isScarce || unreadBytes > limits.unreadBytesMax)
+        largestConnection(connections.all, 'unreadBytes')?.dropUnread()
     },
   }
 }
@@ -164,7 +204,8 @@ function contextOf({ cert, key, ticketKeys }: ServerCertificate): SecureContext 
   })
 }
 
-function largestHolder(
+/** Returns the connection with the most bytes of the given kind, or undefined if none has any. */
+function largestConnection(
   connections: Iterable<HttpConnection>,
   of: 'heldBytes' | 'unreadBytes',
 ): HttpConnection | undefined {
@@ -173,12 +214,18 @@ function largestHolder(
   return found
 }
 
-/** Closes the largest of the connections that have stopped reading, until the rest are within the limit. */
+/**
+ * Drops the responses of callers that have stopped reading, largest backlogs first, until the remaining ones
+ * are within `stalledBytesMax`.
+ */
 function dropStalled(connections: Iterable<HttpConnection>, { nowMs, limits }: ConnectionHost): void {
   const stalled = [...connections]
     .filter(({ progressMs }) => nowMs - progressMs > limits.stalledTimeMinMs)
     .sort((a, b) => a.unreadBytes - b.unreadBytes)
+
   let bytes = 0
-  for (const connection of stalled)
-    if ((bytes += connection.unreadBytes) > limits.stalledBytesMax) connection.dropUnread()
+  for (const connection of stalled) {
+    bytes += connection.unreadBytes
+    if (bytes > limits.stalledBytesMax) connection.dropUnread()
+  }
 }

@@ -21,7 +21,10 @@ export class SilentCallers extends BlockList {
   readonly #limits: Limits
   /** New connections per silent caller since the last sweep. */
   readonly #openings = new Map<string, number>()
-  /** Holds only callers with many silent connections, so it stays small. */
+  /**
+   * When each caller's exemption from the throttle ends. Only callers with many silent connections get one,
+   * so the map stays small.
+   */
   readonly #exemptUntilMs = new Map<string, number>()
   #nowMs = performance.now()
 
@@ -33,13 +36,15 @@ export class SilentCallers extends BlockList {
     this.#limits = limits
   }
 
-  /** True if a new connection from this address must be closed. */
+  /** Returns true if a new connection from this address must be closed. */
   override check(address: unknown): boolean {
+    // Throttle only a caller that has many connections, all of them silent for some time, and that is not exempt.
     const caller = callerAddress(String(address))
     const silent = this.#newConnections.countOf(caller)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(caller)) return false
     if (this.#exemptUntilMs.has(caller)) return false
     if (this.#nowMs - this.#newConnections.openedMs(caller) < this.#limits.silentTimeMinMs) return false
+
     const openings = (this.#openings.get(caller) ?? 0) + 1
     this.#openings.set(caller, openings)
     return openings > this.#limits.silentOpeningsMax

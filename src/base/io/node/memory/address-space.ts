@@ -8,9 +8,12 @@ import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 
 /** The index of `startstack` among the fields of /proc/self/stat that follow the program's name. */
 const STACK_FIELD = 25
-/** Enough for 512 WebAssembly memories with guard regions, which take 8 GiB each. A thread has two or three. */
+/**
+ * The address space below which V8 must do without guard regions. It is enough for 512 WebAssembly memories
+ * with guard regions, which take 8 GiB each. A thread has two or three memories.
+ */
 const GUARDED_BYTES_MIN = 2 ** 42
-/** The variable of `--map-size`. */
+/** The environment variable that carries `--map-size`. */
 const MAP_VARIABLE = 'DROVER_MAP_SIZE'
 
 export const mapOptions = {
@@ -27,12 +30,17 @@ export const mapOptions = {
 export function addressSpaceBytes(): number {
   const read = (name: string): string => ifPossible(() => readFileSync(`/proc/self/${name}`, 'latin1')) ?? ''
   const limit = Number(/^Max address space +(\d+)/m.exec(read('limits'))?.[1])
-  // The kernel puts the stack near the highest address.
+
+  // Estimate the size from the stack's address, rounded up to a power of two, because the kernel puts the
+  // stack near the highest address.
   const stack = Number(read('stat').replace(/.*\) /s, '').split(' ')[STACK_FIELD])
   return Math.min(limit || Infinity, 2 ** Math.ceil(Math.log2(stack || Infinity)))
 }
 
-/** Returns the flags with which a child process fits: V8 can check bounds in code instead of using guard regions. */
+/**
+ * Returns the Node flags that a child process needs to fit in the address space. If that is small, V8 must
+ * check WebAssembly's bounds in code instead of using guard regions.
+ */
 export function addressSpaceFlags(): string[] {
   return addressSpaceBytes() < GUARDED_BYTES_MIN ? ['--disable-wasm-trap-handler'] : []
 }

@@ -11,11 +11,14 @@ export interface Allocator {
   trimArenas(): void
 }
 
-/** Larger than a mainnet frame or block, because a separate mapping costs a page fault for every 4 KiB. */
+/**
+ * The largest allocation that is served from an arena. It is larger than a mainnet frame or block, because a
+ * separate mapping costs a page fault for every 4 KiB.
+ */
 const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
 /**
- * A trim took 14 ms when it returned 75 MiB. Another thread would not help: the trim holds the lock of this thread's
- * arena.
+ * The interval between trims. A trim took 14 ms when it returned 75 MiB. Running it on another thread would
+ * not help, because the trim holds the lock of this thread's arena.
  */
 const TRIM_EVERY_MS = 5_000
 

@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { MemoryUse } from '#base/io/memory.ts'
 
+/** Reads one cgroup's memory use. Returns undefined if the group has no limit or no longer exists. */
 type CgroupReader = () => MemoryUse | undefined
 
 /**
@@ -16,22 +17,20 @@ type CgroupReader = () => MemoryUse | undefined
  */
 export function findCgroups(root: string): readonly CgroupReader[] {
   const lines = (tryReadText(join(root, 'proc/self/cgroup')) ?? '').split('\n')
-  const second = lines.find((line) => line.startsWith('0::'))?.slice(3)
-  const first = lines.find((line) => line.split(':')[1]?.split(',').includes('memory'))?.split(':')[2]
-  const groups = [
-    ...(second === undefined ? [] : chain(join(root, 'sys/fs/cgroup'), second, 'memory.max').map(version2)),
-    ...(first === undefined
-      ? []
-      : chain(join(root, 'sys/fs/cgroup/memory'), first, 'memory.limit_in_bytes').map(version1)),
-  ]
-  return groups
+  const v2Path = lines.find((line) => line.startsWith('0::'))?.slice(3)
+  const v1Path = lines.find((line) => line.split(':')[1]?.split(',').includes('memory'))?.split(':')[2]
+
+  const v2Dirs = v2Path === undefined ? [] : groupDirs(join(root, 'sys/fs/cgroup'), v2Path, 'memory.max')
+  const v1Dirs =
+    v1Path === undefined ? [] : groupDirs(join(root, 'sys/fs/cgroup/memory'), v1Path, 'memory.limit_in_bytes')
+  return [...v2Dirs.map(version2), ...v1Dirs.map(version1)]
 }
 
 /**
- * Groups from the process's own up to the mount's root. In a container the path may belong to the host's
- * namespace; then only the root exists.
+ * Returns the directories of the groups that have a `limitFile`, from the process's own group up to the
+ * mount's root. In a container, `path` may belong to the host's namespace, and then only the root exists.
  */
-function chain(mount: string, path: string, limitFile: string): string[] {
+function groupDirs(mount: string, path: string, limitFile: string): string[] {
   const out: string[] = []
   for (let dir = join(mount, path); ; dir = dirname(dir)) {
     if (existsSync(join(dir, limitFile))) out.push(dir)
@@ -44,10 +43,11 @@ function version2(dir: string): CgroupReader {
     const limitBytes = number(tryReadText(join(dir, 'memory.max')))
     const usedBytes = number(tryReadText(join(dir, 'memory.current')))
     if (limitBytes === undefined || usedBytes === undefined) return undefined // "max", or the group was removed
+
     const stat = numericFields(tryReadText(join(dir, 'memory.stat')))
-    const free = stat('active_file') + stat('inactive_file') + stat('slab_reclaimable')
+    const cached = stat('active_file') + stat('inactive_file') + stat('slab_reclaimable')
     const unwritten = stat('file_dirty') + stat('file_writeback')
-    return { source: 'cgroup v2', limitBytes, usedBytes: held(usedBytes, free, unwritten) }
+    return { source: 'cgroup v2', limitBytes, usedBytes: unreclaimableBytes(usedBytes, cached, unwritten) }
   }
 }
 
@@ -59,20 +59,23 @@ function version1(dir: string): CgroupReader {
     const limitBytes = number(tryReadText(join(dir, 'memory.limit_in_bytes')))
     const usedBytes = number(tryReadText(join(dir, 'memory.usage_in_bytes')))
     if (limitBytes === undefined || usedBytes === undefined || limitBytes > UNLIMITED_BYTES) return undefined
+
     const stat = numericFields(tryReadText(join(dir, 'memory.stat')))
-    const free = stat('total_active_file') + stat('total_inactive_file')
+    const cached = stat('total_active_file') + stat('total_inactive_file')
     const unwritten = stat('total_dirty') + stat('total_writeback')
-    return { source: 'cgroup v1', limitBytes, usedBytes: held(usedBytes, free, unwritten) }
+    return { source: 'cgroup v1', limitBytes, usedBytes: unreclaimableBytes(usedBytes, cached, unwritten) }
   }
 }
 
-function held(usedBytes: number, freeBytes: number, unwrittenBytes: number): number {
-  return Math.max(0, usedBytes - Math.max(0, freeBytes - unwrittenBytes))
+/** Returns the used memory without the caches that the kernel can reclaim, which excludes unwritten pages. */
+function unreclaimableBytes(usedBytes: number, cachedBytes: number, unwrittenBytes: number): number {
+  return Math.max(0, usedBytes - Math.max(0, cachedBytes - unwrittenBytes))
 }
 
 /** Reads numbers from lines of the form `name number`. A missing name is 0. */
 export function numericFields(lines: string | undefined): (name: string) => number {
-  // Not split into lines: this runs ten times a second, and needs two or three of fifty lines.
+  // Search the text instead of splitting it, because this runs ten times a second and needs only a few of
+  // fifty lines.
   return (name) => Number(new RegExp(`^${name}[: \\t]+(\\d+)`, 'm').exec(lines ?? '')?.[1] ?? 0)
 }
 

@@ -10,7 +10,7 @@ import { waitForTick } from '#base/io/ticks.ts'
 const CHECK_EVERY_MS = { busy: 250, idle: 1_000 }
 /** A thread is idle if it was busy for less than this share of the time between two checks. */
 const IDLE_SHARE = 0.1
-/** Well above the size of an EVM's full code cache. */
+/** The growth that triggers a release. It is well above the size of an EVM's full code cache. */
 const GROWN_BYTES_MIN = 128 * 1024 * 1024
 
 export interface ThreadUsage {
@@ -44,14 +44,18 @@ export async function releaseWhenIdle(
   signal: AbortSignal,
 ): Promise<void> {
   let { bytes: leastBytes, busyMs } = use()
-  for (let isIdle = false; ; ) {
+
+  let isIdle = false
+  for (;;) {
     const sinceMs = clock.nowMs()
     await waitForTick(clock, CHECK_EVERY_MS[isIdle ? 'idle' : 'busy'], signal)
+
     const now = use()
     isIdle = now.busyMs - busyMs < IDLE_SHARE * (clock.nowMs() - sinceMs)
     busyMs = now.busyMs
     leastBytes = Math.min(leastBytes, now.bytes)
     if (!isIdle || now.bytes < leastBytes + GROWN_BYTES_MIN) continue
+
     release()
     leastBytes = use().bytes
   }

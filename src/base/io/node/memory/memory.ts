@@ -10,7 +10,7 @@ import type { Memory, MemoryUse } from '#base/io/memory.ts'
 import { createRoomCheck, type RoomCheck, freeBytes } from '#base/io/memory-guard.ts'
 import { numericFields, findCgroups, tryReadText } from './cgroup.ts'
 
-/** Has no `reclaim`, because garbage is collected per thread. */
+/** The memory of a whole process. It has no `reclaim`, because garbage is collected per thread. */
 export type ProcessMemory = Pick<Memory, 'read'>
 
 /**
@@ -27,14 +27,17 @@ export function createProcessMemory(
   const groups = findCgroups(root)
   return {
     read() {
-      const own: MemoryUse[] =
-        options.maxBytes === undefined
-          ? []
-          : [{ source: 'option', usedBytes: processBytes(root), limitBytes: options.maxBytes }]
-      const grouped = groups.map((group) => group()).filter((use) => use !== undefined)
-      // Only the group with the least free memory matters.
-      const tight = grouped.toSorted((a, b) => a.limitBytes - a.usedBytes - (b.limitBytes - b.usedBytes))
-      return [...own, ...(tight[0] === undefined ? [systemUse(root)] : [tight[0]])]
+      const uses: MemoryUse[] = []
+      if (options.maxBytes !== undefined)
+        uses.push({ source: 'option', usedBytes: processBytes(root), limitBytes: options.maxBytes })
+
+      // Report only the cgroup with the least free memory, or the whole system if no cgroup has a limit.
+      const groupUses = groups.map((group) => group()).filter((use) => use !== undefined)
+      const [tightest] = groupUses.toSorted(
+        (a, b) => a.limitBytes - a.usedBytes - (b.limitBytes - b.usedBytes),
+      )
+      uses.push(tightest ?? systemUse(root))
+      return uses
     },
   }
 }
@@ -58,20 +61,23 @@ export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
   return { read: () => [...process.read(), ...heap.read()], reclaim: () => heap.reclaim() }
 }
 
-/** Creates a check against the limits of this thread's heap and of its process. */
+/**
+ * Creates a function that checks for free memory within the limits of this thread's heap and of its process.
+ */
 export function createThreadRoomCheck(maxBytes?: number): RoomCheck {
   return createRoomCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
 }
 
+/** Returns the system's memory use. Without /proc/meminfo, it returns this process's use instead. */
 function systemUse(root: string): MemoryUse {
   const kilobytes = numericFields(tryReadText(join(root, 'proc/meminfo')))
   const limitBytes = kilobytes('MemTotal') * 1_024
-  return limitBytes === 0
-    ? { source: 'process', usedBytes: process.memoryUsage.rss(), limitBytes: totalmem() }
-    : { source: 'system', usedBytes: limitBytes - kilobytes('MemAvailable') * 1_024, limitBytes }
+  if (limitBytes === 0)
+    return { source: 'process', usedBytes: process.memoryUsage.rss(), limitBytes: totalmem() }
+  return { source: 'system', usedBytes: limitBytes - kilobytes('MemAvailable') * 1_024, limitBytes }
 }
 
-/** Excludes file pages if the system reports them separately. */
+/** Returns this process's resident memory, without file pages if the system reports them separately. */
 function processBytes(root: string): number {
   const kilobytes = numericFields(tryReadText(join(root, 'proc/self/status')))
   const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
@@ -93,8 +99,8 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
  *
- * It also makes the collections of an idle heap ordinary ones. By default they discard optimized code, and the
- * requests after a pause would cost a quarter more while it is compiled again.
+ * This also turns the collections of an idle heap into ordinary ones. By default they discard optimized code,
+ * and the requests after a pause would cost a quarter more while that code is compiled again.
  */
 export function reduceGcFrequency(memory: ProcessMemory): void {
   if (!hasAmpleMemory(memory)) return
@@ -162,9 +168,10 @@ export function collectAfterLoading(): void {
   if (!hasAmpleMemory(createProcessMemory({ maxBytes: undefined }))) collectGarbage()
 }
 
+/** Returns V8's `gc` function for this thread, and exposes it on first use. */
 function collector(): Collector {
   if (collect === undefined) {
-    // The flag applies to all threads and is never reset: another thread may be between this line and the
+    // Never reset the flag: it applies to all threads, and another thread may be between this line and the
     // next.
     setFlagsFromString('--expose-gc')
     collect = runInNewContext('gc') as Collector

@@ -7,7 +7,7 @@ import type { MemoryUse } from '#base/io/memory.ts'
 import type { ProcessMemory } from './memory.ts'
 
 const SOURCES: readonly MemoryUse['source'][] = ['cgroup v2', 'cgroup v1', 'system', 'option', 'process']
-/** The operator's limit and the kernel's. */
+/** The number of limits that a process can have: the operator's and the kernel's. */
 const USES_MAX = 2
 /** Numbers per limit: the source (from 1; 0 means none), the bytes used, and the limit. */
 const NUMBERS = 3
@@ -19,6 +19,7 @@ export function shareMemory(memory: ProcessMemory, buffer: SharedArrayBuffer): v
   const numbers = new Float64Array(buffer)
   const uses = memory.read()
   assert(uses.length <= USES_MAX, 'a process has at most two memory limits')
+
   for (let i = 0; i < USES_MAX; i++) {
     const use = uses[i]
     const row =

@@ -10,7 +10,10 @@ import { MessageStream } from './message-stream.ts'
 const NOTHING = new Uint8Array()
 /** How long a closing connection waits for the peer to read the remaining data. */
 export const CLOSE_TIMEOUT_MS = 5_000
-/** First bytes of a TLS record: an alert or a handshake, and the version. */
+/**
+ * The first two bytes of a TLS alert or handshake record, read as a little-endian number: its type and major
+ * version.
+ */
 const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 const HTTP_METHOD = /^(GET |POST|HEAD|PUT |OPTI|DELE|PATC)$/
 
@@ -18,13 +21,19 @@ const HTTP_METHOD = /^(GET |POST|HEAD|PUT |OPTI|DELE|PATC)$/
 export function wrapAccepted(socket: Socket, kind?: PortKind): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
+
   const onData = (bytes: Buffer): void => {
-    const length = stream.push(bytes)
-    if (length === undefined || !HTTP_METHOD.test(textOf(length)))
-      return void rejectOversized(length, { stream, socket, peer })
+    const oversizedLength = stream.push(bytes)
+    if (oversizedLength === undefined || !HTTP_METHOD.test(textOf(oversizedLength))) {
+      rejectOversized(oversizedLength, { stream, socket, peer })
+      return
+    }
+
+    // The supposed length is the start of an HTTP request. Respond in HTTP, so that the caller sees its mistake.
     socket.off('data', onData)
     socket.end(notHttpResponse(kind), () => socket.destroy(httpCallerFault(peer)))
   }
+
   socket.on('data', onData)
   return createConnection(socket, peer, stream)
 }
@@ -35,7 +44,10 @@ export function notHttpResponse(kind: PortKind | undefined): string {
   return lastResponse(400, identityHeaders({ kind }), body)
 }
 
-/** Creates the Fault net/http-caller, with which such a connection is lost. */
+/**
+ * Creates the Fault net/http-caller, which ends a connection that has sent an HTTP request to a port for
+ * messages.
+ */
 export function httpCallerFault(peer: string): Fault {
   return new Fault('net/http-caller', `${peer} sent an HTTP request to a port that does not serve HTTP`, {
     peer,
@@ -65,6 +77,7 @@ export function rejectOversized(
   return length === undefined
 }
 
+/** Returns the Fault for an oversized message length, which is often the first four bytes of HTTP or TLS instead. */
 function lengthFault(length: number, peer: string, bytesMax: number): Fault {
   if (textOf(length) === 'HTTP') return new Fault('net/http-server', `${peer} is an HTTP port`, { peer })
   if (!TLS_RECORDS.includes(length & 0xffff)) return messageTooLong(peer, length, bytesMax)
@@ -72,6 +85,7 @@ function lengthFault(length: number, peer: string, bytesMax: number): Fault {
   return new Fault('handshake/tls', message, { peer })
 }
 
+/** Creates a Connection that writes to `socket`, and delivers the messages of `stream`. The caller feeds the stream. */
 export function createConnection(socket: Socket, peer: string, stream: MessageStream): Connection {
   let lost: ((cause: unknown) => void) | undefined
   let cause: unknown
@@ -82,26 +96,36 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   const flush = (): void => {
     if (!isLost) outbox.flush()
   }
+
   const drain = (): Promise<void> => {
     flush()
     if (isLost || socket.writableLength === 0) return Promise.resolve()
 
-    // A write after `end` would destroy the socket, and with it all that is still queued.
-    if (socket.writableEnded)
-      return (closed ??= new Promise((resolve) => socket.once('close', () => resolve())))
+    // After `end`, wait for the close instead, because a write would destroy the socket and all that is still
+    // queued.
+    if (socket.writableEnded) {
+      closed ??= new Promise((resolve) => socket.once('close', () => resolve()))
+      return closed
+    }
 
-    // The socket calls back in the order of writes, and also when it is destroyed.
+    // Wait for an empty write. The socket calls back in the order of writes, and also when it is destroyed.
     return new Promise((resolve) => socket.write(NOTHING, () => resolve()))
   }
-  // Replies to the messages of one read are written together, without another event loop turn.
+
+  // Write the replies to the messages of one read together, without waiting for the next event loop
+  // iteration.
   stream.onDelivered = flush
-  socket.on('error', (error) => (cause = error))
+  socket.on('error', (error) => {
+    cause = error
+  })
   socket.on('close', () => {
     isLost = true
     lost?.(cause)
   })
-  // Nothing is read before the handlers are set, so no message is lost between accept and onMessage.
+
+  // Read nothing until the handlers are set, so that no message is lost between accept and `onMessage`.
   socket.pause()
+
   return {
     peer,
     send(...parts) {
@@ -125,7 +149,11 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     },
     close(how) {
       if (isLost) return
-      if (how === 'dropQueued') return void socket.destroy()
+      if (how === 'dropQueued') {
+        socket.destroy()
+        return
+      }
+
       flush()
       socket.end()
       socket.destroySoon() // waits for all writes, which never finish if the peer has stalled

@@ -1,13 +1,17 @@
 /**
  * Detects dead connections to servers that are not Drover's: nodes, upstreams and relays
- * (docs/internals/connections.md). They send no heartbeats, and a slow response looks like a dead connection. So when a socket
- * is silent, new connections to the same IP address check whether the host is still there.
+ * (docs/internals/connections.md). These servers send no heartbeats, so a slow response looks like a dead
+ * connection. When a socket is silent, a new connection to the same IP address therefore checks whether the
+ * host is still there.
  */
 import { connect, isIP, type Socket } from 'node:net'
 
 /** Time for a TCP handshake, in which the kernel sends at least three SYNs. */
 export const TCP_CONNECT_TIMEOUT_MS = 3_500
-/** Silence is counted in checks rather than time, so that a pause of this process is not blamed on the peer. */
+/**
+ * The interval between checks of a watched socket. Silence is counted in checks rather than time, so that a
+ * pause of this process is not blamed on the peer.
+ */
 export const CHECK_INTERVAL_MS = 1_000
 const SILENT_CHECKS_BEFORE_PROBE = 2
 /** The result of a probe is shared with other sockets for this long, which limits the probes that a server sees. */
@@ -23,12 +27,15 @@ export function limitConnectTime(socket: Socket, host: string): Socket {
     if (socket.connecting)
       socket.destroy(Object.assign(new Error('connect timed out'), { code: 'ETIMEDOUT' }))
   }
-  // After a pause of this process, the socket is polled once more.
+
+  // Expire through `setImmediate`, so that the socket is polled once more if this process was paused.
   const restart = (): void => {
     clearTimeout(timer)
     timer = setTimeout(() => setImmediate(expire), TCP_CONNECT_TIMEOUT_MS).unref()
   }
-  // Each address of a name is one attempt. The attempt at an IP address may have begun already.
+
+  // Restart the timer for each address of a host name. For an IP address, start it now, because the attempt
+  // may have begun already.
   socket.on('connectionAttempt', restart)
   if (isIP(host)) restart()
   for (const event of ['connect', 'close']) socket.once(event, () => clearTimeout(timer))
@@ -42,6 +49,7 @@ export function createHostProbe(): ProbeHost {
     const key = `${host} ${port}`
     const known = recent.get(key)
     if (known !== undefined) return known
+
     const { promise, resolve } = Promise.withResolvers<boolean>()
     const socket = limitConnectTime(connect({ host, port }).unref(), host)
     socket.once('connect', () => socket.destroy())
@@ -49,10 +57,13 @@ export function createHostProbe(): ProbeHost {
       resolve(true)
       setTimeout(() => recent.delete(key), PROBE_REUSE_MS).unref()
     })
-    // A server that refuses new connections may be finishing its requests before it stops.
+
+    // Count only a timeout or an unreachable host as failure, because a server that refuses new connections
+    // may be finishing its requests before it stops.
     socket.once('error', ({ code = '' }: NodeJS.ErrnoException) =>
       resolve(!/^E(TIMEDOUT|\w+UNREACH)$/.test(code)),
     )
+
     recent.set(key, promise)
     return promise
   }
@@ -71,19 +82,24 @@ export function watchSocket(socket: Socket, { probe, onDead, onSilent }: SocketW
   let bytesRead = socket.bytesRead
   let silentChecks = 0
   let isWatching = true
+
   const stop = (): void => {
     isWatching = false
     clearInterval(checks)
   }
+
   const checks = setInterval(() => {
     if (socket.destroyed) return stop()
+
     silentChecks = socket.bytesRead === bytesRead ? silentChecks + 1 : 0
-    const before = (bytesRead = socket.bytesRead)
+    bytesRead = socket.bytesRead
+    const bytesReadAtCheck = bytesRead
     if (silentChecks > 0) onSilent?.(silentChecks * CHECK_INTERVAL_MS)
+
     const { remoteAddress: host, remotePort: port } = socket
     if (silentChecks < SILENT_CHECKS_BEFORE_PROBE || host === undefined || port === undefined) return
     void probe(host, port).then((isReachable) => {
-      if (isReachable || !isWatching || socket.bytesRead !== before) return
+      if (isReachable || !isWatching || socket.bytesRead !== bytesReadAtCheck) return
       stop()
       onDead(`the connection is silent, and ${host} does not accept a new one`)
     })

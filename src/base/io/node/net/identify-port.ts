@@ -3,9 +3,15 @@ import net from 'node:net'
 import tls from 'node:tls'
 import { LINK_PORT_HEADER, parsePortKind, PORT_KIND_HEADER, type PortKind } from '#base/io/net/ports.ts'
 
-/** Looks like HTTP to a handshake port, but is malformed, so that no HTTP server runs a handler for it. */
+/**
+ * The request of a probe. A port for messages recognises it as HTTP, but it is malformed, so that no HTTP
+ * server runs a handler for it.
+ */
 const PROBE = 'GET \0 HTTP/1.1\r\n\r\n'
-/** A slower server counts as unknown, so that a stalled peer hardly delays a start. */
+/**
+ * The timeout of a probe. It is short, so that a stalled peer hardly delays a start. A slower server counts
+ * as unknown.
+ */
 const TIMEOUT_MS = 1_000
 const RESPONSE_BYTES_MAX = 4_096
 
@@ -25,10 +31,12 @@ export async function identifyPort(
 ): Promise<IdentifiedPort | undefined> {
   const signal = AbortSignal.timeout(TIMEOUT_MS)
   let response = await probe(net.connect(endpoint), signal)
-  // The probe holds no secret and its result only selects an error message, so any certificate will do.
+
+  // Accept any certificate, because the probe holds no secret and its result only selects an error message.
   if (tryTls && response !== undefined && !response.startsWith('HTTP/'))
     response = await probe(tls.connect({ ...endpoint, rejectUnauthorized: false }), signal)
   if (!response?.startsWith('HTTP/')) return undefined
+
   const header = (name: string) => new RegExp(`\r\n${name}: ([\\w-]+)\r\n`).exec(response)?.[1]
   return { kind: parsePortKind(header(PORT_KIND_HEADER)), linkPort: header(LINK_PORT_HEADER) }
 }
@@ -39,13 +47,17 @@ function probe(socket: net.Socket, signal: AbortSignal): Promise<string | undefi
   let response: string | undefined
   signal.addEventListener('abort', () => resolve(undefined))
   if (signal.aborted) resolve(undefined)
-  socket.on('connect', () => (response ??= ''))
+
+  socket.on('connect', () => {
+    response ??= ''
+  })
   socket.on('data', (bytes: Buffer) => {
     response = (response ?? '') + bytes.toString('latin1')
     if (response.includes('\r\n\r\n') || response.length > RESPONSE_BYTES_MAX) resolve(response)
   })
   socket.on('error', () => {}) // `close` follows
   socket.on('close', () => resolve(response))
+
   socket.write(PROBE)
   return promise.finally(() => socket.destroy())
 }

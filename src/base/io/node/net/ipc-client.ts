@@ -24,6 +24,7 @@ export function createIpcClient(): WebSocketClient {
       )
       socket.once('connect', resolve)
       socket.once('error', failed)
+
       try {
         await promise
       } finally {
@@ -35,11 +36,15 @@ export function createIpcClient(): WebSocketClient {
   }
 }
 
-/** Reading starts when the message handler is set. Until then the OS buffers incoming bytes. */
+/**
+ * Adapts an open socket. Reading starts when the message handler is set, and until then the OS buffers
+ * incoming bytes.
+ */
 function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnection {
   let cause: unknown
   let lost = false
   let onLost: ((cause: unknown) => void) | undefined
+
   socket.on('error', (error) => {
     cause = error // always followed by close
   })
@@ -48,6 +53,7 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
     cause ??= new Fault('net/lost', 'the other side closed the connection')
     onLost?.(cause)
   })
+
   return {
     send(text) {
       if (socket.writable) socket.write(`${text}\n`)
@@ -55,7 +61,12 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
     onMessage(handler, throttle, overflow) {
       const lines = createMessageAssembler(messageBytesMax, handler, overflow)
       socket.on('data', (bytes: Buffer) => {
-        if (throttle?.(bytes.length)?.then(() => socket.resume())) socket.pause()
+        const throttled = throttle?.(bytes.length)
+        if (throttled) {
+          void throttled.then(() => socket.resume())
+          socket.pause()
+        }
+
         try {
           splitLines(bytes, lines)
         } catch (error) {
@@ -72,6 +83,7 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
   }
 }
 
+/** Writes the bytes of one read to `lines`, and ends a message at each newline. */
 function splitLines(piece: Buffer, lines: MessageSink): void {
   let from = 0
   for (let end = piece.indexOf(LINE_END); end >= 0; end = piece.indexOf(LINE_END, from)) {

@@ -2,8 +2,8 @@
  * Reassembles the fragments of the messages that a node sends on one connection. A witness is
  * many megabytes long, so the fragments are concatenated only once, at the end.
  *
- * An oversized message goes to a sink instead. If none takes it, it is skipped and replaced by geth's "response too
- * large" error, so other calls on the connection are not affected.
+ * An oversized message goes to an overflow sink instead. If there is no such sink, the message is skipped and
+ * replaced by geth's "response too large" error, so other calls on the connection are not affected.
  */
 import type { MessageSink, Overflow } from '#base/io/net/http.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
@@ -17,8 +17,9 @@ const TOO_LARGE = '{"code":-32003,"message":"response too large"}'
 const SKIP: MessageSink = { write() {}, end() {} }
 
 /**
- * Creates a sink for one message after the other. It throws Fault net/response-too-large for a skipped message that
- * is not the response to a call, and any other error of the overflow.
+ * Creates a sink that receives the messages one after another, and passes each complete one to `onText`. The
+ * sink throws Fault net/response-too-large if it skips a message that is not the response to a call, and
+ * rethrows any other error of `overflow`.
  */
 export function createMessageAssembler(
   bytesMax: number,
@@ -29,10 +30,14 @@ export function createMessageAssembler(
   let length = 0
   let sink: MessageSink | undefined
   let id: string | undefined
+
   return {
     write(piece) {
       pieces.push(piece)
-      if ((length += piece.length) <= bytesMax) return
+      length += piece.length
+      if (length <= bytesMax) return
+
+      // The message is oversized. Remember its ID, and move its pieces to the overflow sink.
       if (sink === undefined) id = RESPONSE.exec(Buffer.concat(pieces, ID_BYTES_MAX).toString())?.[1]
       const taken = pieces.splice(0)
       try {
@@ -48,8 +53,10 @@ export function createMessageAssembler(
     end() {
       if (sink !== undefined) sink.end()
       else if (length > 0) onText(Buffer.concat(pieces).toString())
+
       sink = undefined
-      length = pieces.length = 0
+      pieces.length = 0
+      length = 0
     },
   }
 }

@@ -10,8 +10,8 @@ import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
 import { LENGTH_BYTES } from './message-stream.ts'
 
 /**
- * Up to this size, one copy of all messages is cheaper than a write for each. A piece of a large response is
- * longer.
+ * The most bytes that are copied into one buffer, which up to this size is cheaper than a write for each
+ * message. The pieces of a large response exceed it, so they are not copied.
  */
 const JOINED_BYTES_MAX = 32 * 1024
 /** Up to this size a part is copied together with its neighbours. */
@@ -20,9 +20,10 @@ const COPIED_BYTES_MAX = 4 * 1024
 export class MessageOutbox {
   readonly #socket: Socket
   readonly #direct: DirectWriter
-  /** A number is the length of the message whose parts follow. */
+  /** The queued messages. A number is the length prefix of the message whose parts follow. */
   #queued: (Uint8Array | number)[] = []
   readonly #scratch = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
+  /** The size of the queued messages, including their length prefixes. */
   bytes = 0
 
   constructor(socket: Socket) {
@@ -47,6 +48,7 @@ export class MessageOutbox {
         'net/message-too-large',
         `message of ${length} bytes exceeds the limit of ${MESSAGE_BYTES_MAX}`,
       )
+
     this.#queued.push(length, ...parts)
     this.bytes += LENGTH_BYTES + length
   }
@@ -56,21 +58,25 @@ export class MessageOutbox {
     const queued = this.#queued
     const bytes = this.bytes
     if (queued.length === 0) return
+
     this.#queued = []
     this.bytes = 0
     if (bytes <= JOINED_BYTES_MAX) this.#writeJoined(queued, bytes)
     else this.#writeEach(queued)
   }
 
+  /** Copies all parts into one buffer, and writes it. */
   #writeJoined(queued: readonly (Uint8Array | number)[], bytes: number): void {
-    // A pending write may still reference the scratch buffer.
+    // Use a new buffer while a write is pending, because that write may still reference the scratch buffer.
     const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
     let at = 0
     for (const part of queued) at = copy(part, out, at)
+
     const written = this.#direct.write(out, 0, bytes)
     if (written < bytes) this.#socket.write(out.subarray(written, bytes))
   }
 
+  /** Writes large parts as they are, and concatenates the small ones between them. */
   #writeEach(queued: readonly (Uint8Array | number)[]): void {
     const socket = this.#socket
     const pieces: Uint8Array[] = []
@@ -85,6 +91,7 @@ export class MessageOutbox {
       small = []
       smallBytes = 0
     }
+
     for (const part of queued) {
       if (typeof part === 'number' || part.length <= COPIED_BYTES_MAX) {
         small.push(part)
@@ -95,6 +102,7 @@ export class MessageOutbox {
       pieces.push(part)
     }
     join()
+
     const rest = this.#direct.writeAll(pieces)
     socket.cork()
     for (const piece of rest) socket.write(piece)

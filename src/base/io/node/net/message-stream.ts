@@ -5,15 +5,20 @@
 import { MESSAGE_BYTES_MAX } from '#base/io/net/transport.ts'
 
 export const LENGTH_BYTES = 4
-/** Holds several pieces of a large response. Pages that are never read into cost no memory. */
+/**
+ * The size of the read buffer, which holds several pieces of a large response. Pages that are never read into
+ * cost no memory.
+ */
 const READ_BYTES = 256 * 1024
 /** With less free space than this, a read is not worthwhile and the buffer is compacted. */
 const FREE_BYTES_MIN = 64 * 1024
 
 export class MessageStream {
   #deliver: (message: Uint8Array) => void = () => {}
+  /** True if messages are delivered as views of the buffer, and not as copies. */
   #lends = false
   #bytesMax = MESSAGE_BYTES_MAX
+
   readonly #buffer = new Uint8Array(READ_BYTES)
   /** The range that has been read but not yet delivered. */
   #start = 0
@@ -21,6 +26,7 @@ export class MessageStream {
   /** A message that is longer than the buffer. */
   #long: Uint8Array | undefined
   #longFilled = 0
+
   /** True while the messages of one read are delivered. `onDelivered` follows. */
   isDelivering = false
   onDelivered = (): void => {}
@@ -57,21 +63,26 @@ export class MessageStream {
     return tooLong
   }
 
+  /** Delivers the messages that `count` new bytes complete. Returns the length of an oversized message, if any. */
   #deliverComplete(count: number): number | undefined {
     if (this.#long !== undefined) return this.#commitLong(this.#long, count)
+
     this.#end += count
     while (this.#end - this.#start >= LENGTH_BYTES) {
       const length = lengthAt(this.#buffer, this.#start)
       if (length > this.#bytesMax) return length
+
       const from = this.#start + LENGTH_BYTES
       const to = from + length
       if (to > this.#end) {
-        if (LENGTH_BYTES + length > READ_BYTES) this.#begin(length, from)
+        if (LENGTH_BYTES + length > READ_BYTES) this.#beginLong(length, from)
         break
       }
+
       this.#start = to
       this.#deliver(this.#lends ? this.#buffer.subarray(from, to) : this.#buffer.slice(from, to))
     }
+
     this.#compact()
     return undefined
   }
@@ -89,7 +100,8 @@ export class MessageStream {
     return undefined
   }
 
-  #begin(length: number, from: number): void {
+  /** Moves the start of a message that is longer than the buffer to an array of its own. */
+  #beginLong(length: number, from: number): void {
     this.#long = new Uint8Array(length)
     this.#long.set(this.#buffer.subarray(from, this.#end))
     this.#longFilled = this.#end - from
@@ -120,6 +132,7 @@ export class MessageStream {
   }
 }
 
+/** Reads a length prefix, which is an unsigned 32-bit little-endian number. */
 function lengthAt(bytes: Uint8Array, at: number): number {
   const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16)
   return (low | ((bytes[at + 3] as number) << 24)) >>> 0

@@ -7,8 +7,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const LOOKUP_TIMEOUT_MS = 2_000
 const PEERS_MAX = 4
-/** Addresses for documentation (RFC 5737, RFC 3849), which only a default route leads to. */
+/**
+ * Addresses reserved for documentation (RFC 5737, RFC 3849). Only a default route leads to them, so they
+ * reveal its source address.
+ */
 const BEYOND_DEFAULT_ROUTE = ['192.0.2.1', '2001:db8::1']
+/** Any port would do for selecting a route, because nothing is sent. */
+const DISCARD_PORT = 9
 
 /**
  * Returns the IP address from which this machine would connect to one of `peers` (host names or IP addresses). Without
@@ -23,6 +28,7 @@ export async function findOwnAddress(peers: readonly string[], family: 4 | 'any'
   const interfaces = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => address),
   )
+
   const isUsable = (ip: string): boolean =>
     !isLoopback(ip) && !ip.startsWith('fe80:') && (family === 'any' || isIP(ip) === family)
   return [...sources.flat(), ...interfaces].find(isUsable) ?? '127.0.0.1'
@@ -38,7 +44,7 @@ export async function bindsLoopback(host: string): Promise<boolean> {
   return (await resolve(host)).every(isLoopback)
 }
 
-/** Returns true for an IPv6 address, and for a name that resolves to nothing else. */
+/** Returns true for an IPv6 address, and for a name that resolves only to IPv6 addresses. */
 export async function isOnlyIpv6(host: string): Promise<boolean> {
   const found = await resolve(host, 'all')
   return found.length > 0 && found.every((ip) => isIP(ip) === 6)
@@ -48,7 +54,10 @@ function isLoopback(ip: string): boolean {
   return /^(::ffff:)?127\.|^[0:]+1$/i.test(ip)
 }
 
-/** Returns the address that a socket would use, or all of them, or none. */
+/**
+ * Returns the first address of a host, which a socket would use, or all of them. The list is empty if the
+ * lookup fails or times out.
+ */
 function resolve(host: string, which: 'first' | 'all' = 'first'): Promise<string[]> {
   const found = lookup(host, { all: true }).then(
     (all) => all.slice(0, which === 'all' ? undefined : 1).map(({ address }) => address),
@@ -57,12 +66,15 @@ function resolve(host: string, which: 'first' | 'all' = 'first'): Promise<string
   return Promise.race([found, sleep(LOOKUP_TIMEOUT_MS, [], { ref: false })])
 }
 
-/** Connecting a UDP socket only selects a route. Returns no address if there is no route. */
+/**
+ * Returns the local address of the route to `ip`, or an empty list if there is no route. Connecting a UDP
+ * socket selects a route without sending anything.
+ */
 function sourceAddressFor(ip: string): Promise<string[]> {
   const socket = createSocket(isIP(ip) === 6 ? 'udp6' : 'udp4')
   return new Promise<string[]>((done) => {
     socket.once('error', () => done([]))
     socket.once('connect', () => done([socket.address().address]))
-    socket.connect(9, ip)
+    socket.connect(DISCARD_PORT, ip)
   }).finally(() => socket.close())
 }

@@ -25,20 +25,21 @@ export function createPendingConnection(socket: Socket, peer: string): PendingCo
   let queuedBytes = 0
   const queuedCalls: ((real: Connection) => void)[] = []
   const settled = Promise.withResolvers<void>()
+
   return {
     connection: {
       peer,
       send(...parts) {
         if (real !== undefined) return real.send(...parts)
         for (const part of parts) queuedBytes += part.length
-        queuedCalls.push((one) => one.send(...parts))
+        queuedCalls.push((established) => established.send(...parts))
       },
       queuedBytes: () => real?.queuedBytes() ?? queuedBytes,
       receivedBytes: () => real?.receivedBytes?.() ?? 0,
       drained: () => settled.promise.then(() => real?.drained()),
       onMessage(...handler) {
         if (real !== undefined) return real.onMessage(...handler)
-        queuedCalls.push((one) => one.onMessage(...handler))
+        queuedCalls.push((established) => established.onMessage(...handler))
       },
       onLost(next) {
         onLost = next

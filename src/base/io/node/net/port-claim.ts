@@ -28,8 +28,9 @@ export interface PortClaim {
 export async function claimPort(host: string, wanted: number): Promise<PortClaim> {
   const port = await tryListen(host, wanted, false)
   const release = lockPort(host, port)
+
   try {
-    // Another process may have taken the port before the lock.
+    // Bind the port again, because another process may have taken it before this one had the lock.
     await tryListen(host, port, false)
     return { port, release, canShare: await canShare(host, port) }
   } catch (cause) {
@@ -38,11 +39,15 @@ export async function claimPort(host: string, wanted: number): Promise<PortClaim
   }
 }
 
-/** The OS shares a port only among processes of one user and network namespace, so no others need to see the lock. */
+/**
+ * Takes the lock file of a port, and returns a function that releases it. There is one lock per user and
+ * network namespace, because the OS shares a port only within those.
+ */
 function lockPort(host: string, port: number): () => void {
-  // Use the numeric user ID, because a container may run as a user without a name.
+  // Name the lock by namespace and numeric user ID, because a container may run as a user without a name.
   const network = statSync('/proc/self/ns/net', { throwIfNoEntry: false })?.ino ?? 0
   const name = `drover-${process.geteuid?.() ?? 'own'}-${network}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
+
   try {
     return lockFile(join(tmpdir(), name))
   } catch (cause) {
@@ -72,6 +77,7 @@ async function tryListen(host: string, port: number, reusePort: boolean): Promis
   } catch (cause) {
     throw listenFault(cause, `${host}:${port}`, 'replica')
   }
+
   const address = server.address()
   const closed = Promise.withResolvers<void>()
   server.close(() => closed.resolve())

@@ -8,12 +8,12 @@
 import { writeSync } from 'node:fs'
 import type { Socket } from 'node:net'
 
-/** No message length, TLS record or HTTP request begins with these bytes. */
+/** The first bytes of a preamble. No message length, TLS record or HTTP request begins with them. */
 const MAGIC = Buffer.from('\0DRV', 'latin1')
 const HEADER_BYTES = MAGIC.length + 3
 
 export interface Destination {
-  /** Empty if the caller named none. */
+  /** The service that the caller wants. Empty if it named none. */
   readonly service: string
   readonly thread: number
 }
@@ -31,9 +31,15 @@ export function sendPreamble(socket: Socket, { service, thread }: Destination): 
     Buffer.of(thread >>> 8, thread & 0xff, service.length),
     Buffer.from(service),
   ])
+
   socket.prependOnceListener('connect', () => {
-    if (!('encrypted' in socket)) return void socket.write(bytes)
-    // Writing to a TLS socket would encrypt the bytes, and TLS on top of an existing socket cannot use `onread`.
+    if (!('encrypted' in socket)) {
+      socket.write(bytes)
+      return
+    }
+
+    // Write to the descriptor, because a TLS socket would encrypt the bytes. Starting TLS only after the preamble is no
+    // option, because TLS on top of an existing socket cannot use `onread`.
     try {
       writeSync(handleOf(socket).fd, bytes)
     } catch (error) {
@@ -43,8 +49,8 @@ export function sendPreamble(socket: Socket, { service, thread }: Destination): 
 }
 
 /**
- * Reads the preamble of an accepted socket. A socket that begins with other bytes arrives with all of them and without
- * a service, so that the protocols behind it can explain the mistake.
+ * Reads the preamble of an accepted socket. If the socket begins with other bytes, its Arrival has no service
+ * and all those bytes in `head`, so that the protocol that reads them next can explain the mistake.
  */
 export function readPreamble(socket: Socket, onArrival: (arrival: Arrival) => void): void {
   let bytes = Buffer.alloc(0)
@@ -58,16 +64,18 @@ export function readPreamble(socket: Socket, onArrival: (arrival: Arrival) => vo
   socket.on('data', onData)
 }
 
-/** Returns undefined while the preamble is incomplete. */
+/** Parses the first bytes of a socket. Returns undefined while the preamble is incomplete. */
 function parsePreamble(bytes: Buffer): Omit<Arrival, 'socket'> | undefined {
   const start = bytes.subarray(0, MAGIC.length)
   if (!start.equals(MAGIC.subarray(0, start.length))) return { service: '', thread: 0, head: bytes }
+
   const end = HEADER_BYTES + (bytes[HEADER_BYTES - 1] ?? 0)
   if (bytes.length < end) return undefined
   return {
     service: bytes.toString('latin1', HEADER_BYTES, end),
     thread: bytes.readUInt16BE(MAGIC.length),
-    // A copy, because posting a view of Node's buffer pool to another thread would copy the whole pool.
+    // Copy the bytes, because posting a view of Node's buffer pool to another thread would copy the whole
+    // pool.
     head: new Uint8Array(bytes.subarray(end)),
   }
 }

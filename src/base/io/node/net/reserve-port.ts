@@ -22,6 +22,7 @@ export async function reservePort(
 ): Promise<number> {
   const server = createServer()
   const port = await listenAt(server, { host, port: 0, kind })
+
   try {
     const dialed = connect({ host: (server.address() as AddressInfo).address, port })
     const [[accepted]] = await Promise.all([once(server, 'connection'), once(dialed, 'connect')])

@@ -1,9 +1,10 @@
 /**
  * Resolves host names for each new connection, without depending on DNS more than necessary.
  *
- * `getaddrinfo` blocks a thread of libuv's small pool, and cannot be cancelled, so each name has at most one lookup
- * in flight. If a lookup fails or is slow, the name's previous addresses are used. Without any, retries fail at once
- * while DNS is silent, because their own timeouts would blame the service behind the name.
+ * `getaddrinfo` blocks a thread of libuv's small pool, and cannot be cancelled, so each name has at most one
+ * lookup in flight. If a lookup fails or is slow, the name's previous addresses are used. If the name has
+ * none and DNS is not responding, retries fail at once with a DNS error. Otherwise they would time out, and
+ * blame the service behind the name.
  */
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
@@ -13,7 +14,7 @@ import { errnoOf } from '#base/lib/network-error.ts'
 
 /** How long a connection waits for a lookup if the name has been resolved before. */
 export const SLOW_LOOKUP_MS = 250
-/** How long a lookup may be in flight before DNS counts as silent. */
+/** How long a lookup may be in flight before DNS counts as not responding. */
 export const SILENT_LOOKUP_MS = 3_000
 const NAMES_MAX = 1_024
 
@@ -24,7 +25,9 @@ export type Resolve = (host: string) => Promise<LookupAddress[]>
 export function createResolver(lookUp: Resolve = (host) => lookup(host, { all: true })): Resolve {
   const known = new LRUCache<string, LookupAddress[]>({ max: NAMES_MAX })
   const inFlight = new Map<string, Promise<LookupAddress[]>>()
+  /** The names for which DNS is not responding. */
   const silent = new Set<string>()
+
   const refresh = async (host: string): Promise<LookupAddress[]> => {
     const timer = setTimeout(() => silent.add(host), SILENT_LOOKUP_MS).unref()
     try {
@@ -39,15 +42,22 @@ export function createResolver(lookUp: Resolve = (host) => lookup(host, { all: t
       clearTimeout(timer)
     }
   }
+
   return async (host) => {
     const fresh = inFlight.get(host) ?? refresh(host)
     inFlight.set(host, fresh)
+
+    // Without previous addresses, wait for the lookup, unless DNS is not responding.
     const previous = known.get(host)
     if (previous === undefined) {
       if (!silent.has(host)) return fresh
+
+      // The race rejects at once, and also handles a later rejection of the lookup.
       const error = new Error(`no response from DNS for ${host} (EAI_AGAIN)`)
       return Promise.race([fresh, Promise.reject(Object.assign(error, { code: 'EAI_AGAIN' }))])
     }
+
+    // Fall back to the previous addresses if the lookup is slow or fails.
     const { promise, resolve } = Promise.withResolvers<LookupAddress[]>()
     const timer = setTimeout(resolve, SLOW_LOOKUP_MS, previous)
     fresh.then(resolve, () => resolve(previous))

@@ -14,7 +14,7 @@ import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { Scope } from '#base/lib/scope.ts'
 import { type Arrival, handleOf } from './preamble.ts'
 
-/** Descriptors that wait for a thread which is not responding. Further sockets are not sent. */
+/** The most descriptors that may wait for a worker that is not responding. Further sockets are not sent. */
 export const WAITING_SOCKETS_MAX = 256
 
 /** Part of the native addon (`crates/native/src/process.rs`). */
@@ -37,7 +37,10 @@ export interface ThreadChannel {
 interface SentSocket {
   readonly fd: number
   readonly head: Uint8Array
-  /** Shared. The worker sets it to 1 before it takes the descriptor, so that exactly one thread closes it. */
+  /**
+   * A flag in shared memory. The worker sets it to 1 before it takes the descriptor, so that exactly one
+   * thread closes it.
+   */
   readonly isTaken: Int32Array
 }
 
@@ -57,6 +60,7 @@ export async function receiveSockets(
     await once(server.listen(end), 'listening')
     return scope.defer(() => void server.close())
   }
+
   end.on('message', ({ fd, head, isTaken }: SentSocket) => {
     Atomics.store(isTaken, 0, 1)
     receive(fd, head)
@@ -68,7 +72,13 @@ function createDescriptorChannel(addon: DescriptorDuplicator): ThreadChannel {
   const { port1, port2 } = new MessageChannel()
   let sent: SentSocket[] = []
   let isClosed = false
-  const waiting = (): SentSocket[] => (sent = sent.filter(({ isTaken }) => Atomics.load(isTaken, 0) === 0))
+
+  /** Forgets the sockets that the worker has taken, and returns the remaining ones. */
+  const waiting = (): SentSocket[] => {
+    sent = sent.filter(({ isTaken }) => Atomics.load(isTaken, 0) === 0)
+    return sent
+  }
+
   return {
     end: port2,
     send({ socket, head }) {
@@ -76,6 +86,7 @@ function createDescriptorChannel(addon: DescriptorDuplicator): ThreadChannel {
       const fd = addon.duplicateDescriptor(handleOf(socket).fd)
       if (fd < 0) return false
       socket.destroy()
+
       const message = { fd, head, isTaken: new Int32Array(new SharedArrayBuffer(4)) }
       sent.push(message)
       port1.postMessage(message)
@@ -89,10 +100,12 @@ function createDescriptorChannel(addon: DescriptorDuplicator): ThreadChannel {
   }
 }
 
+/** Creates a channel that relays each socket's bytes to and from a Unix socket of the worker. */
 function createRelay(): ThreadChannel {
   const directory = mkdtempSync(join(tmpdir(), 'drover-'))
   const path = join(directory, 'thread')
   let isClosed = false
+
   return {
     end: path,
     send({ socket, head }) {

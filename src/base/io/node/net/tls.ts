@@ -4,8 +4,8 @@
  *
  * Node closes the connection on a rejected certificate without giving a reason, and in TLS 1.3 the client's
  * handshake has already completed by then. Each end therefore verifies the other's certificate itself and
- * sends one verdict message: empty to accept, or an error code to reject. The server sends its verdict first,
- * so no other server message can arrive before the client has set its handlers.
+ * sends the result in one message: empty to accept, or an error code to reject. The server sends its result
+ * first, so no other server message can arrive before the client has set its handlers.
  */
 import type { Socket } from 'node:net'
 import tls from 'node:tls'
@@ -28,9 +28,13 @@ export type TlsSource = TlsIdentity | (() => TlsIdentity)
 
 /** Time for an incoming connection to complete its TLS handshake. */
 export const TLS_HANDSHAKE_TIMEOUT_MS = 4_000
-const VERDICT_BYTES_MAX = 100
+/** The size limit of the message with the result of a certificate's verification. */
+const RESULT_BYTES_MAX = 100
 const ACCEPTED = new Uint8Array()
-/** Node rejects no certificate itself: `awaitVerdict` does, and reports the reason to the peer. */
+/**
+ * The options of both ends. Node rejects no certificate itself: `verifyPeer` does, and reports the reason to
+ * the peer.
+ */
 const TLS_OPTIONS = { minVersion: 'TLSv1.3', rejectUnauthorized: false } as const
 /** A `protocol_version` alert (RFC 8446 §6.2). It lets a client without TLS detect the mismatch. */
 const ALERT = Uint8Array.of(0x15, 3, 3, 0, 2, 2, 70)
@@ -61,7 +65,7 @@ export function verifyServer(connection: Connection, socket: tls.TLSSocket): Pro
     reject(
       cause instanceof Fault ? cause : tlsConnectFault(connection.peer, cause ?? 'the connection was closed'),
     )
-  awaitVerdict(connection, socket, { onAccepted, lost })
+  verifyPeer(connection, socket, { onAccepted, lost })
   return promise
 }
 
@@ -72,22 +76,26 @@ export function verifyServer(connection: Connection, socket: tls.TLSSocket): Pro
 export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortKind): Connection {
   const peer = peerOf(rawSocket)
   const { connection: early, fail, establish } = createPendingConnection(rawSocket, peer)
+
   const timer = setTimeout(() => {
     fail(tlsTimeoutFault(peer, TLS_HANDSHAKE_TIMEOUT_MS))
     rawSocket.destroy()
   }, TLS_HANDSHAKE_TIMEOUT_MS)
   rawSocket.once('close', () => clearTimeout(timer))
   rawSocket.on('error', () => {}) // from writing the alert below; the TLS server reports all others
-  // One server per connection, because Node does not report which connection a failed handshake belongs to.
+
+  // Create one server per connection, because Node does not report which connection a failed handshake
+  // belongs to.
   const server = tls.createServer({ ...identity, ...TLS_OPTIONS, requestCert: true }, (socket) => {
     const connection = wrapAccepted(socket)
     const onAccepted = (): void => {
       clearTimeout(timer)
       establish(connection)
     }
-    awaitVerdict(connection, socket, { onAccepted, lost: fail })
+    verifyPeer(connection, socket, { onAccepted, lost: fail })
     if (socket.authorized) connection.send(ACCEPTED)
   })
+
   server.once('tlsClientError', (cause: NodeJS.ErrnoException) => {
     if (cause.code === 'ERR_SSL_HTTP_REQUEST') {
       rawSocket.write(notHttpResponse(kind))
@@ -95,16 +103,19 @@ export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortK
     }
     if (protocolErrorOf(cause) === undefined) return fail(cause) // the caller has hung up
     if (cause.code !== 'ERR_SSL_WRONG_VERSION_NUMBER') return fail(handshakeFault(peer, cause))
+
+    // The peer does not use TLS. Send an alert, so that it can report the mismatch too.
     rawSocket.write(ALERT)
     fail(
       tlsFault(peer, `${peer} connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process`),
     )
   })
+
   server.emit('connection', rawSocket)
   return early
 }
 
-interface VerdictHandlers {
+interface VerificationHandlers {
   /**
    * Called when both ends have accepted each other's certificate. It must set the handler for further
    * messages.
@@ -113,16 +124,18 @@ interface VerdictHandlers {
   readonly lost: (cause: unknown) => void
 }
 
-/** Rejects the peer's certificate if it is invalid, and otherwise waits for the peer's verdict. */
-function awaitVerdict(
+/** Rejects the peer's certificate if it is invalid, and otherwise waits for the peer to accept or reject ours. */
+function verifyPeer(
   connection: Connection,
   socket: tls.TLSSocket,
-  { onAccepted, lost }: VerdictHandlers,
+  { onAccepted, lost }: VerificationHandlers,
 ): void {
   const { peer } = connection
   connection.onLost(lost)
-  // Node would first write what is queued, and with TLS it may wait for that forever after a reset.
+  // Destroy the socket when the peer ends it. Node would first write what is queued, and with TLS it may wait
+  // for that forever after a reset.
   socket.once('end', () => socket.destroy())
+
   if (!socket.authorized) {
     // Node's types declare an Error, but the value is the error code.
     const code = String(socket.authorizationError)
@@ -132,19 +145,20 @@ function awaitVerdict(
         `rejected the certificate of ${peer}: ${reasonOf(code)}. Replace --tls-cert on that process`,
       ),
     )
-    connection.onMessage(() => {}, undefined, VERDICT_BYTES_MAX)
+    connection.onMessage(() => {}, undefined, RESULT_BYTES_MAX)
     connection.send(Buffer.from(code))
     return connection.close()
   }
-  const onVerdict = (verdict: Uint8Array): void => {
-    if (verdict.length === 0) return onAccepted()
-    const reason = reasonOf(Buffer.from(verdict).toString())
+
+  const onResult = (result: Uint8Array): void => {
+    if (result.length === 0) return onAccepted()
+    const reason = reasonOf(Buffer.from(result).toString())
     throw tlsFault(
       peer,
       `${peer} rejected the certificate of this process: ${reason}. Replace --tls-cert on this process`,
     )
   }
-  connection.onMessage(onVerdict, undefined, VERDICT_BYTES_MAX)
+  connection.onMessage(onResult, undefined, RESULT_BYTES_MAX)
 }
 
 function reasonOf(code: string): string {
@@ -152,9 +166,9 @@ function reasonOf(code: string): string {
 }
 
 /**
- * Creates the Fault for a client handshake that failed before a certificate was verified. A dying or
- * overloaded server causes a reset or close, so these are retryable. A server without TLS also closes the
- * connection, so the message keeps its hint.
+ * Creates the Fault for a client handshake that failed before a certificate was verified. A reset or close
+ * becomes the retryable net/unreachable, because a dying or overloaded server causes those. A server without
+ * TLS also closes the connection, so the message still mentions the TLS flags.
  */
 export function tlsConnectFault(address: string, cause: unknown): Fault {
   const fault = handshakeFault(address, cause)
@@ -162,12 +176,16 @@ export function tlsConnectFault(address: string, cause: unknown): Fault {
   return new Fault('net/unreachable', fault.message, { address }, { cause })
 }
 
-/** Creates the Fault for a peer that falls silent in the TLS handshake, which no TLS option can cause. */
+/**
+ * Creates the Fault for a peer that stops responding in the TLS handshake. It mentions no TLS flag, because
+ * none can cause this.
+ */
 export function tlsTimeoutFault(peer: string, timeoutMs: number): Fault {
   const message = `connected with ${peer}, but the TLS handshake timed out after ${timeoutMs} ms: that process is stalled, or packets are being lost`
   return new Fault('net/timeout', message, { peer })
 }
 
+/** Returns the error's code if it is an error of the TLS protocol, and otherwise undefined. */
 function protocolErrorOf(cause: unknown): string | undefined {
   const { code } = cause as { readonly code?: unknown }
   return typeof code === 'string' && code.startsWith('ERR_SSL') ? code : undefined

@@ -41,7 +41,10 @@ const PREAMBLE_TIMEOUT_MS = 5_000
 /** The most that a socket of a `SocketReceiver` reads at once. */
 const READ_BYTES = 256 * 1024
 
-/** Returns true if it has passed the socket to another thread or process, which serves it from then on. */
+/**
+ * Decides where an accepted socket is served. Returns true if it has passed the socket to another thread or
+ * process.
+ */
 export type Divert = (arrival: Arrival) => boolean
 
 /**
@@ -59,6 +62,7 @@ export function createTransport(
     async listen(address, onConnection, kind) {
       const bindTo = parseSocketAddress(address, kind)
       await removeStaleSocket(address)
+
       const sockets = new Set<net.Socket>()
       const awaitPreamble = createPreambleReader((arrival) => {
         if (divert?.(arrival) !== true) onConnection(accept(arrival, identityAt(address, identity), kind))
@@ -68,17 +72,20 @@ export function createTransport(
         socket.on('close', () => sockets.delete(socket))
         awaitPreamble(socket)
       })
+
       const { promise, resolve, reject } = Promise.withResolvers<void>()
       server.once('error', (error) => reject(listenFault(error, address, kind)))
       server.listen(bindTo, resolve)
       await promise
+
       return {
         address: listeningAt(server, address),
         async stopListening() {
           server.close() // releases the address immediately and unlinks a Unix socket
         },
         async close() {
-          // The callback of `close` would also wait for the worker processes that got a socket, even dead ones.
+          // Wait for the sockets and not for the callback of `close`, which would also wait for the worker
+          // processes that got a socket, even dead ones.
           server.close()
           const closed = [...sockets].map(
             (socket) => new Promise((done) => socket.once('close', done).destroy()),
@@ -92,6 +99,7 @@ export function createTransport(
   }
 }
 
+/** Opens a connection: resolves the host, connects, sends the preamble, and verifies the server if TLS is enabled. */
 async function connect(
   address: string,
   { timeoutMs, service = '', signal = new AbortController().signal }: ConnectOptions,
@@ -104,12 +112,14 @@ async function connect(
     throw unreachable(address, cause)
   })
   if (addresses === undefined || signal.aborted) throw unreachable(address, signal.reason)
+
+  // Open the socket, and send the preamble.
   const stream = new MessageStream()
   const connectOptions = {
     ...endpoint,
     ...lookupOptions(async () => addresses),
     autoSelectFamilyAttemptTimeout: Math.ceil(timeoutMs / 2),
-    // Otherwise Node would allocate 64 KB for each read.
+    // Read into the stream's own buffer, because Node would otherwise allocate 64 KB for each read.
     onread: {
       buffer: () => stream.freeSpace(),
       callback: (count: number) => rejectOversized(stream.commit(count), { stream, socket, peer: address }),
@@ -120,26 +130,33 @@ async function connect(
   sendPreamble(socket, { service, thread })
   socket.on('error', () => {}) // writing the preamble may fail before the connection has its listeners
   socket.setNoDelay(true)
-  let cancelTimeout = destroyAfter(socket, (timeoutMs * (1 + Math.max(1, addresses.length))) / 2, (ms) =>
+
+  // Allow half of `timeoutMs` for each address, and one more half.
+  const connectTimeoutMs = (timeoutMs * (1 + Math.max(1, addresses.length))) / 2
+  let cancelTimeout = destroyAfter(socket, connectTimeoutMs, (ms) =>
     unreachable(address, `no response within ${ms} ms`),
   )
   let isReached = false
   socket.once('connect', () => {
     isReached = true
     cancelTimeout()
-    // TLS needs two more round trips, and the CPU of both processes.
+    // Give TLS a longer timeout of its own, because it needs two more round trips and the CPU of both
+    // processes.
     if (secured !== undefined)
       cancelTimeout = destroyAfter(socket, 4 * timeoutMs, (ms) => tlsTimeoutFault(address, ms))
   })
   const abort = (): void => void socket.destroy(unreachable(address, signal.reason))
   signal.addEventListener('abort', abort)
+
   try {
     await once(socket, secured === undefined ? 'connect' : 'secureConnect').catch((cause: unknown) => {
-      throw cause instanceof Fault ? cause : (isReached ? tlsConnectFault : unreachable)(address, cause)
+      if (cause instanceof Fault) throw cause
+      throw isReached ? tlsConnectFault(address, cause) : unreachable(address, cause)
     })
     if (socket.destroyed) throw unreachable(address, socket.errored)
+
     const connection = createConnection(socket, address, stream)
-    // A Unix socket has neither address.
+    // A Unix socket counts as the same host too, because both of its addresses are undefined.
     const isSameHost = socket.remoteAddress === socket.localAddress || isLocal(`${socket.remoteAddress}:0`)
     if (secured !== undefined) await verifyServer(connection, secured)
     return { ...connection, isSameHost }
@@ -150,12 +167,14 @@ async function connect(
 }
 
 /**
- * Destroys the socket after a delay, and returns a function that cancels this. Sockets are polled once more first,
- * because timers fire before that after a pause of this process.
+ * Destroys the socket after a delay, and returns a function that cancels this. It lets the event loop poll
+ * the socket once more first, because after a pause of this process, timers fire before the poll.
  */
 function destroyAfter(socket: net.Socket, delayMs: number, faultOf: (delayMs: number) => Fault): () => void {
   let immediate: NodeJS.Immediate | undefined
-  const timer = setTimeout(() => (immediate = setImmediate(() => socket.destroy(faultOf(delayMs)))), delayMs)
+  const timer = setTimeout(() => {
+    immediate = setImmediate(() => socket.destroy(faultOf(delayMs)))
+  }, delayMs)
   return () => {
     clearTimeout(timer)
     clearImmediate(immediate)
@@ -176,6 +195,7 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
   const sockets = new Set<net.Socket>()
   const readBuffer = Buffer.allocUnsafeSlow(READ_BYTES)
   let serve: SocketReceiver['receive'] | undefined
+
   return {
     async listen(address, onConnection, kind) {
       serve = (given, head) => {
@@ -185,7 +205,10 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
         socket.on('close', () => sockets.delete(socket))
         onConnection(accept({ socket, head }, tls, kind))
       }
-      const stopListening = async (): Promise<void> => void (serve = undefined)
+
+      const stopListening = async (): Promise<void> => {
+        serve = undefined
+      }
       return {
         address,
         stopListening,
@@ -203,9 +226,10 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
 }
 
 /**
- * Creates the socket for a descriptor. Node allocates a buffer for each read, unless the socket was created with one.
+ * Creates the socket for a descriptor, or returns the given socket.
  *
- * @param buffer shared by sockets whose `data` listeners keep nothing, because the next read overwrites it
+ * @param buffer the buffer to read into, without which Node allocates one for each read. Sockets share it, so
+ * their `data` listeners must not keep the bytes.
  */
 function openSocket(given: net.Socket | number, buffer?: Buffer): net.Socket {
   if (typeof given !== 'number') return given
@@ -221,11 +245,13 @@ function openSocket(given: net.Socket | number, buffer?: Buffer): net.Socket {
   return socket
 }
 
+/** Returns the current TLS credentials for an address, or undefined if it uses no TLS. Unix sockets never do. */
 function identityAt(address: string, identity: TlsSource | undefined): TlsIdentity | undefined {
   if (address.startsWith('unix:')) return undefined
   return typeof identity === 'function' ? identity() : identity
 }
 
+/** Creates the Connection of an accepted socket whose preamble has been read. */
 function accept(
   { socket, head }: Pick<Arrival, 'socket' | 'head'>,
   identity: TlsIdentity | undefined,
@@ -244,11 +270,13 @@ function createPreambleReader(onArrival: (arrival: Arrival) => void): (socket: n
       silent.delete(oldest)
       oldest.destroy()
     }
+
     const timer = setTimeout(() => socket.destroy(), PREAMBLE_TIMEOUT_MS)
     const forget = (): void => {
       clearTimeout(timer)
       silent.delete(socket)
     }
+
     silent.add(socket)
     socket.on('error', () => {}).once('close', forget) // `close` follows an error
     readPreamble(socket, (arrival) => {
@@ -278,26 +306,29 @@ export function parseSocketAddress(
 ): net.ListenOptions & net.NetConnectOpts {
   const path = /^unix:([^\p{Cc}]+)$/u.exec(address)?.[1]
   if (path !== undefined) return { path }
+
   const [, ipv6, name, port] = HOST_PORT.exec(address) ?? []
   const host = ipv6 ?? name
   if (host !== undefined && Number(port) <= 65_535) return { host, port: Number(port) }
+
   const flag = listener === undefined ? '' : `${flagsOf(listener)} `
   throw new Fault('net/bad-address', `invalid ${flag}address "${address}": expected HOST:PORT or unix:PATH`, {
     address,
   })
 }
 
+/** Returns `address` with the port that the server has bound, which differs if port 0 was requested. */
 function listeningAt(server: net.Server, address: string): string {
   const at = server.address()
-  return typeof at === 'object' && at !== null
-    ? `${address.slice(0, address.lastIndexOf(':'))}:${at.port}`
-    : address
+  if (typeof at !== 'object' || at === null) return address
+  return `${address.slice(0, address.lastIndexOf(':'))}:${at.port}`
 }
 
 /** Removes the socket file of a dead process, recognized by a refused connection. */
 async function removeStaleSocket(address: string): Promise<void> {
   if (!address.startsWith('unix:')) return
-  const path = address.slice(5)
+  const path = address.slice('unix:'.length)
+
   const { promise, resolve } = Promise.withResolvers<'alive' | 'stale' | 'absent'>()
   const probe = net.connect({ path })
   probe.once('connect', () => resolve('alive'))
@@ -305,9 +336,12 @@ async function removeStaleSocket(address: string): Promise<void> {
     resolve(error.code === 'ECONNREFUSED' ? 'stale' : 'absent'),
   )
   const timer = setTimeout(() => resolve('alive'), STALE_PROBE_MS)
+
   const found = await promise
   clearTimeout(timer)
   probe.destroy()
-  // Only a socket is ever removed. Any other file stays, and listening reports that it is in the way.
+
+  // Remove the file only if it is a socket. Any other file stays, and `listen` then reports that the path is
+  // in use.
   if (found === 'stale' && lstatSync(path).isSocket()) unlinkSync(path)
 }

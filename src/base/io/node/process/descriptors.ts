@@ -10,7 +10,10 @@ export interface DescriptorTable {
   reserveDescriptors(count: number): void
 }
 
-/** Above the default connection limit. An entry takes eight bytes of kernel memory. */
+/**
+ * The number of descriptors to reserve, which is above the default connection limit. Each takes eight bytes
+ * of kernel memory.
+ */
 const RESERVED_MAX = 32_768
 
 /**

@@ -9,9 +9,16 @@ import { processUsage } from './usage.ts'
 
 /** State of a listening socket in /proc/net/tcp. */
 const TCP_LISTEN = '0A'
-/** A search blocks the thread for milliseconds, and never finds the process of another user. */
+/**
+ * The minimum interval between searches. It is long, because a search blocks the thread for milliseconds, and
+ * fails every time if the process belongs to another user.
+ */
 const SEARCH_EVERY_MS = 300_000
 const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
+/** Column indexes in /proc/net/unix. */
+const UNIX_COLUMNS = { inode: 6, path: 7 }
+/** Column indexes in /proc/net/tcp and /proc/net/tcp6. */
+const TCP_COLUMNS = { localAddress: 1, state: 3, inode: 9 }
 
 /**
  * Returns the PID of the local process that listens on `url`, or undefined if none is found.
@@ -19,7 +26,7 @@ const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
  * @param url `ipc:PATH`, or a WebSocket or HTTP URL
  */
 export function findListenerPid(url: string): number | undefined {
-  const inodes = url.startsWith('ipc:') ? socketsAt(resolve(url.slice('ipc:'.length))) : portsAt(url)
+  const inodes = url.startsWith('ipc:') ? unixInodesAt(resolve(url.slice('ipc:'.length))) : tcpInodesAt(url)
   return inodes.size === 0 ? undefined : findSocketOwner(inodes)
 }
 
@@ -32,34 +39,40 @@ export function createUsageReader(url: string): () => ReturnType<typeof processU
       searchedMs = performance.now()
       pid = findListenerPid(url)
     }
+
     const usage = pid === undefined ? undefined : processUsage(pid)
     if (usage === undefined) pid = undefined
     return usage
   }
 }
 
-function socketsAt(path: string): ReadonlySet<string> {
-  const rows = rowsOf('/proc/net/unix').filter((row) => row[7] === path)
-  return new Set(rows.flatMap((row) => row[6] ?? []))
+/** Returns the inodes of the Unix sockets at `path`. */
+function unixInodesAt(path: string): ReadonlySet<string> {
+  const rows = rowsOf('/proc/net/unix').filter((row) => row[UNIX_COLUMNS.path] === path)
+  return new Set(rows.flatMap((row) => row[UNIX_COLUMNS.inode] ?? []))
 }
 
-function portsAt(url: string): ReadonlySet<string> {
+/** Returns the inodes of the TCP sockets that listen on the port of `url`, or none if its host is not local. */
+function tcpInodesAt(url: string): ReadonlySet<string> {
   const { hostname, port, protocol } = new URL(url)
   if (!LOCAL.test(hostname)) return new Set()
-  const number = Number(port) || (/^(https|wss):/.test(protocol) ? 443 : 80)
-  const end = `:${number.toString(16).toUpperCase().padStart(4, '0')}`
+
+  const portNumber = Number(port) || (/^(https|wss):/.test(protocol) ? 443 : 80)
+  const portSuffix = `:${portNumber.toString(16).toUpperCase().padStart(4, '0')}`
+
   const rows = [...rowsOf('/proc/net/tcp'), ...rowsOf('/proc/net/tcp6')]
-  return new Set(
-    rows
-      .filter((row) => row[1]?.endsWith(end) === true && row[3] === TCP_LISTEN)
-      .flatMap((row) => row[9] ?? []),
+  const listening = rows.filter(
+    (row) =>
+      row[TCP_COLUMNS.localAddress]?.endsWith(portSuffix) === true && row[TCP_COLUMNS.state] === TCP_LISTEN,
   )
+  return new Set(listening.flatMap((row) => row[TCP_COLUMNS.inode] ?? []))
 }
 
 function rowsOf(file: string): readonly (readonly string[])[] {
   return (tryReadText(file) ?? '').split('\n').map((line) => line.trim().split(/\s+/))
 }
 
+/** Returns the PID of a process that has one of the sockets open, or undefined if none is visible. */
 function findSocketOwner(inodes: ReadonlySet<string>): number | undefined {
   const names = [...inodes].map((inode) => `socket:[${inode}]`)
   return tryReadDir('/proc')

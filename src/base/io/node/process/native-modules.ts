@@ -33,7 +33,10 @@ export const NATIVE_MODULES = {
 export type NativeModule = keyof typeof NATIVE_MODULES
 
 const SHARED_KEY = 'drover.loggedFallbacks'
-/** One bit for each module. A worker inherits the environment data of the thread that starts it. */
+/**
+ * Shared flags, one bit per module, that record which fallbacks have been logged. Workers get them through
+ * the environment data, which a worker inherits from the thread that starts it.
+ */
 const logged = (getEnvironmentData(SHARED_KEY) ?? new Int32Array(new SharedArrayBuffer(4))) as Int32Array
 setEnvironmentData(SHARED_KEY, logged)
 
@@ -42,14 +45,17 @@ let threadLog: Logger | undefined
 
 /** Loads a module. Returns undefined if it is not available, and records why. */
 export function loadNative<T>(name: NativeModule): T | undefined {
-  try {
-    if (name !== 'lmdb' || !process.env[LMDB_PREBUILD.variable])
-      return createRequire(import.meta.url)(NATIVE_MODULES[name].path) as T
+  if (name === 'lmdb' && process.env[LMDB_PREBUILD.variable]) {
     failures.set(name, `${LMDB_PREBUILD.variable} selects another build`)
+    return undefined
+  }
+
+  try {
+    return createRequire(import.meta.url)(NATIVE_MODULES[name].path) as T
   } catch (error) {
     failures.set(name, messageOf(error).replace(/\n.*/s, ''))
+    return undefined
   }
-  return undefined
 }
 
 /** Returns the modules that this thread has failed to load, each with its reason. */
@@ -65,8 +71,12 @@ export function logFallbacksTo(log: Logger): void {
 /** Warns that the fallback of a module is in use, unless the module has loaded or this process has warned already. */
 export function warnOfFallback(name: NativeModule): void {
   const reason = failures.get(name)
+  if (reason === undefined || threadLog === undefined) return
+
   const bit = 1 << Object.keys(NATIVE_MODULES).indexOf(name)
-  if (reason === undefined || threadLog === undefined || Atomics.or(logged, 0, bit) & bit) return
+  const wasLogged = (Atomics.or(logged, 0, bit) & bit) !== 0
+  if (wasLogged) return
+
   threadLog.warn('native module is not available', {
     module: name,
     reason,

@@ -15,6 +15,8 @@ const TICKS_PER_SECOND = 100
 /** Field indexes in /proc/PID/stat, counted from after the program name. */
 const USER_TICKS = 11
 const SYSTEM_TICKS = 12
+/** The unit of `blocks` in the result of stat. */
+const BLOCK_BYTES = 512
 
 /** Returns the usage of this process. Works on every platform. */
 export function ownUsage(): ProcessUsage {
@@ -28,7 +30,8 @@ export function processUsage(pid: number): ProcessUsage | undefined {
   const statLine = tryReadText(`/proc/${pid}/stat`)
   const memoryBytes = memoryOf(pid)
   if (statLine === undefined || memoryBytes === undefined) return undefined
-  // The name may itself contain spaces and parentheses.
+
+  // Skip past the last parenthesis, because the program's name may itself contain spaces and parentheses.
   const columns = statLine.slice(statLine.lastIndexOf(')') + 2).split(' ')
   const ticks = Number(columns[USER_TICKS]) + Number(columns[SYSTEM_TICKS])
   return { cpuSeconds: ticks / TICKS_PER_SECOND, memoryBytes }
@@ -58,4 +61,3 @@ export async function directoryBytes(dir: string): Promise<number> {
   }
   return sum
 }
-const BLOCK_BYTES = 512

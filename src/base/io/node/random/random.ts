@@ -9,7 +9,7 @@ const UNIT_STEPS = 2 ** 48 - 1
 export function createRandom(): Random {
   return {
     bytes: (length) => new Uint8Array(randomBytes(length)),
-    // Unlike `randomBytes`, this draws from a buffer.
+    // Use `randomInt`, which draws from a buffer of random bytes, unlike `randomBytes`.
     unit: () => randomInt(UNIT_STEPS) / UNIT_STEPS,
   }
 }

@@ -10,7 +10,10 @@ const THREADS = '/proc/self/task'
 export const POOL = /^libuv-worker/
 /** Matches V8's helper threads, which optimise code and collect garbage in the background. */
 export const V8_HELPERS = /^V8Worker/
-/** Gives a tenth of a normal thread's share of a busy CPU. At 19 it is 1.5 %, and a long job never finishes. */
+/**
+ * The nice value of background threads, which gives them a tenth of a normal thread's share of a busy CPU. At
+ * 19 the share would be 1.5 %, and a long job would never finish.
+ */
 const BACKGROUND_NICE = 10
 
 /** Lowers the priority of the calling thread. If it is already lower, it stays so, because only root may raise it. */
@@ -24,7 +27,7 @@ export function lowerOwnPriority(): void {
  * @param nice from 1 to 19; a thread with a higher value keeps it
  */
 export async function lowerPriority(names: RegExp, nice: number): Promise<void> {
-  // This read also starts the pool.
+  // This `readdir` also starts libuv's pool, so that the pool's threads are listed.
   for (const id of await readdir(THREADS).catch(() => [])) {
     try {
       if (names.test(await readFile(`${THREADS}/${id}/comm`, 'utf8')))

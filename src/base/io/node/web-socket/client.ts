@@ -1,6 +1,7 @@
 /**
  * A WebSocketClient on top of `ws`: text messages only, and no compression, because the peer is nearby.
- * Without an overflow, a message over the size limit closes the connection, and `onLost` receives `net/response-too-large`.
+ * Without an `overflow` sink, a message over the size limit closes the connection, and `onLost` receives
+ * `net/response-too-large`.
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
@@ -18,12 +19,20 @@ import type { MessageSink } from '#base/io/net/http.ts'
 
 /** Time without any data, not even a pong, before reconnecting to a node whose host is reachable. */
 const IDLE_TIMEOUT_MS = 60_000
-/** The interval at which a silent connection is compared with a new one, as between Drover's processes. */
+/**
+ * While a connection is silent, a new one is opened and pinged at this interval, to find out whether only the
+ * old one is dead. Links between Drover's processes do the same.
+ */
 const COMPARE_MS = 5_000
-/** geth's write buffer has 1 KiB, so the default of `ws` (16,384 fragments) could reject a 16 MiB response. */
+/**
+ * The most fragments in a message. geth's write buffer has 1 KiB, so the default of `ws` (16,384) could
+ * reject a 16 MiB response.
+ */
 const FRAGMENTS_MAX = 256 * 1024
 
-/** Creates a client. `ws` is loaded by the first connection, so a process that uses IPC or HTTP never pays for it. */
+/**
+ * Creates a client. The first connection loads `ws`, so a process that uses only IPC or HTTP never loads it.
+ */
 export function createWebSocketClient(probe = createHostProbe()): WebSocketClient {
   const lookup = lookupOptions(createResolver())
   return {
@@ -32,13 +41,18 @@ export function createWebSocketClient(probe = createHostProbe()): WebSocketClien
       const timeout = AbortSignal.timeout(timeoutMs)
       let webSocket: WebSocket | undefined
       try {
-        // `ws` would send the credentials of a URL without percent-decoding them.
+        // Pass the URL's credentials as an option, because `ws` would send them without percent-decoding
+        // them.
         const address = new URL(url)
         const { auth } = urlToHttpOptions(address)
-        address.username = address.password = address.hash = ''
+        address.username = ''
+        address.password = ''
+        address.hash = ''
+
         const limits = { maxPayload: messageBytesMax, maxFragments: FRAGMENTS_MAX }
         const options = { ...limits, ...lookup, auth, perMessageDeflate: false, skipUTF8Validation: true }
         const open = (): WebSocket => new WebSocket(address, options)
+
         webSocket = open()
         const connection = connectionOf(webSocket, messageBytesMax, { probe, open })
         await once(webSocket, 'open', { signal: timeout })
@@ -61,23 +75,25 @@ function connectionOf(
   let socket: Socket
   let cause: unknown
   const lost = Promise.withResolvers<unknown>()
+
   const fail = (reason: unknown): void => {
     cause ??= reason
     webSocket.terminate() // a closing handshake would first download the rest of an oversized message
   }
-  webSocket.once('upgrade', (response) => (socket = response.socket))
+
+  webSocket.once('upgrade', (response) => {
+    socket = response.socket
+  })
   webSocket.once('open', () => webSocket.pause())
-  webSocket.on('error', (error: NodeJS.ErrnoException) =>
-    fail(
-      error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH'
-        ? new Fault('net/response-too-large', `a message is over the limit of ${messageBytesMax} bytes`)
-        : error,
-    ),
-  )
+  webSocket.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code !== 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') return fail(error)
+    fail(new Fault('net/response-too-large', `a message is over the limit of ${messageBytesMax} bytes`))
+  })
   webSocket.once('close', (closeCode, reason) => {
     const message = `the peer closed the connection: ${closeCode} ${reason}`.trim()
     lost.resolve(cause ?? new Fault('net/lost', message, { closeCode }))
   })
+
   return {
     send: (text) => webSocket.send(text),
     onMessage(handler, throttle, overflow) {
@@ -85,34 +101,65 @@ function connectionOf(
         divertText(socket, createMessageAssembler(messageBytesMax, handler, overflow), fail)
       if (throttle !== undefined)
         socket.prependListener('data', ({ length }: Buffer) => {
-          if (throttle(length)?.then(() => webSocket.resume())) webSocket.pause()
+          const throttled = throttle(length)
+          if (!throttled) return
+          void throttled.then(() => webSocket.resume())
+          webSocket.pause()
         })
+
       webSocket.on('message', (data: Buffer, isBinary) => {
         if (isBinary) fail(new Fault('net/protocol', 'received a binary WebSocket message, expected text'))
         else if (overflow === undefined) handler(data.toString())
       })
       webSocket.resume()
+
       const onDead = (reason: string): void => fail(new Fault('net/lost', reason))
-      /** Set once a new connection has responded. A server that was only paused then gets two more checks. */
-      let compared: { readonly bytesRead: number; checks: number } | undefined
-      const onSilent = (silentMs: number): void => {
-        if (webSocket.isPaused) return
-        if (silentMs >= IDLE_TIMEOUT_MS) return onDead(`no data or pong received for ${silentMs} ms`)
-        const { bytesRead } = socket
-        if (compared?.bytesRead === bytesRead && ++compared.checks > 1)
-          return onDead('the connection is silent, but a new one gets a response')
-        webSocket.ping()
-        if (silentMs % COMPARE_MS === 0)
-          void respondsToPing(open()).then((responds) => responds && (compared = { bytesRead, checks: 0 }))
-      }
-      watchSocket(socket, { probe, onDead, onSilent })
+      watchSocket(socket, {
+        probe,
+        onDead,
+        onSilent: createSilenceHandler(webSocket, socket, { open, onDead }),
+      })
     },
     onLost: (handler) => void lost.promise.then(handler),
     close: () => webSocket.terminate(),
   }
 }
 
-/** Puts itself between a socket that has not been read yet and the listener of `ws`. */
+/**
+ * Creates the `onSilent` handler of a watched WebSocket. It pings the server, and calls `onDead` if the silence lasts too
+ * long, or if a new connection gets a response while this one does not.
+ */
+function createSilenceHandler(
+  webSocket: WebSocket,
+  socket: Socket,
+  { open, onDead }: { readonly open: () => WebSocket; readonly onDead: (reason: string) => void },
+): (silentMs: number) => void {
+  /** Set once a new connection has responded: the old socket's `bytesRead` at that time, and the checks since. */
+  let compared: { readonly bytesRead: number; checks: number } | undefined
+
+  return (silentMs) => {
+    if (webSocket.isPaused) return
+    if (silentMs >= IDLE_TIMEOUT_MS) return onDead(`no data or pong received for ${silentMs} ms`)
+
+    // Wait for two checks after a new connection has responded, because the server may only have been paused.
+    const { bytesRead } = socket
+    if (compared?.bytesRead === bytesRead) {
+      compared.checks++
+      if (compared.checks > 1) return onDead('the connection is silent, but a new one gets a response')
+    }
+
+    webSocket.ping()
+    if (silentMs % COMPARE_MS !== 0) return
+    void respondsToPing(open()).then((responds) => {
+      if (responds) compared = { bytesRead, checks: 0 }
+    })
+  }
+}
+
+/**
+ * Replaces the `data` listener of `ws` on a socket that has not been read yet. Text messages then go to `messages`, and
+ * only the other frames reach `ws`.
+ */
 function divertText(socket: Socket, messages: MessageSink, fail: (fault: Fault) => void): void {
   const [listener] = socket.listeners('data')
   const consume = splitTextFrames(messages, (bytes) => listener?.call(socket, bytes))

@@ -14,6 +14,7 @@ export interface MonitoredCaller {
   /** The time of the last activity, or of the last ping. */
   lastActiveMs: number
   isPinged: boolean
+  /** The value of `acceptedBytes` at the previous check. */
   acceptedBefore: number
 }
 
@@ -24,8 +25,10 @@ export function checkIdle(caller: MonitoredCaller, nowMs: number): void {
   const accepted = caller.acceptedBytes()
   if (accepted > caller.acceptedBefore) markActive(caller, nowMs)
   caller.acceptedBefore = accepted
+
   if (nowMs < caller.lastActiveMs + IDLE_MS_MAX) return
   if (caller.isPinged) return caller.cut()
+
   caller.isPinged = true
   caller.lastActiveMs = nowMs
   caller.ping()

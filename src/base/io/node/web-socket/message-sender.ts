@@ -14,11 +14,17 @@ const PIECE_BYTES = 32 * 1024
 const CONTINUATION = 0x00
 const TEXT = 0x01
 const FINAL = 0x80
+/** The values of a header's length field which mean that the real length follows in two or eight bytes. */
+const LENGTH_16 = 126
+const LENGTH_64 = 127
 
+/** An entry in the queue of a MessageSender. */
 type Item =
-  /** Whole frames, of which `left` remains, except for the first `sentBytes`. */
+  /** Whole frames. `left` holds their unsent pieces, and `sentBytes` of the first piece have been sent. */
   | { readonly kind: 'frames'; readonly parts: ByteParts; readonly left: Buffer[]; sentBytes: number }
+  /** A streamed message, with the opcode of its next fragment. */
   | { readonly kind: 'stream'; readonly stream: ByteStream; opcode: number }
+  /** A promise of `flushed`, which resolves when it reaches the front of the queue. */
   | ({ readonly kind: 'marker' } & PromiseWithResolvers<void>)
 
 export interface SenderEvents {
@@ -31,11 +37,16 @@ export interface SenderEvents {
 export class MessageSender {
   /** The bytes of messages that were handed to the socket. */
   writtenBytes = 0
-  /** The bytes of messages that wait here. A stream counts as one. */
+  /**
+   * The bytes of messages that wait here. A stream counts as one byte, so that this is not zero while a
+   * stream waits.
+   */
   queuedBytes = 0
+
   readonly #write: UpgradedSocket['write']
   readonly #events: SenderEvents
   readonly #queue: Item[] = []
+
   /** Actions that must wait for the end of the frame that is partly written. Undefined between frames. */
   #deferred: (() => void)[] | undefined
   #isBlocked = false
@@ -49,6 +60,7 @@ export class MessageSender {
 
   send(messages: readonly ByteParts[]): void {
     if (this.#isStopped) return
+
     const parts: ByteParts[number][] = []
     let bytes = 0
     for (const message of messages) {
@@ -58,8 +70,11 @@ export class MessageSender {
       for (const part of message) parts.push(part)
       bytes += head.length + length
     }
+
+    // Bypass the queue if the messages are small and nothing is waiting.
     if (bytes <= 2 * PIECE_BYTES && !this.#isBlocked && this.#queue.length === 0)
       return this.#put(parts, bytes)
+
     this.#queue.push(this.#framesOf(parts))
     this.#pump()
   }
@@ -71,11 +86,15 @@ export class MessageSender {
     this.#pump()
   }
 
-  /** See `ServedWebSocket.flushed`. */
+  /**
+   * Returns a promise that resolves once all queued messages have been written, or undefined if there is
+   * nothing to wait for.
+   */
   flushed(): Promise<void> | undefined {
     const last = this.#queue.at(-1)
     if (this.#isStopped || (last === undefined && !this.#isBlocked)) return undefined
     if (last?.kind === 'marker') return last.promise
+
     const marker = { kind: 'marker', ...Promise.withResolvers<void>() } as const
     this.#queue.push(marker)
     return marker.promise
@@ -96,12 +115,14 @@ export class MessageSender {
   stop(): void {
     this.#isStopped = true
     this.queuedBytes = 0
-    for (const item of this.#queue.splice(0))
+    for (const item of this.#queue.splice(0)) {
       if (item.kind === 'frames') this.#events.onHeld(item.parts, -1)
       else if (item.kind === 'stream') item.stream.cancel()
       else item.resolve()
+    }
   }
 
+  /** Creates the queue entry for whole frames, and counts their bytes as waiting. */
   #framesOf(parts: ByteParts): Item {
     this.queuedBytes += lengthOf(parts)
     this.#events.onHeld(parts, 1)
@@ -113,17 +134,24 @@ export class MessageSender {
     this.#isBlocked = !this.#write(parts)
   }
 
+  /** Writes queued items until the queue is empty, the socket is blocked, or a stream has to be read. */
   #pump(): void {
     for (let item = this.#queue[0]; item && !this.#isBlocked && !this.#isPulling; item = this.#queue[0]) {
-      if (item.kind === 'stream') return void this.#pull(item)
-      if (item.kind === 'frames') this.#writePiece(item)
-      else {
+      if (item.kind === 'stream') {
+        void this.#pull(item)
+        return
+      }
+
+      if (item.kind === 'frames') {
+        this.#writePiece(item)
+      } else {
         this.#queue.shift()
         item.resolve()
       }
     }
   }
 
+  /** Writes the next piece of an item. After its last piece, it runs the actions that waited for the end of the frames. */
   #writePiece(item: Item & { readonly kind: 'frames' }): void {
     const pieces: Buffer[] = []
     let bytes = 0
@@ -136,10 +164,13 @@ export class MessageSender {
       item.left.shift()
       item.sentBytes = 0
     }
+
     this.queuedBytes -= bytes
-    const deferred = (this.#deferred ??= [])
+    this.#deferred ??= []
+    const deferred = this.#deferred
     this.#put(pieces, bytes)
     if (item.left.length > 0 || this.#isStopped) return
+
     this.#queue.shift()
     this.#events.onHeld(item.parts, -1)
     this.#deferred = undefined
@@ -149,6 +180,7 @@ export class MessageSender {
   /** Reads the next parts of a stream, and queues them as a fragment in front of it. */
   async #pull(item: Item & { readonly kind: 'stream' }): Promise<void> {
     this.#isPulling = true
+
     let parts: ByteParts | undefined
     try {
       // Yield to the event loop, so that a stream that is always ready cannot starve other connections.
@@ -161,25 +193,40 @@ export class MessageSender {
       return this.#events.onBroken()
     }
     if (this.#isStopped) return
+
     if (parts === undefined) {
       this.#queue.shift()
       this.queuedBytes--
     }
-    // A copy, because the parts are valid only until the next read.
+
+    // Copy the parts, because they are valid only until the next read. At the stream's end, send an empty
+    // final fragment.
     const payload = Buffer.concat(coalesceParts(parts ?? []))
     const head = frameHead(item.opcode | (parts === undefined ? FINAL : 0), payload.length)
     item.opcode = CONTINUATION
     this.#queue.unshift(this.#framesOf([head, payload]))
+
     this.#isPulling = false
     this.#pump()
   }
 }
 
-/** Encodes the header of an unmasked frame. */
+/** Encodes the header of an unmasked frame. @param first the header's first byte: the FIN bit and the opcode */
 function frameHead(first: number, length: number): Uint8Array {
-  const head = new Uint8Array(length < 126 ? 2 : length < 65_536 ? 4 : 10)
+  let head: Uint8Array
+  if (length < LENGTH_16) {
+    head = new Uint8Array(2)
+    head[1] = length
+  } else if (length < 2 ** 16) {
+    head = new Uint8Array(4)
+    head[1] = LENGTH_16
+  } else {
+    head = new Uint8Array(10)
+    head[1] = LENGTH_64
+  }
   head[0] = first
-  head[1] = length < 126 ? length : length < 65_536 ? 126 : 127
+
+  // Write the extended length, if any, in big-endian order.
   for (let at = head.length - 1, left = length; at > 1; at--, left >>>= 8) head[at] = left
   return head
 }

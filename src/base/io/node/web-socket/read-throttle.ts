@@ -11,7 +11,10 @@ import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 /** Pings and pongs per WebSocket and second; above it, reading pauses for one to two seconds. */
 const CONTROL_FRAMES_MAX = 16
 const SECOND_MS = 1_000
-/** Slices double in size, so that a long message is delivered in few pieces. */
+/**
+ * The size of a read's first slice. Later slices double in size, so that a long message is delivered in few
+ * pieces.
+ */
 const SLICE_BYTES_FIRST = 256
 const BACKLOG_PAUSE_MS = 1
 
@@ -33,10 +36,15 @@ export class ReadThrottle {
     this.#deliver = deliver
   }
 
+  /** Delivers the bytes of one read in slices. If a slice triggers a pause, the remaining bytes join the backlog. */
   push(bytes: Uint8Array): void {
     let at = 0
-    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#pauseTimer === undefined; length *= 2)
-      if (!this.#deliver(bytes.subarray(at, (at += length)))) this.#socket.pause()
+    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#pauseTimer === undefined; length *= 2) {
+      const slice = bytes.subarray(at, at + length)
+      at += length
+      if (!this.#deliver(slice)) this.#socket.pause()
+    }
+
     if (at < bytes.length) this.#backlog.push(bytes.subarray(at))
   }
 
@@ -44,7 +52,7 @@ export class ReadThrottle {
     if (this.#pauseTimer === undefined && !this.#isSuspended) this.#socket.resume()
   }
 
-  /** Stops reading until further notice. The bytes that were already read are still delivered. */
+  /** Stops or resumes reading. The bytes that were already read are still delivered. */
   setSuspended(isSuspended: boolean): void {
     if (isSuspended === this.#isSuspended) return
     this.#isSuspended = isSuspended
@@ -56,8 +64,13 @@ export class ReadThrottle {
    * Counts a ping or pong, which the message rate limits do not see, and pauses a caller that sends too many.
    */
   controlFrame(nowMs: number): void {
-    if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
-    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.pauseFor(SECOND_MS * (1 + Math.random()))
+    if (nowMs - this.#countedSinceMs > SECOND_MS) {
+      this.#controlFrames = 0
+      this.#countedSinceMs = nowMs
+    }
+
+    this.#controlFrames++
+    if (this.#controlFrames > CONTROL_FRAMES_MAX) this.pauseFor(SECOND_MS * (1 + Math.random()))
   }
 
   pauseFor(delayMs: number): void {
@@ -71,12 +84,14 @@ export class ReadThrottle {
     this.#backlog.length = 0
   }
 
+  /** Delivers one short slice of the backlog, or resumes reading if the backlog is empty. */
   #deliverBacklog(): void {
     const bytes = this.#backlog.shift()
     if (bytes === undefined) {
       this.#pauseTimer = undefined
       return this.resume()
     }
+
     if (bytes.length > SLICE_BYTES_FIRST) this.#backlog.unshift(bytes.subarray(SLICE_BYTES_FIRST))
     // Schedule the short pause first, because the slice may trigger a longer one.
     this.pauseFor(BACKLOG_PAUSE_MS)

@@ -20,20 +20,25 @@ import { ReadThrottle } from './read-throttle.ts'
 import { checkIdle, markActive, type MonitoredCaller } from './idle-callers.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
 
-/** RFC 6455 §1.3. */
+/** The GUID that is hashed with a handshake's key (RFC 6455 §1.3). */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
 const CLOSE_INTERNAL_ERROR = 1011
-/** geth's caller sends fragments of 1 KiB, so the default of `ws` would reject a message above 16 MiB. */
+/**
+ * The most fragments in a message. geth's RPC client sends fragments of 1 KiB, so the default of `ws` would
+ * reject a message above 16 MiB.
+ */
 const FRAGMENTS_MAX = 256 * 1024
 /** Waiting parts of at least this size are counted once, however many callers share them. */
 const SHARED_PART_BYTES_MIN = 4_096
 /** The first byte of a close frame. */
 const CLOSE_FRAME = 0x88
 const SWEEP_MS = 1_000
-/** With this many WebSockets or more, they take up most of the heap. */
+/**
+ * The number of WebSockets from which they take up most of the heap, so that V8 is tuned for a small heap.
+ */
 const MANY_SOCKETS = 2_000
-/** The size of an empty caller frame. */
+/** The size of an empty frame from a caller: its header and its mask. */
 const FRAME_BYTES = 6
 /**
  * The overhead of the objects that `ws` keeps per piece. It dominates for a message that arrives byte by
@@ -43,7 +48,7 @@ const PIECE_BYTES = 256
 
 /**
  * Creates a WebSocket server. It pings idle callers, and limits the total memory of incomplete and of unsent
- * messages by disconnecting the largest holder.
+ * messages by disconnecting the caller that uses the most.
  */
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
@@ -55,6 +60,7 @@ export function createWebSocketServer(options: {
 }): WebSocketServer {
   const { sender, unfinishedBytesMax = webSocketLimits.receivedMessagesBytesMax.value } = options
   const { unsentBytesMax = webSocketLimits.unsentMessagesBytesMax.value } = options
+
   const limits = { maxPayload: options.messageBytesMax, maxFragments: FRAGMENTS_MAX }
   const framing = new Framing({
     noServer: true,
@@ -64,6 +70,7 @@ export function createWebSocketServer(options: {
     autoPong: false,
   })
   const open = new OpenSockets(unfinishedBytesMax, unsentBytesMax)
+
   return {
     batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
     accept(head, onConnection) {
@@ -75,6 +82,7 @@ export function createWebSocketServer(options: {
         })
       if (head.method !== 'GET' || key === undefined || !/^[+/0-9A-Za-z]{22}==$/.test(key))
         return errorResponse(400, 'a WebSocket handshake requires GET and a 16-byte key')
+
       const accepted = createHash('sha1')
         .update(key + ACCEPT_SUFFIX)
         .digest('base64')
@@ -93,6 +101,7 @@ class OpenSockets {
   readonly #unfinishedBytesMax: number
   readonly #sockets = new Set<TrackedSocket>()
   #unfinishedBytes = 0
+
   readonly #unsentBytesMax: number
   #unsentBytes = 0
   /** The number of waiting messages that contain each large part. */
@@ -101,47 +110,56 @@ class OpenSockets {
   constructor(unfinishedBytesMax: number, unsentBytesMax: number) {
     this.#unsentBytesMax = unsentBytesMax
     this.#unfinishedBytesMax = unfinishedBytesMax
-    const sweep = createSweeper(this.#sockets, (one) => {
-      if (one.isSuspended) markActive(one, performance.now()) // its pong would not be read
-      checkIdle(one, performance.now())
+
+    const sweep = createSweeper(this.#sockets, (tracked) => {
+      // Treat a suspended socket as active, because its pong would not be read.
+      if (tracked.isSuspended) markActive(tracked, performance.now())
+      checkIdle(tracked, performance.now())
     })
     everyTick(SWEEP_MS, sweep)
   }
 
-  add(one: TrackedSocket): void {
-    this.#sockets.add(one)
+  add(tracked: TrackedSocket): void {
+    this.#sockets.add(tracked)
     if (this.#sockets.size === MANY_SOCKETS) keepHeapSmall()
   }
 
-  /** Changes the memory that is counted for a socket. Above the limit, the largest holder is disconnected. */
-  hold(one: TrackedSocket, changeBytes: number): void {
-    one.unfinishedBytes += changeBytes
+  /**
+   * Changes the memory that is counted for a socket's incomplete message. Above the limit, the socket that
+   * uses the most is disconnected.
+   */
+  hold(tracked: TrackedSocket, changeBytes: number): void {
+    tracked.unfinishedBytes += changeBytes
     this.#unfinishedBytes += changeBytes
     if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
       largest(this.#sockets, (each) => each.unfinishedBytes + each.backlogBytes)?.cut()
   }
 
   /** Counts the messages that wait for a socket's owner, and decides whether the socket is still read. */
-  setBacklog(one: TrackedSocket, bytes: number): void {
-    if (!this.#sockets.has(one)) return
-    this.#unfinishedBytes += bytes - one.backlogBytes
-    one.backlogBytes = bytes
+  setBacklog(tracked: TrackedSocket, bytes: number): void {
+    if (!this.#sockets.has(tracked)) return
+    this.#unfinishedBytes += bytes - tracked.backlogBytes
+    tracked.backlogBytes = bytes
+
     const isTight = this.#unfinishedBytes > this.#unfinishedBytesMax / 2
-    one.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
+    tracked.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
   }
 
   /** Counts parts that start or stop waiting for a caller. Above the limit, the largest backlog is dropped. */
   holdUnsent(parts: ByteParts, change: 1 | -1): void {
     for (const part of parts) {
+      // Count a large part only when its first message arrives or its last one leaves, because callers share it.
       if (typeof part !== 'string' && part.length >= SHARED_PART_BYTES_MIN) {
         const before = this.#sharedParts.get(part) ?? 0
-        if (before + change === 0) this.#sharedParts.delete(part)
-        else this.#sharedParts.set(part, before + change)
-        if (before > 0 && before + change > 0) continue
+        const after = before + change
+        if (after === 0) this.#sharedParts.delete(part)
+        else this.#sharedParts.set(part, after)
+        if (before > 0 && after > 0) continue
       }
       this.#unsentBytes += change * (PIECE_BYTES + part.length)
     }
-    // Later, because dropping a backlog in the middle of its own write would corrupt it.
+
+    // Shed in a microtask, because dropping a backlog in the middle of its own write would corrupt it.
     if (change > 0 && this.#unsentBytes > this.#unsentBytesMax) queueMicrotask(() => this.#shedUnsent())
   }
 
@@ -154,10 +172,10 @@ class OpenSockets {
     }
   }
 
-  delete(one: TrackedSocket): void {
-    this.hold(one, -one.unfinishedBytes)
-    this.setBacklog(one, 0)
-    this.#sockets.delete(one)
+  delete(tracked: TrackedSocket): void {
+    this.hold(tracked, -tracked.unfinishedBytes)
+    this.setBacklog(tracked, 0)
+    this.#sockets.delete(tracked)
   }
 }
 
@@ -171,6 +189,7 @@ interface FrameDeps {
 function frame(socket: UpgradedSocket, key: string, { framing, open, onConnection }: FrameDeps): SocketOwner {
   /** Received bytes that belong to no complete message or control frame yet. */
   let unframedBytes = 0
+
   const throttle = new ReadThrottle(socket, (bytes) => {
     if (watched !== undefined) {
       markActive(watched, performance.now())
@@ -184,50 +203,50 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     onBroken: () => framed?.close(CLOSE_INTERNAL_ERROR, 'a response was interrupted'),
   })
   const stream: Duplex = streamOver(socket, throttle, sender)
+
   // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
   // is never reported to the caller.
   const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
   const request = { method: 'GET', headers } as unknown as IncomingMessage
+
   let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
   let framed: WebSocket | undefined
   let watched: TrackedSocket | undefined
-  framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
-    framed = made
-    const one: TrackedSocket = {
-      sender,
-      ping: () => made.readyState === WebSocket.OPEN && made.ping(),
-      cut: () => made.terminate(),
-      acceptedBytes: () => sender.writtenBytes - socket.unreadBytes(),
-      lastActiveMs: performance.now(),
-      isPinged: false,
-      acceptedBefore: 0,
-      unfinishedBytes: 0,
-      backlogBytes: 0,
-      isSuspended: false,
-    }
-    watched = one
-    open.add(one)
+  framing.handleUpgrade(request, stream, Buffer.alloc(0), (webSocket) => {
+    framed = webSocket
+    const tracked = createTrackedSocket(webSocket, socket, sender)
+
+    watched = tracked
+    open.add(tracked)
+
+    // Stop counting the received bytes once they form a complete message.
     const release = (): void => {
       unframedBytes = 0
-      open.hold(one, -one.unfinishedBytes)
+      open.hold(tracked, -tracked.unfinishedBytes)
     }
-    made.on('message', release)
-    // Control frames may arrive in the middle of a message.
+    webSocket.on('message', release)
+
+    // A control frame may arrive in the middle of a message. In that case, release only the frame's own
+    // bytes.
     const onControl = ({ length }: Buffer): void => {
       unframedBytes -= FRAME_BYTES + length
-      if (unframedBytes > 0) open.hold(one, -FRAME_BYTES - length)
+      if (unframedBytes > 0) open.hold(tracked, -FRAME_BYTES - length)
       else release()
-      throttle.controlFrame(one.lastActiveMs)
+      throttle.controlFrame(tracked.lastActiveMs)
     }
-    made.on('ping', onControl).on('pong', onControl)
-    replyToPings(made)
-    const served = servedSocket(made, { socket, sender }, (handler) => (leave = handler))
+    webSocket.on('ping', onControl).on('pong', onControl)
+    replyToPings(webSocket)
+
+    const served = servedSocket(webSocket, { socket, sender }, (handler) => {
+      leave = handler
+    })
     const setBacklog = (bytes: number): void => {
-      open.setBacklog(one, bytes)
-      throttle.setSuspended(one.isSuspended)
+      open.setBacklog(tracked, bytes)
+      throttle.setSuspended(tracked.isSuspended)
     }
     onConnection({ ...served, setBacklog, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
   })
+
   return {
     onBytes: (bytes) => throttle.push(bytes),
     onWritable: () => sender.onWritable(),
@@ -242,7 +261,7 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
   }
 }
 
-/** Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
+/** Replies to pings. Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
 function replyToPings(framed: WebSocket): void {
   let last: Buffer | undefined
   framed.on('ping', (data) => {
@@ -255,6 +274,7 @@ function replyToPings(framed: WebSocket): void {
   })
 }
 
+/** The state that the server keeps for each open WebSocket. */
 interface TrackedSocket extends MonitoredCaller {
   readonly sender: MessageSender
   /** The memory used by data received since the last complete message. */
@@ -265,15 +285,39 @@ interface TrackedSocket extends MonitoredCaller {
   isSuspended: boolean
 }
 
+function createTrackedSocket(
+  framed: WebSocket,
+  socket: UpgradedSocket,
+  sender: MessageSender,
+): TrackedSocket {
+  return {
+    sender,
+    ping() {
+      if (framed.readyState === WebSocket.OPEN) framed.ping()
+    },
+    cut: () => framed.terminate(),
+    acceptedBytes: () => sender.writtenBytes - socket.unreadBytes(),
+    lastActiveMs: performance.now(),
+    isPinged: false,
+    acceptedBefore: 0,
+    unfinishedBytes: 0,
+    backlogBytes: 0,
+    isSuspended: false,
+  }
+}
+
+/** Returns the socket with the most bytes, or undefined if none has any. */
 function largest(
   open: Iterable<TrackedSocket>,
-  bytesOf: (one: TrackedSocket) => number,
+  bytesOf: (tracked: TrackedSocket) => number,
 ): TrackedSocket | undefined {
   let found: TrackedSocket | undefined
-  for (const one of open) if (bytesOf(one) > (found === undefined ? 0 : bytesOf(found))) found = one
+  for (const tracked of open)
+    if (bytesOf(tracked) > (found === undefined ? 0 : bytesOf(found))) found = tracked
   return found
 }
 
+/** Creates the interface through which the owner of a WebSocket sends and receives messages. */
 function servedSocket(
   framed: WebSocket,
   { socket, sender }: { readonly socket: UpgradedSocket; readonly sender: MessageSender },
@@ -282,6 +326,7 @@ function servedSocket(
   framed.on('error', () => {}) // `close` follows
   let isClosing = false
   const isOpen = (): boolean => !isClosing && framed.readyState === WebSocket.OPEN
+
   return {
     send: (...messages) => (isOpen() ? sender.send(messages) : undefined),
     sendStream: (message) => (isOpen() ? sender.sendStream(message) : message.cancel()),
@@ -311,10 +356,12 @@ function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: Mess
       socket.write(frame)
       if (frame[0]?.[0] === CLOSE_FRAME) sender.stop() // no message may follow (RFC 6455 §5.5.1)
     })
+
   return new Duplex({
     read: () => throttle.resume(),
     write(bytes: Uint8Array, _encoding, done) {
-      // The first write of `ws` is the 101 response head, which the caller has already received.
+      // Skip the first write of `ws`, which is the head of the 101 response that the caller has already
+      // received.
       if (begun) write([bytes])
       begun = true
       done()

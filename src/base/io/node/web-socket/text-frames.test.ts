@@ -6,12 +6,9 @@ import { splitTextFrames } from './text-frames.ts'
 
 function frame(first: number, text: string): Buffer {
   const { length } = text
-  const lengths =
-    length < 126
-      ? [length]
-      : length < 65_536
-        ? [126, length >> 8, length]
-        : [127, 0, 0, 0, 0, 0, length >> 16, length >> 8, length]
+  let lengths = [length]
+  if (length >= 65_536) lengths = [127, 0, 0, 0, 0, 0, length >> 16, length >> 8, length]
+  else if (length >= 126) lengths = [126, length >> 8, length]
   return Buffer.concat([Buffer.from([first, ...lengths]), Buffer.from(text)])
 }
 const PING = frame(0x89, 'there?')
@@ -27,7 +24,8 @@ test('messages arrive whole or in an overflow, and pings pass, however the frame
         texts.map((text, i) => frame((i === 0 ? 1 : 0) | (i === texts.length - 1 ? 0x80 : 0), text)),
       )
       const bytes = Buffer.concat(frames.flatMap((one) => [one, PING]))
-      const [texts, others]: [string[], Buffer[]] = [[], []]
+      const texts: string[] = []
+      const others: Buffer[] = []
       const overflow = () => createMessageAssembler(Infinity, (text) => texts.push(`long ${text}`))
       const consume = splitTextFrames(
         createMessageAssembler(126, (text) => texts.push(text), overflow),

@@ -21,16 +21,25 @@ export class HttpConnection implements Http1Owner {
   readonly host: ConnectionHost
   readonly remote: string
   readonly openedMs: number
-  /** The last sweep at which the caller had no backlog of responses, or a smaller one than before. */
+  /**
+   * The time of the last sweep at which the caller had no backlog of responses, or a smaller one than before.
+   */
   progressMs: number
+  /** True once the caller has closed its sending side. */
   isHalfClosed = false
+
+  /** The value of `unreadBytes` at the last sweep. */
   #sweptUnreadBytes = 0
   readonly #writer: SocketWriter
-  /** Applies while the caller has unread bytes, and after the connection has ended. */
+  /** The deadline that applies while the caller has unread bytes, and after the connection has ended. */
   readonly #deadline: Deadline
+
+  // The current protocol: either `#http1` or `#upgraded` is set while requests are served. HTTP/2 runs on
+  // `#upgraded`.
   #http1: Http1Connection | undefined
   #http2: Http2Connection | undefined
   #upgraded: UpgradedConnection | undefined
+
   #onFirstRequest: (() => void) | undefined
   #endedMs: number | undefined
   #lastReadMs: number
@@ -39,13 +48,19 @@ export class HttpConnection implements Http1Owner {
     this.socket = socket
     this.host = host
     this.remote = unmapAddress(socket.remoteAddress ?? '')
-    this.openedMs = this.progressMs = this.#lastReadMs = host.nowMs
+    this.openedMs = host.nowMs
+    this.progressMs = host.nowMs
+    this.#lastReadMs = host.nowMs
     this.#onFirstRequest = onFirstRequest
+
     this.#writer = new SocketWriter(socket, (changeBytes) => this.#onUnread(changeBytes))
     this.#deadline = new Deadline(host)
     this.#http1 = new Http1Connection(this)
+
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
-    socket.on('drain', () => this.#writer.drained() && this.#upgraded?.drained())
+    socket.on('drain', () => {
+      if (this.#writer.drained()) this.#upgraded?.drained()
+    })
     socket.on('end', () => this.#onEnd())
     socket.on('close', () => this.#onClose())
     socket.on('error', () => {}) // a reset; `close` follows
@@ -55,25 +70,31 @@ export class HttpConnection implements Http1Owner {
   get heldBytes(): number {
     return (this.#http1 ?? this.#http2)?.heldBytes ?? 0
   }
+
   /** Response bytes that the caller has not read yet. */
   get unreadBytes(): number {
     return this.#writer.unreadBytes + (this.#http2?.unreadBytes ?? 0)
   }
+
   /** The time of the last bytes from the caller, or Infinity while a request is being handled. */
   get idleSinceMs(): number {
     return (this.#http1 ?? this.#http2)?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
   }
+
   /** True between the requests of HTTP/1.1. */
   get idle(): boolean {
     return this.#http1?.isIdle === true
   }
 
-  /** Enforces the deadlines. */
+  /** Enforces the deadlines, and records whether the caller is reading its responses. */
   sweep(): void {
-    ;(this.#http1 ?? this.#http2)?.sweep()
+    const protocol = this.#http1 ?? this.#http2
+    protocol?.sweep()
+
     const { unreadBytes } = this
     if (unreadBytes === 0 || unreadBytes < this.#sweptUnreadBytes) this.progressMs = this.host.nowMs
     this.#sweptUnreadBytes = unreadBytes
+
     if (this.#deadline.isExpired) this.cut()
   }
 
@@ -83,7 +104,7 @@ export class HttpConnection implements Http1Owner {
     this.#http2?.shed('heldBytes')
   }
 
-  /** Gives up unread responses, because all connections together have too many. */
+  /** Discards unread responses, because all connections together have too many. */
   dropUnread(): void {
     if (this.#http2 === undefined) this.cut()
     else this.#http2.shed('unreadBytes')
@@ -99,6 +120,7 @@ export class HttpConnection implements Http1Owner {
     this.#onFirstRequest = undefined
   }
 
+  /** Sends parts, unless the connection has ended. Returns false under backpressure. */
   write(parts: ByteParts): boolean {
     if (this.#endedMs !== undefined || this.socket.destroyed) return true
     this.#writer.send(parts)
@@ -114,22 +136,28 @@ export class HttpConnection implements Http1Owner {
     if (this.#writer.unreadBytes === 0) this.#linger()
   }
 
-  /** Stops reading once the listener's budget for discarded input is spent. */
+  /** Discards input, and stops reading once the listener's budget for discarded input is spent. */
   discard(bytes: Buffer): void {
-    if ((this.host.droppableBytes -= bytes.length) < 0) this.socket.pause()
+    this.host.droppableBytes -= bytes.length
+    if (this.host.droppableBytes < 0) this.socket.pause()
     releaseRead(bytes)
   }
 
+  /** Destroys the socket at once, without sending what is still buffered. */
   cut(): void {
     this.socket.destroy()
   }
 
   startHttp2(early: Buffer): void {
-    this.handOver((socket) => (this.#http2 = new Http2Connection(socket, this)), early)
+    this.handOver((socket) => {
+      this.#http2 = new Http2Connection(socket, this)
+      return this.#http2
+    }, early)
   }
 
   handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void {
     this.#leaveHttp1()
+
     this.#upgraded = new UpgradedConnection(
       {
         remote: this.remote,
@@ -142,6 +170,7 @@ export class HttpConnection implements Http1Owner {
       },
       this.host.onBroken,
     )
+
     this.#upgraded.start(createOwner)
     if (this.isHalfClosed) return this.end()
     if (early.length > 0) this.socket.unshift(early)
@@ -162,6 +191,9 @@ export class HttpConnection implements Http1Owner {
     this.#lastReadMs = this.host.nowMs
     if (this.#http1 !== undefined) return this.#http1.onBytes(bytes)
     if (this.#endedMs === undefined) return this.#upgraded?.receive(viewOf(bytes))
+
+    // The connection has ended. Discard the input, and extend the lingering close if all responses have been
+    // sent.
     if (this.#writer.unreadBytes === 0) this.#deadline.forClose(this.#endedMs)
     this.discard(bytes)
   }
@@ -171,6 +203,8 @@ export class HttpConnection implements Http1Owner {
     if (this.socket.destroyed) return
     if (this.#writer.unreadBytes > 0) return this.#deadline.forClient()
     if (this.#endedMs !== undefined) return this.#linger()
+
+    // All responses have been sent, and the connection stays open.
     this.#deadline.clear()
     this.#http1?.onFlushed()
   }

@@ -1,13 +1,14 @@
 /**
  * Tracks the connections of one listener by caller, and enforces the connection limit fairly.
  *
- * Over the limit, a caller with the most connections loses one that has been idle for long. One host can
+ * Over the limit, a caller with the most connections loses a connection that has long been idle. One host can
  * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
  * because a flood triggers it thousands of times a second.
  */
 import { callerAddress } from '#base/lib/fairness/caller-address.ts'
 import type { HttpConnection } from './connection.ts'
 
+/** The number of connections that one eviction samples, roughly. */
 const CANDIDATES_MAX = 8
 
 type CallerConnections = Set<HttpConnection>
@@ -24,22 +25,29 @@ export class Connections {
     this.#connectionsMax = connectionsMax
   }
 
+  /** Adds a connection. Over the limit, it evicts one, which may be the new connection itself. */
   add(connection: HttpConnection): void {
     const caller = callerAddress(connection.remote)
     const own = this.#byCaller.get(caller) ?? new Set()
     this.#byCaller.set(caller, own.add(connection))
     this.#resized(own, own.size - 1)
-    if (this.#all.add(connection).size <= this.#connectionsMax) return
+    this.#all.add(connection)
+    if (this.#all.size <= this.#connectionsMax) return
+
+    // Evict the idlest candidate. If it has a request in progress, evict it only in favour of a caller with clearly
+    // fewer connections, and otherwise reject the new connection.
     const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
-    // A connection with a request in progress is evicted only for a caller with fewer connections.
-    const victim = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most ? idlest : connection
-    // Remove it now, not on the socket's close event: until then further evictions would pick the same one.
+    const mayEvictIdlest = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most
+    const victim = mayEvictIdlest ? idlest : connection
+
+    // Remove the victim now and not on its socket's close event, or further evictions would pick it again.
     this.delete(victim)
     victim.cut()
   }
 
   delete(connection: HttpConnection): void {
     if (!this.#all.delete(connection)) return
+
     const caller = callerAddress(connection.remote)
     const own = this.#byCaller.get(caller) as CallerConnections
     own.delete(connection)
@@ -56,36 +64,48 @@ export class Connections {
     return this.#byCaller.get(caller)?.values().next().value?.openedMs ?? Infinity
   }
 
-  /** Returns a live view. V8 copies a plain set many times faster than it runs an iterator. */
+  /**
+   * A live view of all connections. It is the set itself, because V8 copies a set many times faster than it
+   * runs an iterator.
+   */
   get all(): ReadonlySet<HttpConnection> {
     return this.#all
   }
 
   /**
-   * Updates the size index.
+   * Moves a caller's connections to their new entry in `#bySize`, and updates `#most`.
    *
    * @param before the previous size, which differs from the current one by 1
    */
   #resized(own: CallerConnections, before: number): void {
-    const equals = this.#bySize.get(before)
-    if (equals?.delete(own) && equals.size === 0) this.#bySize.delete(before)
-    if (own.size > 0) this.#bySize.set(own.size, (this.#bySize.get(own.size) ?? new Set()).add(own))
+    const callersBefore = this.#bySize.get(before)
+    callersBefore?.delete(own)
+    if (callersBefore?.size === 0) this.#bySize.delete(before)
+
+    if (own.size > 0) {
+      const callersNow = this.#bySize.get(own.size) ?? new Set()
+      this.#bySize.set(own.size, callersNow.add(own))
+    }
+
     if (own.size > this.#most || !this.#bySize.has(this.#most)) this.#most = own.size
   }
 
+  /** Returns the next few connections, round-robin, of the callers that have the most connections. */
   #candidates(): HttpConnection[] {
-    const greediest = rotate(
-      this.#bySize.get(this.#most) as Set<CallerConnections>,
-      Math.ceil(CANDIDATES_MAX / this.#most),
-    )
-    return greediest.flatMap((own) => rotate(own, CANDIDATES_MAX))
+    const largestCallers = this.#bySize.get(this.#most) as Set<CallerConnections>
+    const sampled = rotate(largestCallers, Math.ceil(CANDIDATES_MAX / this.#most))
+    return sampled.flatMap((own) => rotate(own, CANDIDATES_MAX))
   }
 }
 
 /** Returns the first `count` members and moves them to the end of the set. */
 function rotate<T>(set: Set<T>, count: number): T[] {
   const first: T[] = []
-  for (const member of set) if (first.push(member) === count) break
+  for (const member of set) {
+    first.push(member)
+    if (first.length === count) break
+  }
+
   for (const member of first) {
     set.delete(member)
     set.add(member)

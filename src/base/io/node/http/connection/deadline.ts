@@ -18,10 +18,12 @@ export class Deadline {
     return this.#host.nowMs >= this.#atMs
   }
 
+  /** Waits for a request's line and headers. */
   forHead(): void {
     this.#atMs = this.#host.nowMs + this.#host.limits.headTimeMaxMs
   }
 
+  /** Waits for a request's body. */
   forBody(): void {
     this.#atMs = this.#host.nowMs + this.#host.limits.requestTimeMaxMs
   }

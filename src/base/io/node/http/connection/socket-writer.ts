@@ -8,20 +8,26 @@ import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
 import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
 import { flushShortWrites, type ShortWriter, writeShort } from '#base/io/node/net/direct/short-writes.ts'
 
+/** Under backpressure, small pieces are concatenated up to this size. */
 const JOINED_BYTES_MAX = 16_384
+/** The most bytes in one write to the socket. */
 const PIECE_BYTES = 256 * 1024
 
 export class SocketWriter implements ShortWriter {
   readonly #socket: Socket
-  /** For `writeShort` only, as are `isWaiting`, `queue` and `onQueued`. */
+  /**
+   * Part of ShortWriter, like `isWaiting`, `queue` and `onQueued`. Only `writeShort` should use these from
+   * outside.
+   */
   readonly direct: DirectWriter
   /** Called with each change of `unreadBytes`. */
   readonly #onUnread: (changeBytes: number) => void
+
   /** The bytes that have not been handed to the socket yet. */
   #rest: Buffer[] = []
   isWaiting = false
   #closed = false
-  /** True under backpressure: wait for `drained`. */
+  /** True under backpressure, until `drained` is called. */
   blocked = false
   /** Bytes written but not yet accepted by the OS. */
   unreadBytes = 0
@@ -35,10 +41,14 @@ export class SocketWriter implements ShortWriter {
   /** Sends parts, which must not be modified while `unreadBytes` is above zero. */
   send(parts: ByteParts): void {
     if (this.isWaiting) flushShortWrites()
+
+    // If nothing is queued, bypass the stream and write to the file descriptor.
     const isClear = this.unreadBytes === 0 && !this.blocked && this.#socket.writableLength === 0
     if (isClear && writeShort(parts, this)) return
+
     const pieces = coalesceParts(parts)
-    for (const piece of isClear ? this.direct.writeAll(pieces) : pieces) this.#enqueue(piece)
+    const unwritten = isClear ? this.direct.writeAll(pieces) : pieces
+    for (const piece of unwritten) this.#enqueue(piece)
     this.#writeRest()
   }
 
@@ -74,6 +84,7 @@ export class SocketWriter implements ShortWriter {
     else this.#rest.push(piece)
   }
 
+  /** Passes queued bytes to the socket, in pieces, until it signals backpressure. */
   #writeRest(): void {
     this.#socket.cork()
     for (let next = this.#rest[0]; next !== undefined && !this.blocked; next = this.#rest[0]) {
@@ -85,11 +96,15 @@ export class SocketWriter implements ShortWriter {
     this.#countUnread()
   }
 
-  /** The socket emits no `drain` for small amounts, so each write reports its own completion. */
+  /**
+   * Updates `unreadBytes`. This is also the callback of each write, because the socket emits no `drain` for
+   * small amounts.
+   */
   readonly #countUnread = (error?: Error | null): void => {
     if (this.#closed || error) return
+
     const waitingBytes = this.#socket.writableLength
-    // The OS accepted all bytes at once.
+    // Lift the backpressure if the OS has accepted all bytes.
     if (waitingBytes === 0 && this.#rest.length === 0) this.blocked = false
     this.#changeUnread(this.#rest.reduce((sum, { length }) => sum + length, waitingBytes))
   }

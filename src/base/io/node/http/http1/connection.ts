@@ -18,6 +18,7 @@ import {
   overloaded,
   REQUEST_TIMEOUT,
 } from '#base/io/node/http/exchange.ts'
+import type { RequestHead } from '#base/io/node/http/request.ts'
 import { append, releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
 import { lastResponse } from '#base/io/node/net/last-response.ts'
 import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
@@ -25,15 +26,18 @@ import { canBeginHead, checkHead, withoutUpgrade } from './head.ts'
 import { type Parsed, Parser } from './parser.ts'
 
 const NOTHING = Buffer.alloc(0)
-/** Ends a head, and a chunked body. */
+/** The bytes that end a head, and also a chunked body. */
 const EMPTY_LINE = Buffer.from('\r\n\r\n')
 /** The start of HTTP/2's connection preface (RFC 9113 §3.4). */
 const HTTP2_PREFACE = Buffer.from('PRI * HTTP/2.0')
 /** The bytes with which every response begins. */
 const RESPONSE_START = 'HTTP/1.1 '
-/** A parser may keep parts of its last head, so it is replaced after a longer one. */
+/**
+ * A parser is replaced after a head longer than this, because it may keep parts of its last head in memory.
+ */
 const KEPT_HEAD_BYTES_MAX = 4_096
 
+/** The socket's side of an HTTP/1.1 connection, which HttpConnection implements. */
 export interface Http1Owner extends ExchangeOwner {
   readonly socket: Socket
   readonly isHalfClosed: boolean
@@ -42,7 +46,10 @@ export interface Http1Owner extends ExchangeOwner {
   write(parts: ByteParts): void
   end(): void
   discard(bytes: Buffer): void
-  /** @param early bytes that have been read, and belong to the new protocol */
+  /**
+   * Hands the socket to another protocol. @param early bytes that have been read, and belong to the new
+   * protocol
+   */
   handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void
   startHttp2(early: Buffer): void
 }
@@ -54,8 +61,9 @@ interface Current extends Parsed {
   readonly bodyBytes: number | undefined
   /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
   leftBytes: number | undefined
-  /** The framing of a chunked body: all of it, and what has come since the last data. */
+  /** The bytes of a chunked body that were not data: chunk sizes, extensions and trailers. */
   framingBytes: number
+  /** The framing bytes that have arrived since the last data. */
   textBytes: number
   readonly needsNewParser: boolean
   callbacks: Pick<HttpResponse, 'taken' | 'sent'> | undefined
@@ -63,16 +71,19 @@ interface Current extends Parsed {
 }
 
 export class Http1Connection implements Channel {
+  /** The request bytes that no handler has received yet. */
   heldBytes = 0
   readonly #owner: Http1Owner
-  /** Applies between requests. */
+  /** The deadline that applies between requests. */
   readonly #deadline: Deadline
+
   /** Created by the first bytes, so that a silent connection costs little. */
   #parser: Parser | undefined
   #unparsed: Buffer = NOTHING
-  /** The bytes of an incomplete head in which its end cannot begin. */
+  /** How many bytes of an incomplete head have already been searched for its end. */
   #searchedBytes = 0
   #current: Current | undefined
+
   /** True once no further bytes will be parsed. */
   #isDiscarding = false
   /** How many bytes of the next response `#probe` has written. */
@@ -91,24 +102,30 @@ export class Http1Connection implements Channel {
     if (current === undefined || current.response.writableEnded) return false
     return current.exchange.isServersTurn || !current.exchange.isReceiving
   }
+
   get isIdle(): boolean {
     return this.#current === undefined && this.#unparsed.length === 0
   }
 
   onBytes(bytes: Buffer): void {
     if (this.#isDiscarding) return this.#owner.discard(bytes)
+
     const all = this.#unparsed.length === 0 ? bytes : append(this.#unparsed, bytes)
     if (all !== bytes) releaseRead(bytes)
     this.#unparsed = all
     this.#advance()
-    // A parser copies what it keeps. Without one, the bytes may have gone to HTTP/2.
+
+    // Free the buffer if it has been parsed completely, because a parser copies what it keeps. Without a
+    // parser, HTTP/2 may have taken over the bytes.
     if (this.#parser !== undefined && this.#unparsed.buffer !== all.buffer) releaseRead(all)
   }
 
   onHalfClosed(): void {
     this.#advance()
+
+    // Probe twice: if a local caller has closed its socket, the reset from the first write already fails the second.
     this.#probe()
-    this.#probe() // the reset of a local caller has already arrived
+    this.#probe()
   }
 
   onFlushed(): void {
@@ -120,13 +137,17 @@ export class Http1Connection implements Channel {
   sweep(): void {
     this.#count() // a paused socket may have buffered more on its own
     this.#probe()
+
     if (this.#current !== undefined) return this.#current.exchange.sweep()
     if (!this.#deadline.isExpired) return
     if (this.isIdle) this.#owner.socket.destroy()
     else this.#reject(REQUEST_TIMEOUT)
   }
 
-  /** Frees the request bytes. A response in progress says that it is the last (RFC 9112 §9.6). */
+  /**
+   * Frees the request bytes, to relieve memory. A request that is still arriving gets a 503. A response in
+   * progress is completed, as the last one on this connection (RFC 9112 §9.6).
+   */
   shed(): void {
     if (this.#current?.exchange.isReceiving === false) this.onRejected()
     else this.#reject(overloaded(this.#owner.host))
@@ -158,6 +179,7 @@ export class Http1Connection implements Channel {
 
   sendHead(status: number, headers: HttpResponse['headers'], length: number | undefined): void {
     const { request, response } = this.#current as Current
+
     const fields: (string | number)[] = []
     if (length === undefined) validateHeaders(headers)
     for (const name in headers) fields.push(name, headers[name] as string)
@@ -180,6 +202,7 @@ export class Http1Connection implements Channel {
     const pieces = coalesceParts(parts)
     const last = pieces.pop()
     current.callbacks = callbacks
+
     for (const piece of pieces) current.response.write(piece)
     current.response.on('finish', this.#onFinish).end(last)
   }
@@ -193,29 +216,42 @@ export class Http1Connection implements Channel {
 
   abort(): void {
     const { socket } = this.#owner
-    // Without chunks, a truncated body would look complete after a clean close.
+    // Reset a plain socket if the response is not chunked, because its truncated body would look complete
+    // after a clean close.
     if (this.#current?.response.chunkedEncoding || 'encrypted' in socket) socket.destroy()
     else socket.resetAndDestroy()
   }
 
   /** Parses until a request has to wait for the server or for more bytes. */
   #advance(): void {
-    while (!this.#isDiscarding && (this.#current ? this.#parseBody(this.#current) : this.#parseHead()));
+    while (!this.#isDiscarding) {
+      const hasProgressed = this.#current ? this.#parseBody(this.#current) : this.#parseHead()
+      if (!hasProgressed) break
+    }
     if (this.#isDiscarding) return
+
+    // End the connection if it waits for bytes that a half-closed caller can no longer send.
     const { socket, host, isHalfClosed } = this.#owner
     const exchange = this.#current?.exchange
-    if (isHalfClosed && (exchange === undefined || (exchange.isReceiving && !exchange.isServersTurn)))
-      return this.#owner.end()
+    const waitsForCaller = exchange === undefined || (exchange.isReceiving && !exchange.isServersTurn)
+    if (isHalfClosed && waitsForCaller) return this.#owner.end()
+
+    // Keep the unparsed bytes, and pause reading if too many are pipelined behind the current request.
     this.#unparsed = retain(this.#unparsed)
     if (exchange !== undefined && this.#unparsed.length > host.limits.pipelinedBytesMax) socket.pause()
     else if (socket.isPaused()) socket.resume()
     this.#count()
   }
 
-  /** Returns true if it has made progress. */
+  /**
+   * Parses the next request's head, if it is complete, and starts its exchange. Returns true if it has made
+   * progress.
+   */
   #parseHead(): boolean {
     const bytes = this.#unparsed
     if (bytes.length < EMPTY_LINE.length || !this.#startParser()) return false
+
+    // Find the end of the head.
     const { limits } = this.#owner.host
     if (this.#searchedBytes === 0) this.#deadline.forHead()
     if (!canBeginHead(bytes)) return this.#reject(errorOf(400))
@@ -224,12 +260,20 @@ export class Http1Connection implements Channel {
     if (length > limits.headBytesMax) return this.#reject(errorOf(431))
     this.#searchedBytes = end < 0 ? length : 0
     if (end < 0) return false
+
+    // Parse and check the head. A number is the HTTP status with which to reject it.
     const parsed = this.#parseWholeHead(length) ?? 400
     if (typeof parsed === 'number') return this.#reject(errorOf(parsed))
     const head = checkHead(parsed.request, limits.headersMax)
     if (typeof head === 'number') return this.#reject(errorOf(head))
-    const { request, response } = parsed
-    if (request.complete !== (head.length === 0)) return this.#reject(errorOf(400))
+    if (parsed.request.complete !== (head.length === 0)) return this.#reject(errorOf(400))
+
+    this.#startExchange(parsed, head, length)
+    return true
+  }
+
+  /** Makes a request whose head is valid the current one, and starts its exchange. */
+  #startExchange({ request, response }: Parsed, head: RequestHead, headBytes: number): void {
     const exchange = new Exchange(head, this.#owner, this)
     const current = {
       request,
@@ -240,18 +284,22 @@ export class Http1Connection implements Channel {
       framingBytes: 0,
       textBytes: 0,
       // Node's parser expects to be discarded after an offer to upgrade.
-      needsNewParser: 'upgrade' in request.headers || length > KEPT_HEAD_BYTES_MAX,
+      needsNewParser: 'upgrade' in request.headers || headBytes > KEPT_HEAD_BYTES_MAX,
       callbacks: undefined,
       upgrade: undefined,
     }
     this.#current = current
-    // If the whole body is here, the connection can stay open even if the gate rejects the request.
+
+    // Parse the body first if all of it is here, so that the connection can stay open even if the gate
+    // rejects the request.
     if ((head.length ?? Infinity) <= this.#unparsed.length) this.#parseMore(current)
     if (!this.#isDiscarding) exchange.start()
-    return true
   }
 
-  /** Ignores an offer to upgrade (RFC 9110 §7.8) if the length of the body is not declared. */
+  /**
+   * Parses a complete head of `length` bytes. If the request offers an upgrade and has a chunked body, it
+   * parses the head again without the offer, which a server may ignore (RFC 9110 §7.8).
+   */
   #parseWholeHead(length: number): ReturnType<Parser['parse']> {
     const bytes = this.#unparsed
     const parsed = this.#parse(length)
@@ -260,12 +308,17 @@ export class Http1Connection implements Channel {
     return this.#renewParser().parse(withoutUpgrade(bytes.subarray(0, length)))
   }
 
-  /** Returns false if the connection carries HTTP/2, or if its first bytes do not tell yet. */
+  /**
+   * Creates the parser unless it exists. Returns false if the connection carries HTTP/2, or if too few bytes
+   * have arrived to decide that.
+   */
   #startParser(): boolean {
     if (this.#parser !== undefined) return true
+
     const start = this.#unparsed.subarray(0, HTTP2_PREFACE.length)
     if (start.equals(HTTP2_PREFACE)) this.#owner.startHttp2(this.#unparsed)
     if (start.equals(HTTP2_PREFACE.subarray(0, start.length))) return false
+
     this.#renewParser()
     return true
   }
@@ -286,38 +339,60 @@ export class Http1Connection implements Channel {
     return true
   }
 
+  /** Gives the parser the next bytes of the body. Returns true if it has made progress. */
   #parseMore(current: Current): boolean {
-    const { request, leftBytes } = current
-    const { chunkFramingBytesMax, chunkTextBytesMax } = this.#owner.host.limits
-    // Chunks are parsed in slices, so that the parser never gets much more text than the limit.
-    const end =
-      leftBytes === undefined ? this.#unparsed.subarray(0, chunkTextBytesMax).indexOf(EMPTY_LINE) : -1
-    const length =
-      leftBytes === undefined
-        ? this.#lengthUpTo(end, chunkTextBytesMax)
-        : Math.min(leftBytes, this.#unparsed.length)
-    const result = length === 0 ? undefined : this.#parse(length)
-    if (result !== undefined) return this.#reject(errorOf(typeof result === 'number' ? result : 400))
-    if (leftBytes !== undefined) {
-      current.leftBytes = leftBytes - length
-      if (request.complete !== (length === leftBytes)) return this.#reject(errorOf(400))
-    } else if (length > 0) {
-      // Each empty line in the data costs a call of the parser, and is charged like a chunk.
-      const charge = end < 0 ? 0 : EMPTY_LINE.length
-      current.framingBytes += length - request.readableLength + charge
-      current.textBytes = request.readableLength > 0 ? 0 : current.textBytes + length
-      if (current.framingBytes > chunkFramingBytesMax || current.textBytes > chunkTextBytesMax)
-        current.exchange.rejectAsTooLarge()
-    }
+    const { leftBytes } = current
+    return leftBytes === undefined ? this.#parseChunked(current) : this.#parseDeclared(current, leftBytes)
+  }
+
+  /** Parses the next bytes of a body with a declared length, of which `leftBytes` remain. */
+  #parseDeclared(current: Current, leftBytes: number): boolean {
+    const length = Math.min(leftBytes, this.#unparsed.length)
+    if (!this.#parseBodyBytes(length)) return false
+
+    // Reject the request if the parser disagrees about where the body ends.
+    current.leftBytes = leftBytes - length
+    if (current.request.complete !== (length === leftBytes)) return this.#reject(errorOf(400))
     return length > 0
   }
 
-  /** Returns the bytes up to the end of an empty line at `at`. If there is none, keeps back what could begin one. */
+  /** Parses the next slice of a chunked body, and enforces the limits on its framing. */
+  #parseChunked(current: Current): boolean {
+    const { chunkFramingBytesMax, chunkTextBytesMax } = this.#owner.host.limits
+
+    // Parse in slices, so that the parser never gets much more framing than the limit. Stop at an empty line, because it
+    // may end the body.
+    const end = this.#unparsed.subarray(0, chunkTextBytesMax).indexOf(EMPTY_LINE)
+    const length = this.#lengthUpTo(end, chunkTextBytesMax)
+    if (length === 0 || !this.#parseBodyBytes(length)) return false
+
+    // Count an empty line as framing even within the data, because each one costs a call of the parser.
+    const dataBytes = current.request.readableLength
+    const emptyLineBytes = end < 0 ? 0 : EMPTY_LINE.length
+    current.framingBytes += length - dataBytes + emptyLineBytes
+    current.textBytes = dataBytes > 0 ? 0 : current.textBytes + length
+    if (current.framingBytes > chunkFramingBytesMax || current.textBytes > chunkTextBytesMax)
+      current.exchange.rejectAsTooLarge()
+    return true
+  }
+
+  /** Parses `length` bytes of a body. Rejects the request and returns false if the parser finds an error or a new head. */
+  #parseBodyBytes(length: number): boolean {
+    const result = length === 0 ? undefined : this.#parse(length)
+    if (result === undefined) return true
+    return this.#reject(errorOf(typeof result === 'number' ? result : 400))
+  }
+
+  /**
+   * Returns the number of bytes up to the end of the empty line at `at`. If there is none (`at` is negative),
+   * returns the number of searched bytes without the last three, which could begin an empty line.
+   */
   #lengthUpTo(at: number, searchedBytesMax = Infinity): number {
     if (at >= 0) return at + EMPTY_LINE.length
     return Math.max(0, Math.min(this.#unparsed.length, searchedBytesMax) - EMPTY_LINE.length + 1)
   }
 
+  /** Moves the first `length` unparsed bytes to the parser, and returns its result. */
   #parse(length: number): ReturnType<Parser['parse']> {
     const bytes = this.#unparsed
     const isAll = length === bytes.length
@@ -325,12 +400,14 @@ export class Http1Connection implements Channel {
     return (this.#parser as Parser).parse(isAll ? bytes : bytes.subarray(0, length))
   }
 
+  /** Sends an error response, after which the connection ends. Always returns false, which stops the parsing. */
   #reject(response: HttpResponse<string>): false {
     if (this.#current !== undefined) {
       this.#current.exchange.reject(response)
       return false
     }
-    // Node has no response object for a request that it could not parse.
+
+    // Write the response directly, because Node has no response object for a request that it could not parse.
     const { status, headers, body } = response
     const { cors, identityHeaders } = this.#owner.host
     const fields = { ...cors(headers, undefined), ...(status === 400 && identityHeaders) }
@@ -339,6 +416,7 @@ export class Http1Connection implements Channel {
     return false
   }
 
+  /** Writes the bytes of a response to the socket, except those that `#probe` has already written. */
   #send(pieces: Buffer[], done: () => void): void {
     if (this.#probedBytes > 0) pieces[0] = (pieces[0] as Buffer).subarray(this.#probedBytes)
     this.#probedBytes = 0
@@ -347,26 +425,32 @@ export class Http1Connection implements Channel {
     else this.#onFlushed = done
   }
 
+  /** Releases the current request once its response is written, and goes on to the next request or ends the connection. */
   readonly #onFinish = (): void => {
     const current = this.#current
     if (current === undefined || !this.#owner.socket.writable) return // `close` releases it
+
     this.#current = undefined
     this.#deadline.forClient()
     current.callbacks?.taken?.()
     current.callbacks?.sent?.()
     current.exchange.close()
+
     if (this.#isDiscarding) return this.#owner.end()
     if (current.upgrade !== undefined) return this.#owner.handOver(current.upgrade, this.#unparsed)
     if (this.#parser?.writableEnded || this.#owner.host.endsIdle) return this.#owner.end()
     if (current.needsNewParser) this.#renewParser()
-    // A pipelined request waits for the next turn of the event loop, so that it cannot starve other connections.
+
+    // Defer a pipelined request to the next iteration of the event loop, so that it cannot starve other
+    // connections.
     if (this.#unparsed.length > 0) setImmediate(() => this.#advance())
     else this.#advance()
   }
 
   /**
-   * Writes the next byte of a response that is not ready yet. A half-closed connection still gets its response, as from
-   * geth, and only a write tells it from a closed one: the reset that it causes fails a later write.
+   * Checks whether a half-closed caller is still there, by writing the next byte of a response that is not
+   * ready yet. A half-closed connection still gets its response, as in geth, and only a write distinguishes
+   * it from a closed one: a closed socket replies with a reset, which fails a later write.
    */
   #probe(): void {
     const { isHalfClosed, unreadBytes } = this.#owner
@@ -375,13 +459,15 @@ export class Http1Connection implements Channel {
       this.#owner.write([RESPONSE_START.charAt(this.#probedBytes++)])
   }
 
+  /** Updates `heldBytes`, and reports the change to the listener. */
   #count(): void {
     const { socket, host } = this.#owner
     const current = this.#current
     const parsedBytes = current ? current.request.readableLength + current.exchange.heldBytes : 0
     const unparsedBytes = this.#unparsed.length === 0 ? 0 : this.#unparsed.buffer.byteLength
-    const change =
-      (this.#isDiscarding ? 0 : parsedBytes + unparsedBytes + socket.readableLength) - this.heldBytes
+    const heldBytes = this.#isDiscarding ? 0 : parsedBytes + unparsedBytes + socket.readableLength
+
+    const change = heldBytes - this.heldBytes
     this.heldBytes += change
     if (change !== 0) host.onHeld(change)
   }
@@ -393,7 +479,10 @@ function passOn(bytes: Buffer, { exchange, bodyBytes }: Current): void {
   if (bytes.length !== bodyBytes) releaseRead(bytes)
 }
 
-/** `writeHead` also validates, but if it throws for a status without a body, the 500 that follows loses its body. */
+/**
+ * Throws if a header is invalid. `writeHead` validates too, but if it throws for a status that has no body,
+ * the 500 that follows loses its body.
+ */
 function validateHeaders(headers: HttpResponse['headers']): void {
   for (const [name, value] of Object.entries(headers)) {
     validateHeaderName(name)

@@ -14,11 +14,15 @@ const SINGLE = [...FRAMING, 'content-type', 'authorization', 'origin', 'x-min-bl
 const HEAD_START = /^(\r\n)?[A-Z-]+( [^\r\n]*)?(\r|$)/
 const HEAD_START_BYTES = 64
 
-/** Recognises another protocol, such as TLS, whose caller would otherwise wait for the timeout. */
+/**
+ * Returns whether the bytes can be the start of a request. This detects another protocol, such as TLS, whose
+ * caller would otherwise wait for the timeout.
+ */
 export function canBeginHead(bytes: Buffer): boolean {
   return HEAD_START.test(bytes.toString('latin1', 0, HEAD_START_BYTES))
 }
 
+/** Returns the bytes of a head without its `upgrade` headers. */
 export function withoutUpgrade(head: Buffer): Buffer {
   return Buffer.from(head.toString('latin1').replace(/\r\nupgrade:[^\r]*/gi, ''), 'latin1')
 }
@@ -26,29 +30,41 @@ export function withoutUpgrade(head: Buffer): Buffer {
 /** Returns the head, or the HTTP status with which to reject it. */
 export function checkHead(message: IncomingMessage, headersMax: number): RequestHead | number {
   const { method = '', url = '', httpVersion, rawHeaders } = message
-  const isOld = httpVersion === '1.0'
-  if (!isOld && httpVersion !== '1.1') return 505
+  const isHttp10 = httpVersion === '1.0'
+  if (!isHttp10 && httpVersion !== '1.1') return 505
   if (rawHeaders.length > 2 * headersMax) return 431
+
   const headers = joinHeaders(rawHeaders)
   if (headers === undefined) return 400
+
   const target = originForm(url, method)
   const { host, expect, 'transfer-encoding': coding, 'content-length': length } = headers
-  if (target === undefined || (host === undefined && !isOld)) return 400
-  if (coding !== undefined && (isOld || length !== undefined)) return 400
+  if (target === undefined || (host === undefined && !isHttp10)) return 400
+  if (coding !== undefined && (isHttp10 || length !== undefined)) return 400
   if (coding !== undefined && coding.toLowerCase() !== 'chunked') return 501
 
-  // Ignore the empty elements of the list (RFC 9110 §5.6.1). Callers blank this field so as not to wait for a 100.
+  // Ignore empty elements in the list of expectations (RFC 9110 §5.6.1). Some callers send an empty `expect`
+  // header so as not to wait for a 100 response.
   if (expect !== undefined) {
     const expectations = expect.toLowerCase().match(/[^ \t,]+/g) ?? []
     if (expectations.some((one) => one !== '100-continue')) return 417
     headers['expect'] = expectations[0]
   }
 
-  if (isOld) headers['upgrade'] = headers['expect'] = undefined // RFC 9110 §7.8, §10.1.1: to be ignored
+  // Ignore these two headers in HTTP/1.0 (RFC 9110 §7.8, §10.1.1).
+  if (isHttp10) {
+    headers['expect'] = undefined
+    headers['upgrade'] = undefined
+  }
+
   return { method, target, headers, length: coding === undefined ? Number(length ?? 0) : undefined }
 }
 
-/** Returns undefined if a duplicate is ambiguous. Node's own object drops some duplicates, and has an array for others. */
+/**
+ * Collects the headers by lower-case name, and joins duplicates. Returns undefined if a duplicate is
+ * ambiguous. Node's own `headers` object is unsuitable, because it drops some duplicates and has an array for
+ * others.
+ */
 function joinHeaders(raw: readonly string[]): Record<string, string | undefined> | undefined {
   const headers: Record<string, string | undefined> = Object.create(null)
   for (let i = 0; i < raw.length; i += 2) {
@@ -66,6 +82,8 @@ function joinHeaders(raw: readonly string[]): Record<string, string | undefined>
 function originForm(target: string, method: string): string | undefined {
   if (target.startsWith('/')) return target
   if (target === '*') return method === 'OPTIONS' ? target : undefined
+
+  // The target is in absolute form: strip its scheme and authority.
   const rest = /^https?:\/\/[\w.\-~:[\]]+((?:[/?].*)?)$/i.exec(target)?.[1]
   return rest === undefined || rest.startsWith('/') ? rest : `/${rest}`
 }

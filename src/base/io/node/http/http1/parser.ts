@@ -17,10 +17,12 @@ export function createParserServer({ headBytesMax, headersMax }: HttpLimits): Se
   const server = createServer({
     insecureHTTPParser: false, // whatever NODE_OPTIONS says
     maxHeaderSize: headBytesMax,
-    requireHostHeader: false, // `checkHead` does
+    requireHostHeader: false, // `checkHead` checks the host header
     keepAliveTimeout: 0,
   })
   server.maxHeadersCount = headersMax + 1 // one more, so that `checkHead` sees an excess
+
+  // Route each event to the Parser that caused it, which node:http takes for the socket.
   for (const event of ['request', 'checkContinue', 'checkExpectation'])
     server.on(event, (request: IncomingMessage, response: ServerResponse) =>
       (request.socket as Duplex as Parser).report({ request, response }),
@@ -29,9 +31,11 @@ export function createParserServer({ headBytesMax, headersMax }: HttpLimits): Se
   server.on('clientError', ({ code }: NodeJS.ErrnoException, stream) =>
     (stream as Parser).report(code === 'HPE_HEADER_OVERFLOW' ? 431 : 400),
   )
+
   return server
 }
 
+/** The stream that node:http treats as the socket of one connection. */
 export class Parser extends Duplex {
   #result: Parsed | number | undefined
 
@@ -50,9 +54,11 @@ export class Parser extends Duplex {
   }
 
   /**
-   * Parses bytes that belong to one request. Those of a body can then be read from its IncomingMessage.
+   * Parses bytes that belong to one request. The bytes of a body can then be read from the request's
+   * IncomingMessage.
    *
-   * @returns the request if they complete its head, or the HTTP status with which to reject them
+   * @returns the request if the bytes complete its head, the HTTP status with which to reject them, or else
+   * undefined
    */
   parse(bytes: Buffer): Parsed | number | undefined {
     this.emit('data', bytes)
@@ -61,6 +67,7 @@ export class Parser extends Duplex {
     return this.destroyed ? 400 : result
   }
 
+  /** Records the result of the current `parse`. A second result becomes a 400, because the bytes must hold only one request. */
   report(result: Parsed | number): void {
     this.#result = this.#result === undefined ? result : 400
   }

@@ -12,9 +12,15 @@ import type { ExchangeOwner } from '#base/io/node/http/exchange.ts'
 import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 import { Http2Stream, type StreamOwner } from './stream.ts'
 
-/** Lets several request bodies arrive at once. Each stream keeps the default window of 64 KiB. */
+/**
+ * The connection's flow-control window, which lets several request bodies arrive at once. Each stream keeps
+ * the default window of 64 KiB.
+ */
 const CONNECTION_WINDOW_BYTES = 1024 * 1024
-/** Above this, Node rejects new streams. It is more than all streams of a connection can buffer. */
+/**
+ * The session memory above which Node rejects new streams. It is more than all streams of a connection can
+ * buffer.
+ */
 const SESSION_MEMORY_MB = 64
 
 export class Http2Connection implements SocketOwner, StreamOwner {
@@ -24,13 +30,15 @@ export class Http2Connection implements SocketOwner, StreamOwner {
   unreadBytes = 0
   readonly remote: string
   readonly host: ConnectionHost
+
   readonly #socket: UpgradedSocket
   readonly #duplex: Duplex
   readonly #session: ServerHttp2Session
   readonly #streams = new Set<Http2Stream>()
-  /** Applies while there are no streams. */
+  /** The deadline that applies while there are no streams. */
   readonly #deadline: Deadline
   readonly onAdmitted: () => void
+  /** The callback of a write that waits for the socket to become writable. */
   #onWritten: (() => void) | undefined
 
   constructor(socket: UpgradedSocket, connection: ExchangeOwner) {
@@ -41,6 +49,8 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     this.onAdmitted = () => connection.onAdmitted()
     this.#deadline = new Deadline(host)
     this.#deadline.forHead()
+
+    // Adapt the socket to the Duplex that node:http2 requires.
     const end = (done: () => void): void => {
       socket.end()
       done()
@@ -54,6 +64,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
       final: end,
       destroy: (_error, done) => end(() => done(null)),
     })
+
     const { streamsMax, headBytesMax, headersMax } = host.limits
     this.#session = performServerHandshake(this.#duplex, {
       settings: { maxConcurrentStreams: streamsMax, maxHeaderListSize: headBytesMax },
@@ -80,7 +91,10 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     if (this.#streams.size === 0 && this.#deadline.isExpired) this.#session.destroy()
   }
 
-  /** Ends the stream that holds the most, because all connections together use too much memory. */
+  /**
+   * Ends the stream that holds the most bytes of the given kind, because all connections together use too
+   * much memory.
+   */
   shed(of: 'heldBytes' | 'unreadBytes'): void {
     let largest: Http2Stream | undefined
     for (const stream of this.#streams) if (stream[of] > (largest?.[of] ?? 0)) largest = stream

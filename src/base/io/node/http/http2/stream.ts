@@ -23,7 +23,7 @@ export class Http2Stream implements Channel {
   readonly #stream: ServerHttp2Stream
   readonly #owner: StreamOwner
   readonly #hasPath: boolean
-  /** Applies while the caller has to read. */
+  /** The deadline that applies while the caller has response bytes to read. */
   readonly #deadline: Deadline
 
   constructor(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, owner: StreamOwner) {
@@ -33,6 +33,7 @@ export class Http2Stream implements Channel {
     this.#hasPath = head.target.startsWith('/')
     this.#deadline = new Deadline(owner.host)
     this.exchange = new Exchange(head, owner, this)
+
     stream.on('error', () => {}) // a reset; `close` follows
     stream.on('close', () => this.abort())
     stream.on('data', (bytes: Buffer) => this.#onData(bytes))
@@ -74,7 +75,7 @@ export class Http2Stream implements Channel {
   }
 
   write(parts: ByteParts, done: () => void): void {
-    // A copy, because Node may still refer to the bytes after the stream has been reset.
+    // Copy the parts, because Node may still refer to the bytes after the stream has been reset.
     this.#writePieces(Buffer.concat(coalesceParts(parts)), done)
   }
 
@@ -84,6 +85,7 @@ export class Http2Stream implements Channel {
       this.#stream.end()
       sent?.()
     }
+
     if (parts.length === 0) finish()
     else this.write(parts, () => void setImmediate(finish))
     taken?.()
@@ -91,7 +93,8 @@ export class Http2Stream implements Channel {
 
   /** Resets the stream unless it has ended, and releases everything that it holds. */
   abort(): void {
-    this.#stream.destroy(new Error('stream aborted')) // `close` would end the body first, so that it looks complete
+    // Use `destroy`, because `close` would end the body first, which would make it look complete.
+    this.#stream.destroy(new Error('stream aborted'))
     this.exchange.close()
     this.#update()
     this.#setUnread(0)
@@ -104,20 +107,27 @@ export class Http2Stream implements Channel {
 
   #onData(bytes: Buffer): void {
     if (this.exchange.isReceiving) {
-      // The exchange frees a body that fills its buffer, but this buffer belongs to the session.
+      // Copy bytes that fill their whole buffer. The exchange would free such a buffer, but it belongs to the
+      // session.
       this.exchange.onData(bytes.length === bytes.buffer.byteLength ? Buffer.from(bytes) : bytes)
       return this.#update()
     }
+
     // Discard the rest of a rejected request, within the listener's budget, so that the caller reads the response.
-    if ((this.#owner.host.droppableBytes -= bytes.length) < 0 && this.#stream.writableEnded)
-      this.#stream.close(constants.NGHTTP2_NO_ERROR)
+    const { host } = this.#owner
+    host.droppableBytes -= bytes.length
+    if (host.droppableBytes < 0 && this.#stream.writableEnded) this.#stream.close(constants.NGHTTP2_NO_ERROR)
   }
 
-  /** Stops the body of a waiting request by flow control, and counts what has arrived. */
+  /**
+   * Pauses the stream while its request waits at the gate, so that flow control stops the body. Also updates
+   * `heldBytes`.
+   */
   #update(): void {
     const { isReceiving, wantsBody, heldBytes } = this.exchange
     if (isReceiving && !wantsBody) this.#stream.pause()
     else this.#stream.resume()
+
     const change = (isReceiving ? heldBytes + this.#stream.readableLength : 0) - this.heldBytes
     this.heldBytes += change
     if (change !== 0) this.#owner.onHeld(change)
@@ -126,7 +136,9 @@ export class Http2Stream implements Channel {
   #writePieces(bytes: Buffer, done: () => void): void {
     this.#deadline.forClient()
     if (this.#isOpen) this.#setUnread(bytes.length)
+    // Check again, because reporting the unread bytes may have made the listener abort this stream.
     if (!this.#isOpen) return
+
     this.#stream.write(bytes.subarray(0, PIECE_BYTES), (error) => {
       if (error || !this.#isOpen) return this.abort()
       if (bytes.length > PIECE_BYTES) return this.#writePieces(bytes.subarray(PIECE_BYTES), done)
@@ -148,6 +160,7 @@ function headOf(given: IncomingHttpHeaders, { endAfterHeaders }: ServerHttp2Stre
   const headers: Record<string, string | undefined> = Object.create(null)
   for (const [name, value] of Object.entries(given)) if (!name.startsWith(':')) headers[name] = String(value)
   headers['host'] ??= given[':authority']
+
   const isChunked = headers['content-length'] === undefined && !endAfterHeaders
   if (isChunked) headers['transfer-encoding'] = 'chunked'
   const length = isChunked ? undefined : Number(headers['content-length'] ?? 0)

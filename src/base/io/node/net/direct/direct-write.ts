@@ -8,12 +8,15 @@ import type { Socket } from 'node:net'
 
 export class DirectWriter {
   readonly #socket: Socket
-  /** -1 with TLS, on Windows, and if Node does not expose the descriptor. */
+  /**
+   * The socket's file descriptor. It is -1 with TLS, on Windows, and if Node does not expose the descriptor.
+   */
   readonly #fd: number
 
   constructor(socket: Socket) {
     this.#socket = socket
-    this.#fd = 'encrypted' in socket ? -1 : ((socket as { _handle?: { fd?: number } })._handle?.fd ?? -1)
+    const handle = (socket as { _handle?: { fd?: number } })._handle
+    this.#fd = 'encrypted' in socket ? -1 : (handle?.fd ?? -1)
   }
 
   /**
@@ -36,12 +39,14 @@ export class DirectWriter {
   /** Writes the pieces in one system call, and returns the unwritten remainder. */
   writeAll<Piece extends Uint8Array>(pieces: Piece[]): Piece[] {
     if (!this.#canWrite()) return pieces
+
     let written: number
     try {
       written = writevSync(this.#fd, pieces)
     } catch {
       return pieces
     }
+
     const rest: Piece[] = []
     for (const piece of pieces) {
       if (written < piece.length) rest.push(piece.subarray(Math.max(0, written)) as Piece)

@@ -12,10 +12,12 @@ export function coalesceParts(parts: ByteParts): Buffer[] {
     if (small.length > 0) pieces.push(Buffer.concat(small))
     small = []
   }
+
   for (const part of parts) {
     const piece = typeof part === 'string' ? Buffer.from(part) : bufferOf(part)
-    if (piece.length < JOINED_BYTES_MAX) small.push(piece)
-    else {
+    if (piece.length < JOINED_BYTES_MAX) {
+      small.push(piece)
+    } else {
       join()
       pieces.push(piece)
     }

@@ -7,14 +7,22 @@ import { availableParallelism } from 'node:os'
 import type { ByteParts } from '#base/lib/bytes.ts'
 import type { DirectWriter } from './direct-write.ts'
 
+/** The longest write that counts as short. */
 const WRITE_BYTES_MAX = 16_384
+/** The size of the shared buffer. */
 const JOINED_BYTES_MAX = 1024 * 1024
 const THREADS_MAX = Math.min(4, availableParallelism())
-/** The caller waits for each thread, and a busy machine may take milliseconds to start one. */
+/**
+ * The fewest writes that justify a thread. A flush waits for each thread, and a busy machine may take milliseconds to
+ * start one.
+ */
 const WRITES_PER_THREAD_MIN = 100
+/** The most bytes that one UTF-16 code unit takes in UTF-8. */
+const UTF8_BYTES_PER_UNIT_MAX = 3
 
 /** Part of the native addon (`crates/native/src/sockets.rs`). */
 export interface BatchSender {
+  /** Performs the writes. Each is three numbers: a descriptor, and a start and an end in `bytes`. It advances each start. */
   sendAll(bytes: Uint8Array, writes: Int32Array, threads: number): void
 }
 
@@ -53,18 +61,24 @@ export function batchShortWrites(batchSender: BatchSender, run: () => void): voi
  * long.
  */
 export function writeShort(parts: ByteParts, writer: ShortWriter): boolean {
+  // Copy the parts to the shared buffer.
   const from = usedBytes
   let to = from
   for (const part of parts) {
     const isText = typeof part === 'string'
-    if (to + part.length * (isText ? 3 : 1) > from + WRITE_BYTES_MAX) return false
+    const bytesMax = isText ? part.length * UTF8_BYTES_PER_UNIT_MAX : part.length
+    if (to + bytesMax > from + WRITE_BYTES_MAX) return false
     if (!isText) joined.set(part, to)
     to += isText ? joined.write(part, to) : part.length
   }
+
+  // Write at once if no batch is being collected, or if the addon cannot write to this socket.
   if (sender === undefined || !writer.direct.hasDescriptor) {
-    if (queueRest(writer, from + writer.direct.write(joined, from, to), to)) writer.onQueued()
+    const written = writer.direct.write(joined, from, to)
+    if (queueRest(writer, from + written, to)) writer.onQueued()
     return true
   }
+
   writer.isWaiting = true
   pending.push({ writer, from, to })
   usedBytes = to
@@ -72,10 +86,12 @@ export function writeShort(parts: ByteParts, writer: ShortWriter): boolean {
   return true
 }
 
+/** Performs the writes that the current batch has collected so far. */
 export function flushShortWrites(): void {
   const all = pending
   pending = []
   usedBytes = 0
+
   const writes = new Int32Array(3 * all.length)
   all.forEach(({ writer, from, to }, i) => {
     writer.isWaiting = false
@@ -84,10 +100,14 @@ export function flushShortWrites(): void {
     writes[3 * i + 2] = to
   })
   sender?.sendAll(joined, writes, Math.min(THREADS_MAX, Math.floor(all.length / WRITES_PER_THREAD_MIN)))
+
+  // Queue all unwritten bytes before calling any `onQueued`, which may cause a write that reuses the shared
+  // buffer.
   const queued = all.filter(({ writer, to }, i) => queueRest(writer, writes[3 * i + 1] as number, to))
   for (const { writer } of queued) writer.onQueued()
 }
 
+/** Gives the writer a copy of the unwritten bytes between `from` and `to`. Returns false if there are none. */
 function queueRest(writer: ShortWriter, from: number, to: number): boolean {
   if (from < to) writer.queue(Buffer.from(joined.subarray(from, to)))
   return from < to
