@@ -1,15 +1,17 @@
-//! 256-bit arithmetic for the fast path and superblocks. WebAssembly has no 128-bit product or quotient, so revm's
-//! integers call a library function for each pair of limbs. There these functions use only 64-bit operations.
+//! 256-bit arithmetic for the fast path and superblocks. WebAssembly has no 128-bit product or quotient, so revm's integers
+//! call a library function for each pair of limbs. In the WebAssembly build, the functions here avoid those calls by using only
+//! 64-bit operations.
 use core::mem::transmute;
 use revm::primitives::U256;
 
-/// Native code has 128-bit products and quotients, with which revm's integers are faster.
+/// True in the native build, which has 128-bit products and quotients, and therefore uses revm's faster integers.
 const IS_NATIVE: bool = cfg!(not(target_family = "wasm"));
 
 /// A word in base 2^32, least significant digit first.
 type Digits = [u32; 8];
 const DIGIT_MAX: u64 = u32::MAX as u64;
 
+/// Converts a boolean or a number of at most 64 bits to a word.
 #[inline(always)]
 pub fn small(value: impl Into<u64>) -> U256 {
     U256::from_limbs([value.into(), 0, 0, 0])
@@ -25,16 +27,19 @@ pub fn saturating_usize(word: &U256) -> usize {
     }
 }
 
-/// Avoids `==`, which compiles to a call of memcmp.
+/// Returns true if the word is 0. Avoids `==`, which compiles to a call of memcmp.
 #[inline(always)]
 pub fn is_zero(word: &U256) -> bool {
     let [a, b, c, d] = word.as_limbs();
     a | b | c | d == 0
 }
 
+/// Returns true if `a` is less than `b`, as unsigned numbers.
 #[inline(always)]
 pub fn is_less(a: &U256, b: &U256) -> bool {
-    let (a, b) = (a.as_limbs(), b.as_limbs());
+    let a = a.as_limbs();
+    let b = b.as_limbs();
+
     if a[3] != b[3] {
         a[3] < b[3]
     } else if a[2] != b[2] {
@@ -46,7 +51,7 @@ pub fn is_less(a: &U256, b: &U256) -> bool {
     }
 }
 
-/// Compares two's complement numbers.
+/// Returns true if `a` is less than `b`, as two's complement numbers.
 #[inline(always)]
 pub fn is_less_signed(a: &U256, b: &U256) -> bool {
     if a.bit(255) == b.bit(255) {
@@ -59,6 +64,7 @@ pub fn is_less_signed(a: &U256, b: &U256) -> bool {
 /// Shifts left by any number of bits.
 #[inline(always)]
 pub fn shift_left(word: &U256, bits: usize) -> U256 {
+    // Shift by whole limbs first.
     let [a, b, c, d] = *word.as_limbs();
     let [a, b, c, d] = match bits / 64 {
         0 => [a, b, c, d],
@@ -67,7 +73,8 @@ pub fn shift_left(word: &U256, bits: usize) -> U256 {
         3 => [0, 0, 0, a],
         _ => [0; 4],
     };
-    // Two shifts, because a shift by 64 is not defined.
+
+    // Then shift by the remaining bits. `low` is shifted in two steps, because a shift by 64 is not defined.
     let join = |high: u64, low: u64| high << (bits % 64) | low >> 1 >> (63 - bits % 64);
     U256::from_limbs([join(a, 0), join(b, a), join(c, b), join(d, c)])
 }
@@ -75,6 +82,7 @@ pub fn shift_left(word: &U256, bits: usize) -> U256 {
 /// Shifts right by any number of bits, and shifts in the bits of `fill`.
 #[inline(always)]
 pub fn shift_right(word: &U256, bits: usize, fill: u64) -> U256 {
+    // Shift by whole limbs first.
     let [a, b, c, d] = *word.as_limbs();
     let [a, b, c, d] = match bits / 64 {
         0 => [a, b, c, d],
@@ -83,6 +91,8 @@ pub fn shift_right(word: &U256, bits: usize, fill: u64) -> U256 {
         3 => [d, fill, fill, fill],
         _ => [fill; 4],
     };
+
+    // Then shift by the remaining bits. `high` is shifted in two steps, because a shift by 64 is not defined.
     let join = |low: u64, high: u64| low >> (bits % 64) | high << 1 << (63 - bits % 64);
     U256::from_limbs([join(a, b), join(b, c), join(c, d), join(d, fill)])
 }
@@ -107,18 +117,23 @@ pub fn multiply(a: &U256, b: &U256) -> U256 {
     if IS_NATIVE {
         return a.wrapping_mul(*b);
     }
-    let (a, b) = (a.as_limbs(), b.as_limbs());
+
+    // Use long multiplication, and skip the partial products that lie above the fourth limb.
+    let a = a.as_limbs();
+    let b = b.as_limbs();
     let mut product = [0u64; 4];
     for i in 0..4 {
         if a[i] == 0 {
             continue;
         }
+
         let mut carry = 0;
         for j in 0..3 - i {
             (product[i + j], carry) = multiply_add(a[i], b[j], product[i + j], carry);
         }
         product[3] = product[3].wrapping_add(a[i].wrapping_mul(b[3 - i])).wrapping_add(carry);
     }
+
     U256::from_limbs(product)
 }
 
@@ -126,7 +141,11 @@ pub fn multiply(a: &U256, b: &U256) -> U256 {
 #[inline(always)]
 fn multiply_add(a: u64, b: u64, c: u64, d: u64) -> (u64, u64) {
     let halves = |limb: u64| (limb & DIGIT_MAX, limb >> 32);
-    let ((a0, a1), (b0, b1), (c0, c1), (d0, d1)) = (halves(a), halves(b), halves(c), halves(d));
+    let (a0, a1) = halves(a);
+    let (b0, b1) = halves(b);
+    let (c0, c1) = halves(c);
+    let (d0, d1) = halves(d);
+
     let low = a0 * b0 + c0 + d0;
     let left = a1 * b0 + c1 + (low >> 32);
     let right = a0 * b1 + d1 + (left & DIGIT_MAX);
@@ -164,57 +183,73 @@ pub fn multiply_modulo(a: &U256, b: &U256, modulus: &U256) -> U256 {
     if IS_NATIVE {
         return a.mul_mod(*b, *modulus);
     }
-    let (a, b) = (a.as_limbs(), b.as_limbs());
+
+    // Compute the full product of 512 bits by long multiplication.
+    let a = a.as_limbs();
+    let b = b.as_limbs();
     let mut product = [0u64; 8];
     for i in 0..4 {
         if a[i] == 0 {
             continue;
         }
+
         let mut carry = 0;
         for j in 0..4 {
             (product[i + j], carry) = multiply_add(a[i], b[j], product[i + j], carry);
         }
         product[i + 4] = carry;
     }
+
     // SAFETY: both are plain arrays of the same size, and WebAssembly is little-endian.
     reduce(unsafe { transmute::<[u64; 8], [u32; 16]>(product) }, modulus)
 }
 
+/// Returns a 512-bit number modulo `modulus`, or 0 if the modulus is 0.
 #[inline(always)]
 fn reduce(mut digits: [u32; 16], modulus: &U256) -> U256 {
     if is_zero(modulus) {
         return U256::ZERO;
     }
+
     long_division(&mut digits, modulus);
     word_of(digits.first_chunk().expect("a remainder fits in a word"))
 }
 
 /// Divides by a divisor other than 0. Returns the quotient and leaves the remainder in `rest`.
 ///
-/// This is Knuth's algorithm D (The Art of Computer Programming, section 4.3.1). Only the leading digits from which it
-/// estimates a digit of the quotient are normalised, so the operands are never shifted.
+/// This is Knuth's algorithm D (The Art of Computer Programming, section 4.3.1). Unlike the original, it never shifts the
+/// operands: it normalises only the leading digits, from which it estimates each digit of the quotient.
 #[inline(always)]
 fn long_division(rest: &mut [u32; 16], divisor: &U256) -> [u32; 16] {
     let divisor = digits_of(divisor);
-    let (length, n) = (significant(rest), significant(&divisor));
+    let length = significant(rest);
+    let n = significant(&divisor);
     let mut quotient = [0; 16];
     if length < n {
         return quotient;
     }
+
+    // `normalised` returns a digit as it would be if the number were shifted left until the divisor's top bit is set
+    // (step D1). Digits outside the number read as 0. That includes negative indices, which wrap around to large ones.
     let shift = divisor[n - 1].leading_zeros();
-    // A digit outside the number is 0. An index below 0 wraps around to a large one.
     let digit = |digits: &[u32], at: usize| u64::from(digits.get(at).copied().unwrap_or(0));
     let normalised = |digits: &[u32], at: usize| (digit(digits, at) << 32 | digit(digits, at.wrapping_sub(1))) << shift >> 32;
-    let (first, second) = (normalised(&divisor, n - 1), normalised(&divisor, n.wrapping_sub(2)));
+    let first = normalised(&divisor, n - 1);
+    let second = normalised(&divisor, n.wrapping_sub(2));
+
     for j in (0..=length - n).rev() {
+        // Estimate the quotient's next digit from the three leading digits of the remainder (step D3).
         let top = j + n;
         let leading = normalised(rest, top) << 32 | normalised(rest, top - 1);
         let third = normalised(rest, top.wrapping_sub(2));
-        let (mut estimate, mut left) = (leading / first, leading % first);
+        let mut estimate = leading / first;
+        let mut left = leading % first;
         while left <= DIGIT_MAX && (estimate > DIGIT_MAX || estimate * second > (left << 32 | third)) {
             estimate -= 1;
             left += first;
         }
+
+        // Subtract the estimate times the divisor (step D4).
         let window = &mut rest[j..top];
         let mut borrow = 0;
         for (digit, factor) in window.iter_mut().zip(divisor.iter()) {
@@ -222,8 +257,9 @@ fn long_division(rest: &mut [u32; 16], divisor: &U256) -> [u32; 16] {
             borrow = (product >> 32) + u64::from(*digit < product as u32);
             *digit = digit.wrapping_sub(product as u32);
         }
+
+        // Add the divisor back in the rare case that the estimate was still too large by 1 (step D6).
         if digit(rest, top) < borrow {
-            // Rarely, the estimate is still too large by 1.
             estimate -= 1;
             let mut carry = 0;
             for (digit, addend) in rest[j..top].iter_mut().zip(divisor.iter()) {
@@ -231,11 +267,13 @@ fn long_division(rest: &mut [u32; 16], divisor: &U256) -> [u32; 16] {
                 (*digit, carry) = (sum as u32, sum >> 32);
             }
         }
+
         if let Some(digit) = rest.get_mut(top) {
             *digit = 0;
         }
         quotient[j] = estimate as u32;
     }
+
     quotient
 }
 
@@ -245,6 +283,7 @@ fn significant(digits: &[u32]) -> usize {
     digits.iter().rposition(|digit| *digit != 0).map_or(0, |at| at + 1)
 }
 
+/// Returns the digits of a word, extended with zeros to 512 bits.
 #[inline(always)]
 fn widen(word: &U256) -> [u32; 16] {
     let mut digits = [0; 16];
@@ -254,12 +293,12 @@ fn widen(word: &U256) -> [u32; 16] {
 
 #[inline(always)]
 fn digits_of(word: &U256) -> Digits {
-    // SAFETY: as in `multiply_modulo`.
+    // SAFETY: both are plain arrays of the same size, and WebAssembly is little-endian.
     unsafe { transmute(word.into_limbs()) }
 }
 
 #[inline(always)]
 fn word_of(digits: &Digits) -> U256 {
-    // SAFETY: as in `multiply_modulo`.
+    // SAFETY: both are plain arrays of the same size, and WebAssembly is little-endian.
     U256::from_limbs(unsafe { transmute::<Digits, [u64; 4]>(*digits) })
 }

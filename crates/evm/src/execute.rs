@@ -1,8 +1,8 @@
 //! The exports that execute calls and blocks. The host sets an environment first. A call discards its state changes,
 //! whereas a block session accumulates them until it is finished, abandoned or replaced by a new session.
 //!
-//! The host may suspend a call at a poll. The call then takes its EVM with it, environment included, so that other calls
-//! can run until it is resumed.
+//! The host may suspend a call whenever the call polls it (instructions.rs). A suspended call keeps its own EVM, environment
+//! included, so that other calls can run on a new EVM until it is resumed.
 use crate::{
     codec::{
         put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
@@ -25,7 +25,7 @@ use revm::{
         Context, FrameStack, JournalInner, TxEnv,
     },
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
-    database::{AccountStatus, State, TransitionAccount},
+    database::{states::StorageSlot, AccountStatus, State, TransitionAccount},
     database_interface::DatabaseCommitExt,
     handler::{instructions::EthInstructions, EthFrame, SYSTEM_ADDRESS},
     interpreter::{
@@ -43,12 +43,14 @@ use revm::{
 pub type Evm<DB> =
     revm::context::Evm<Ctx<DB>, Tracer, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
 
+/// A call that the host has suspended, with everything that is needed to resume it.
 pub struct SuspendedCall {
     evm: Evm<HostDb>,
     progress: Progress,
     options: TraceOptions,
 }
 
+/// Builds an EVM that reads state from `db`.
 fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: Environment) -> Evm<DB> {
     let spec = cfg.spec;
     let mut context: Ctx<DB> = Context::new(db, spec);
@@ -56,6 +58,7 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
     context.block = block;
     context.chain = Chain::new(rules.clone());
     context.journaled_state.set_spec_id(spec);
+
     Evm {
         ctx: context,
         inspector: Tracer::default(),
@@ -70,6 +73,7 @@ fn reconfigure<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precom
     if evm.ctx.cfg.spec != cfg.spec || evm.ctx.chain.rules != *rules {
         return false;
     }
+
     evm.ctx.cfg = cfg.clone();
     evm.ctx.block = block.clone();
     evm.precompiles.set_overrides(precompiles.clone());
@@ -82,10 +86,15 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
     #[cfg(target_family = "wasm")]
     crate::wasm::report_panics();
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
+
     let slot = instance().call.get();
-    if !slot.as_mut().is_some_and(|evm| reconfigure(evm, &environment)) {
+
+    // Reuse the existing EVM if its fork and chain rules still apply.
+    let is_reused = slot.as_mut().is_some_and(|evm| reconfigure(evm, &environment));
+    if !is_reused {
         *slot = Some(build(HostDb { spec: environment.cfg.spec }, environment.clone()));
     }
+
     *instance().environment.get() = Some(environment);
     Status::Success as i32
 }
@@ -93,7 +102,8 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
 /// Executes a transaction, discards its state changes and writes the outcome to the output buffer. `kinds` selects what
 /// to trace (tracer.rs; 0 disables tracing), and `steps_bytes_max` limits the size of the struct logs.
 ///
-/// Returns 0 if the call has ended. If the host has suspended it, keeps it under `id` and returns the bytes that it holds.
+/// Returns 0 if the call has ended. If the host has suspended the call, stores it under `id` and returns an estimate of its
+/// memory in bytes.
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
     match read_transaction(input(length)) {
@@ -107,29 +117,34 @@ pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, i
 
 /// Like `call`, for a transaction that has been decoded.
 pub fn start_call(transaction: TxEnv, fee_mode: FeeMode, options: TraceOptions, id: u32) -> usize {
+    // Build a new EVM if a suspended call has taken the previous one.
     let slot = instance().call.get();
     if slot.is_none() {
         *slot = instance().environment.get().clone().map(|environment| build(HostDb { spec: environment.cfg.spec }, environment));
     }
 
-    let Some(progress) = load(slot, transaction, fee_mode).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
+    let Some(evm) = load(slot, transaction, fee_mode) else { return 0 };
+    let Some(progress) = run(evm, None, options, discard) else { return 0 };
     slot.take().map_or(0, |evm| suspend(id, SuspendedCall { evm, progress, options }))
 }
 
-/// Continues a suspended call. The result is that of `call`.
+/// Continues a suspended call. The return value has the same meaning as that of `call`.
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn call_resume(id: u32) -> usize {
     let Some(suspended) = instance().suspended.get().remove(&id) else {
         write_failure(output(), Status::Unready, "no such call is suspended");
         return 0;
     };
+
     let SuspendedCall { mut evm, progress, options } = *suspended;
     if let Some(progress) = run(&mut evm, Some(progress), options, discard) {
         return suspend(id, SuspendedCall { evm, progress, options });
     }
-    if instance().call.get().is_none()
-        && instance().environment.get().as_ref().is_some_and(|environment| reconfigure(&mut evm, environment))
-    {
+
+    // Keep the EVM for the next call, if the instance has none and this one fits the current environment.
+    let is_reusable = instance().call.get().is_none()
+        && instance().environment.get().as_ref().is_some_and(|environment| reconfigure(&mut evm, environment));
+    if is_reusable {
         *instance().call.get() = Some(evm);
     }
     0
@@ -141,12 +156,14 @@ pub extern "C-unwind" fn call_abandon(id: u32) {
     instance().suspended.get().remove(&id);
 }
 
+/// Discards the state changes of the last execution.
 fn discard(evm: &mut Evm<HostDb>) {
     drop(evm.finalize());
 }
 
-/// The stack of one frame, and a generous size for one journal entry with the account or slot that it refers to.
+/// The memory of one frame, most of which is its stack.
 const FRAME_BYTES: usize = 33 << 10;
+/// A generous estimate of the memory of one journal entry, with the account or slot that it refers to.
 const JOURNAL_ENTRY_BYTES: usize = 256;
 
 /// Stores a suspended call, and returns an estimate of its memory.
@@ -157,6 +174,7 @@ fn suspend(id: u32, call: SuspendedCall) -> usize {
         + ctx.chain.usage.bytes()
         + frame_stack.index().map_or(1, |top| top + 1) * FRAME_BYTES
         + ctx.journaled_state.inner.journal.len() * JOURNAL_ENTRY_BYTES;
+
     instance().suspended.get().insert(id, Box::new(call));
     bytes
 }
@@ -166,6 +184,8 @@ fn suspend(id: u32, call: SuspendedCall) -> usize {
 pub extern "C-unwind" fn block_begin() -> i32 {
     let Some(environment) = instance().environment.get() else { return Status::Unready as i32 };
     block_abandon();
+
+    // Reuse the EVM of the last session if its fork and chain rules still apply, and otherwise build a new one.
     let slot = instance().block.get();
     *slot = instance().spare.get().take();
     if !slot.as_mut().is_some_and(|evm| reconfigure(evm, environment)) {
@@ -177,6 +197,7 @@ pub extern "C-unwind" fn block_begin() -> i32 {
             environment.clone(),
         )
     });
+
     evm.ctx.chain.is_block_session = true;
     let builds_access_list = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
     evm.ctx.journaled_state.db_mut().bal_state.bal_builder = builds_access_list.then(Bal::new);
@@ -208,8 +229,8 @@ pub extern "C-unwind" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f6
     assert!(suspended.is_none(), "the host never suspends a block session");
 }
 
-/// Keeps the storage of accounts without nonce and code readable after they change. revm assumes that they have none, but
-/// a genesis or a state override can give them some.
+/// Keeps the storage of accounts without nonce and code readable after they change. revm assumes that such accounts have no
+/// storage, but a genesis or a state override can give them some.
 fn keep_storage(evm: &mut Evm<State<HostDb>>) {
     let journal = &mut evm.ctx.journaled_state;
     for (address, _) in journal.inner.state.iter().filter(|(_, account)| account.is_touched()) {
@@ -220,16 +241,18 @@ fn keep_storage(evm: &mut Evm<State<HostDb>>) {
     }
 }
 
-/// Gives a transaction to the EVM. If there is none, writes the failure to the output buffer.
+/// Loads a transaction into the EVM, and returns the EVM. If there is no EVM, writes a failure to the output buffer and returns
+/// `None`.
 fn load<DB: Database>(evm: &mut Option<Evm<DB>>, transaction: TxEnv, fee_mode: FeeMode) -> Option<&mut Evm<DB>> {
     let Some(evm) = evm else {
         write_failure(output(), Status::Unready, "no environment is set, or no block session is open");
         return None;
     };
 
-    // If a code read fails and the fee payment then fails too, revm leaves the first error here, and it would fail this
-    // execution (findings/revm-error-outlives-its-run.sh).
+    // Clear any error that is left from the previous execution, because it would fail this one. revm leaves an error behind if
+    // a code read fails and the fee payment then fails too (findings/revm-error-outlives-its-run.sh).
     evm.ctx.error = Ok(());
+
     evm.ctx.tx = transaction;
     evm.ctx.chain.fee_mode = fee_mode;
     evm.ctx.chain.has_frame = false;
@@ -248,21 +271,27 @@ fn run<DB: Database>(
     if evm.ctx.chain.rules.confirmed.is_some_and(|opcodes| !opcodes.allow_fast_path) {
         disable_fast_path();
     }
-    let result =
-        match if options.kinds == 0 { run_transaction::<false, DB>(evm, resumed) } else { run_traced(evm, resumed, options) } {
-            Ok(Run::Suspended(progress)) => return Some(progress),
-            Ok(Run::Finished(result)) => Ok(result),
-            Err(error) => Err(error),
-        };
+
+    let outcome = if options.kinds == 0 { run_transaction::<false, DB>(evm, resumed) } else { run_traced(evm, resumed, options) };
+    let result = match outcome {
+        Ok(Run::Suspended(progress)) => return Some(progress),
+        Ok(Run::Finished(result)) => Ok(result),
+        Err(error) => Err(error),
+    };
+
     match result {
         Ok(_) => on_success(evm),
         Err(_) => drop(evm.finalize()),
     }
+
     let halt_context = match &result {
         Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => halt_context(evm, depends_on_operands(reason)),
         _ => HaltContext::default(),
     };
-    let (out, usage) = (output(), take(&mut evm.ctx.chain.usage));
+
+    // Write the outcome. For a guarded execution, append what the guard has recorded.
+    let out = output();
+    let usage = take(&mut evm.ctx.chain.usage);
     match usage.refusal {
         Some(reason) => write_failure(out, Status::Refused, reason),
         None => write_outcome(out, &result, aborted(), halt_context),
@@ -270,9 +299,11 @@ fn run<DB: Database>(
     if evm.ctx.chain.rules.confirmed.is_some() {
         usage.write(out);
     }
+
     None
 }
 
+/// Starts or resumes the EVM's transaction with a tracer, and emits the last trace events if the transaction finishes.
 fn run_traced<DB: Database>(
     evm: &mut Evm<DB>,
     resumed: Option<Progress>,
@@ -284,6 +315,7 @@ fn run_traced<DB: Database>(
     if options.kinds & REVM_HALTS != 0 {
         disable_operand_checks();
     }
+
     let charges_no_fees = evm.ctx.cfg.disable_fee_charge;
     evm.ctx.cfg.disable_fee_charge |= options.kinds & NO_FEES != 0;
     if resumed.is_none() {
@@ -291,6 +323,7 @@ fn run_traced<DB: Database>(
     }
     let run = run_transaction::<true, DB>(evm, resumed);
     evm.ctx.cfg.disable_fee_charge = charges_no_fees;
+
     if let Ok(Run::Finished(_)) = run {
         evm.inspector.finish(&mut evm.ctx)?;
     }
@@ -303,8 +336,13 @@ fn halt_context<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> HaltCon
     let interpreter = &mut frame.get(Default::default).interpreter;
     let next = interpreter.bytecode.pc();
     let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
-    let (opcode, immediate, stack) = (next.checked_sub(1).map_or(0, byte), byte(next), interpreter.stack.len() as u32);
-    HaltContext { opcode, immediate, stack, operands: if with_operands { operands(interpreter, opcode) } else { Vec::new() } }
+
+    // The program counter has already moved past the opcode that halted.
+    let opcode = next.checked_sub(1).map_or(0, byte);
+    let immediate = byte(next);
+    let stack = interpreter.stack.len() as u32;
+    let operands = if with_operands { operands(interpreter, opcode) } else { Vec::new() };
+    HaltContext { opcode, immediate, stack, operands }
 }
 
 /// Executes one or more system calls, commits them to the session and writes the outcome to the output buffer.
@@ -314,20 +352,24 @@ pub extern "C-unwind" fn block_system_call(length: usize) {
     let Some(evm) = instance().block.get() else { return write_failure(out, Status::Unready, "no block session is open") };
     let mut calls = read_system_calls(input(length)).unwrap_or_default();
     let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "malformed or empty list of system calls") };
+
     reset_execution();
     evm.ctx.error = Ok(());
     let target = last.0;
     let result = system_calls(evm, calls, last);
+
     let mut changes = evm.ctx.journal_mut().finalize();
     if result.is_ok() {
         // As in all execution clients, the system address is excluded from the state changes.
         changes.remove(&SYSTEM_ADDRESS);
-        // As in geth, a system call transfers no value, so it does not touch and delete an empty account (EIP-161).
+        // Do not let the call touch an empty target, which would delete it (EIP-161). In geth, a system call makes no value
+        // transfer, and so touches nothing.
         if let Some(account) = changes.get_mut(&target).filter(|account| account.is_empty()) {
             account.unmark_touch();
         }
         evm.commit(changes);
     }
+
     write_outcome(out, &result, aborted(), HaltContext::default());
 }
 
@@ -349,6 +391,7 @@ pub extern "C-unwind" fn block_credit(length: usize) -> i32 {
 pub extern "C-unwind" fn block_account() -> i32 {
     let out = output();
     let Some(evm) = instance().block.get() else { return -1 };
+
     match evm.ctx.journaled_state.db_mut().basic(Address::from_slice(input(20))) {
         Ok(Some(info)) => {
             out.extend_from_slice(&info.nonce.to_be_bytes());
@@ -368,6 +411,7 @@ pub extern "C-unwind" fn block_slot() -> i32 {
     let Some(evm) = instance().block.get() else { return -1 };
     let mut reader = Reader(input(20 + 32));
     let (Ok(address), Ok(slot)) = (reader.address(), reader.u256()) else { return -1 };
+
     let state = evm.ctx.journaled_state.db_mut();
     let Ok(value) = state.basic(address).and_then(|_| state.storage(address, slot)) else { return -1 };
     out.extend_from_slice(&value.to_be_bytes::<32>());
@@ -380,6 +424,7 @@ pub extern "C-unwind" fn block_set_code(length: usize) -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let mut reader = Reader(input(length));
     let Ok(address) = reader.address() else { return Status::Malformed as i32 };
+
     let Ok(mut account) = evm.ctx.journaled_state.load_account_mut(address) else { return Status::Host as i32 };
     account.set_code_and_hash_slow(Bytecode::new_legacy(Bytes::copy_from_slice(reader.0)));
     evm.commit_inner();
@@ -390,12 +435,16 @@ pub extern "C-unwind" fn block_set_code(length: usize) -> i32 {
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn block_abandon() {
     let Some(evm) = instance().block.get() else { return };
-    // A used journal has warm precompiles, which must be cold for the system calls at the start of a block.
+
+    // Replace the journal, because a used one has warm precompiles, and these must be cold for the system calls at the start of
+    // a block.
     evm.ctx.journaled_state.inner = JournalInner::new();
     evm.ctx.journaled_state.set_spec_id(evm.ctx.cfg.spec);
     evm.inspector = Tracer::default();
     evm.ctx.chain = Chain::new(take(&mut evm.ctx.chain.rules));
-    // Destructured exhaustively, so that a field added to revm cannot leak into the next session unnoticed.
+
+    // Clear the session's state. The pattern lists every field, so that one which revm adds later cannot leak into the next
+    // session unnoticed.
     let State {
         cache,
         transition_state,
@@ -412,6 +461,7 @@ pub extern "C-unwind" fn block_abandon() {
     if block_hashes.iter().next().is_some() {
         *block_hashes = Default::default();
     }
+
     *instance().spare.get() = instance().block.get().take();
 }
 
@@ -425,27 +475,34 @@ pub extern "C-unwind" fn block_finish() -> i32 {
     let clears_empty = evm.ctx.cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);
     let state = evm.ctx.journaled_state.db_mut();
     let access_list = state.take_built_alloy_bal();
+
     let out = output();
     write_changes(out, state, clears_empty);
+
     let mut encoded = Vec::new();
     if let Some(list) = access_list {
         encode_list(&list, &mut encoded);
     }
     put_bytes(out, &encoded);
+
     block_abandon();
     Status::Success as i32
 }
 
+// The flags of an account in the output of `block_finish`.
+/// The account exists after the session.
 const EXISTS: u8 = 1;
 /// The account was destroyed by one of the transactions, so the listed slots are its entire non-zero storage.
 const WIPED: u8 = 2;
+/// The account existed before the session.
 const EXISTED: u8 = 4;
 /// The account's existence, nonce, balance or code hash changed.
 const CHANGED: u8 = 8;
 
-/// Encodes the session's transitions, which are already net changes. revm's bundle state would copy them and build
-/// reverts.
+/// Encodes the changed accounts and their new code. Reads revm's transitions, which are already net changes, because building
+/// its bundle state would copy them and also compute how to revert them.
 fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
+    // Write the accounts after a placeholder for their count, which is filled in afterwards.
     let mut codes: Vec<(B256, Bytes)> = Vec::new();
     let mut count = 0u32;
     out.extend_from_slice(&count.to_le_bytes());
@@ -456,6 +513,7 @@ fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
         }
     }
     out[..4].copy_from_slice(&count.to_le_bytes());
+
     out.extend_from_slice(&(codes.len() as u32).to_le_bytes());
     for (hash, code) in codes {
         out.extend_from_slice(hash.as_slice());
@@ -468,30 +526,27 @@ fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccou
     if account.info.is_none() && account.previous_info.is_none() {
         return false;
     }
-    // EIP-161: an empty account does not exist.
+
+    // Treat an empty account as absent in forks that clear empty accounts (EIP-161).
     let exists = |info: &&AccountInfo| !(clears_empty && info.is_empty());
     let after = account.info.as_ref().filter(exists);
     let before = account.previous_info.as_ref().filter(exists);
+
+    // List the slots that have changed, or all non-zero slots if the storage was wiped.
     let wiped = account.status.was_destroyed();
-    let slots: Vec<(&U256, U256)> = account
-        .storage
-        .iter()
-        .filter(
-            |(_, slot)| {
-                if wiped {
-                    !slot.present_value.is_zero()
-                } else {
-                    slot.previous_or_original_value != slot.present_value
-                }
-            },
-        )
-        .map(|(key, slot)| (key, slot.present_value))
-        .collect();
+    let is_listed = |slot: &StorageSlot| {
+        let baseline = if wiped { U256::ZERO } else { slot.previous_or_original_value };
+        slot.present_value != baseline
+    };
+    let slots: Vec<(&U256, U256)> =
+        account.storage.iter().filter(|(_, slot)| is_listed(slot)).map(|(key, slot)| (key, slot.present_value)).collect();
+
     let fields = |info: &AccountInfo| (info.nonce, info.balance, info.code_hash);
     let changed = after.map(fields) != before.map(fields);
     if !changed && slots.is_empty() && !wiped {
         return false;
     }
+
     let info = after.cloned().unwrap_or_default();
     out.extend_from_slice(address.as_slice());
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
@@ -499,6 +554,7 @@ fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccou
     out.extend_from_slice(&info.nonce.to_le_bytes());
     out.extend_from_slice(&info.balance.to_be_bytes::<32>());
     out.extend_from_slice(info.code_hash.as_slice());
+
     out.extend_from_slice(&(slots.len() as u32).to_le_bytes());
     for (key, value) in sorted(slots) {
         out.extend_from_slice(&key.to_be_bytes::<32>());
@@ -515,6 +571,7 @@ fn new_code(account: &TransitionAccount, state: &State<HostDb>) -> Option<(B256,
     if hash == KECCAK_EMPTY || before == Some(hash) {
         return None;
     }
+
     let code = after.code.clone().or_else(|| state.cache.contracts.get(&hash).cloned())?;
     Some((hash, code.original_bytes()))
 }

@@ -24,12 +24,15 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
     let spec = interpreter.runtime_flag.spec_id();
     let code = interpreter.bytecode.bytes_slice().as_ptr_range();
     let input = address_of_input(interpreter);
+
     let mut borrowed = interpreter.memory.context_memory_mut();
     let memory = &mut *borrowed;
     let stack = interpreter.stack.data_mut();
     if stack.capacity() < STACK_LIMIT {
         return;
     }
+
+    // Hold back the gas above `gas_max`. It is added again after the loop.
     let mut gas = interpreter.gas.remaining().min(gas_max);
     let reserved = interpreter.gas.remaining() - gas;
 
@@ -49,10 +52,13 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     *top.sub($n)
                 };
             }
-            // The effect may `break`, but only before it has changed anything.
+
+            // Runs one instruction: checks its gas and stack bounds, applies its effect, and advances. The effect may `break`
+            // to leave the instruction to revm, but only before it has changed anything.
             macro_rules! step {
                 ($cost:expr, $inputs:expr => $outputs:expr, $effect:expr) => {{
-                    let (inputs, outputs): (usize, usize) = ($inputs, $outputs);
+                    let inputs: usize = $inputs;
+                    let outputs: usize = $outputs;
                     if gas < $cost || (inputs > 0 && top.wrapping_sub(inputs) < bottom) || (outputs > inputs && top == full) {
                         break;
                     }
@@ -62,14 +68,17 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     at = at.add(1);
                 }};
             }
+
             macro_rules! binary {
                 ($cost:expr, |$a:ident, $b:ident| $result:expr) => {
                     step!($cost, 2 => 1, {
-                        let ($a, $b) = (&word!(1), &word!(2));
+                        let $a = &word!(1);
+                        let $b = &word!(2);
                         word!(2) = $result;
                     })
                 };
             }
+
             macro_rules! unary {
                 ($cost:expr, |$a:ident| $result:expr) => {
                     step!($cost, 1 => 1, {
@@ -78,12 +87,14 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     })
                 };
             }
+
             macro_rules! push {
                 ($cost:expr, $value:expr) => {
                     step!($cost, 0 => 1, word!(0) = $value)
                 };
             }
-            // Jumps and also runs the JUMPDEST at the target, so its cost of 1 is part of the step's.
+
+            // Jumps to a target, and also runs the JUMPDEST there. The enclosing `step!` must include its cost of 1.
             macro_rules! jump {
                 ($target:expr) => {{
                     let target = $target;
@@ -93,7 +104,10 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     at = code.start.add(target);
                 }};
             }
+
             let opcode = *at;
+
+            // The first argument of each macro is the instruction's gas cost.
             match opcode {
                 ADD => binary!(3, |a, b| a.wrapping_add(*b)),
                 MUL => binary!(5, |a, b| multiply(a, b)),
@@ -155,15 +169,18 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     at = at.add(2);
                     small(u16::from_be_bytes([*at.sub(1), *at]))
                 }),
-                // Listed one by one, because the compiler leaves range patterns out of its jump table.
+                // These opcodes are listed one by one, because the compiler leaves range patterns out of its jump table.
                 PUSH3 | PUSH4 | PUSH5 | PUSH6 | PUSH7 | PUSH8 | PUSH9 | PUSH10 | PUSH11 | PUSH12 | PUSH13 | PUSH14 | PUSH15
                 | PUSH16 | PUSH17 | PUSH18 | PUSH19 | PUSH20 | PUSH21 | PUSH22 | PUSH23 | PUSH24 | PUSH25 | PUSH26 | PUSH27
                 | PUSH28 | PUSH29 | PUSH30 | PUSH31 | PUSH32 => {
                     push!(3, {
+                        // Leave the instruction to revm near the end of the code, because 32 bytes are always read.
                         if code.end.offset_from(at) <= 32 {
                             break;
                         }
-                        let (bytes, length) = (&*at.add(1).cast(), usize::from(opcode - PUSH0));
+
+                        let bytes = &*at.add(1).cast();
+                        let length = usize::from(opcode - PUSH0);
                         at = at.add(length);
                         from_prefix(bytes, length)
                     })
@@ -181,24 +198,28 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                 _ => break,
             }
         }
+
         stack.set_len(top.offset_from_unsigned(bottom));
         at.offset_from_unsigned(code.start)
     };
+
     interpreter.gas.set_remaining(reserved + gas);
     interpreter.bytecode.absolute_jump(pc);
 }
 
-/// Returns a pointer, because the input of an inner call lies in the buffer that also holds the frame's own memory.
+/// Returns the frame's calldata as a pointer. A reference would conflict with the mutable borrow of the memory, because the
+/// calldata of an inner call lies in the same buffer.
 #[inline(always)]
 fn address_of_input(interpreter: &Interpreter) -> *const [u8] {
     match &interpreter.input.input {
         CallInput::Bytes(bytes) => &bytes[..] as *const [u8],
-        // An empty range may lie outside the buffer.
+        // Do not index the buffer with an empty range, which may lie outside it.
         CallInput::SharedBuffer(range) if range.is_empty() => &[0u8; 0][..] as *const [u8],
         CallInput::SharedBuffer(range) => &*interpreter.memory.global_slice_range(range.clone()) as *const [u8],
     }
 }
 
+/// Returns the 32 bytes of memory at `offset`, or `None` if the memory would have to expand to include them.
 #[inline(always)]
 pub fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
     memory.get_mut(saturating_usize(offset)..)?.first_chunk_mut()

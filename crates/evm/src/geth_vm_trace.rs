@@ -1,5 +1,5 @@
-//! Writes Parity's `vmTrace` as JSON, in geth's form: each instruction has the gas that is left after it, the stack items
-//! that it leaves, and the memory or the slot that it names. The effects of a call include its result, so an instruction's
+//! Writes Parity's `vmTrace` as JSON, in geth's form: each instruction has the gas that is left after it, the stack items that
+//! it pushes, and the memory or the slot that it accesses. The effects of a call include its result, so an instruction's JSON
 //! object stays open until its frame continues.
 use crate::{
     failed_instruction::{FailedInstruction, Failure},
@@ -28,12 +28,12 @@ pub struct GethVmTrace {
 
 #[derive(Default)]
 struct Frame {
-    /// Its object is written up to the list of instructions.
+    /// True once the frame's JSON object has been written up to the list of instructions.
     is_open: bool,
     has_instructions: bool,
-    /// The last instruction, if its object is written up to the value of `sub`.
+    /// The last instruction, if its JSON object is incomplete and ends just before the value of the field `sub`.
     unfinished: Option<FailedInstruction>,
-    /// That instruction has started a frame, which is the value of `sub`.
+    /// True if the unfinished instruction has started a frame, whose trace is then the value of `sub`.
     has_sub: bool,
 }
 
@@ -45,7 +45,8 @@ impl GethVmTrace {
         self.frames.push(Frame::default());
     }
 
-    /// Closes a frame. One that was refused for its depth, its value or its creator's nonce is null.
+    /// Closes a frame. `is_refused` means that the frame never started, because of the depth limit, a lack of funds or an
+    /// overflow of its creator's nonce. Such a frame is written as null.
     pub fn leave_frame(&mut self, is_refused: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(match self.frames.pop() {
             Some(Frame { is_open: true, .. }) => b"]}",
@@ -54,26 +55,35 @@ impl GethVmTrace {
         });
     }
 
+    /// Completes the JSON of the frame's previous instruction, and records the state before the next one.
     pub fn step(&mut self, interpreter: &Interpreter, static_gas: u64, out: &mut Vec<u8>) {
         let Some(frame) = self.frames.last_mut() else { return };
-        let (code, pc) = (interpreter.bytecode.bytecode_slice(), interpreter.bytecode.pc());
-        if !core::mem::replace(&mut frame.is_open, true) {
+        let code = interpreter.bytecode.bytecode_slice();
+        let pc = interpreter.bytecode.pc();
+
+        if !frame.is_open {
+            frame.is_open = true;
             out.extend_from_slice(b"{\"code\":\"0x");
             put_hex(out, code);
             out.extend_from_slice(b"\",\"ops\":[");
         }
         frame.finish_instruction(interpreter, out);
-        // The STOP that follows the code is not listed.
+
+        // Record nothing past the end of the code, so that the implicit STOP there is not listed.
         self.running = code.get(pc).map(|opcode| {
             let immediate = code.get(pc + 1).copied().unwrap_or(0);
             (FailedInstruction { immediate, static_gas, ..FailedInstruction::new(*opcode, interpreter) }, pc, interpreter.gas)
         });
     }
 
+    /// Writes the instruction that has just run, up to its subtrace. Completes its JSON if it has ended the frame.
     pub fn step_end<DB: Database>(&mut self, interpreter: &mut Interpreter, context: &Ctx<DB>, out: &mut Vec<u8>) {
         let (Some(frame), Some((instruction, pc, before))) = (self.frames.last_mut(), self.running.take()) else { return };
-        let (result, after) = (interpreter.bytecode.instruction_result(), interpreter.gas);
+        let result = interpreter.bytecode.instruction_result();
+        let after = interpreter.gas;
         let halt = result.filter(|result| result.is_halt());
+
+        // Calculate the cost in regular gas and in state gas (EIP-8037). geth does not list an invalid instruction.
         let regular = |gas: &Gas| gas.remaining().wrapping_add(gas.state_gas_spilled());
         let (cost, state_cost) = match halt.map(|halt| instruction.failure(halt, context)) {
             None => (regular(&before).wrapping_sub(regular(&after)), after.state_gas_spent() - before.state_gas_spent()),
@@ -81,9 +91,12 @@ impl GethVmTrace {
             Some(Failure::Unpaid) => (0, 0),
             Some(Failure::Paid { gas, state_gas }) => (gas, state_gas as i64),
         };
-        if core::mem::replace(&mut frame.has_instructions, true) {
+
+        if frame.has_instructions {
             out.push(b',');
         }
+        frame.has_instructions = true;
+
         write_text(out, format_args!("{{\"pc\":{pc},\"cost\":{cost}"));
         if state_cost != 0 {
             write_text(out, format_args!(",\"stateGasCost\":{state_cost}"));
@@ -91,9 +104,11 @@ impl GethVmTrace {
         out.extend_from_slice(b",\"op\":\"");
         put_opcode_name(out, instruction.opcode);
         out.extend_from_slice(b"\",\"sub\":");
+
         if halt.is_some() {
             return out.extend_from_slice(b"null,\"ex\":null}");
         }
+
         frame.unfinished = Some(instruction);
         if result.is_some() {
             frame.finish_instruction(interpreter, out);
@@ -108,13 +123,16 @@ impl Frame {
         if !core::mem::take(&mut self.has_sub) {
             out.extend_from_slice(b"null");
         }
+
         write_text(out, format_args!(",\"ex\":{{\"used\":{}", interpreter.gas.remaining()));
         if interpreter.gas.reservoir() != 0 {
             write_text(out, format_args!(",\"stateUsed\":{}", interpreter.gas.reservoir()));
         }
+
         out.extend_from_slice(b",\"push\":[");
         let untouched = instruction.stack_items.saturating_sub(instruction.stack_depth());
         put_list(out, interpreter.stack.data().iter().skip(untouched), |out, word| put_quantity(out, *word));
+
         out.extend_from_slice(b"],\"mem\":");
         match named_memory(&instruction).filter(|range| !range.is_empty() && range.end <= interpreter.memory.size()) {
             Some(range) => {
@@ -124,6 +142,7 @@ impl Frame {
             }
             None => out.extend_from_slice(b"null"),
         }
+
         if instruction.opcode != SSTORE {
             return out.extend_from_slice(b",\"store\":null}}");
         }

@@ -1,6 +1,12 @@
-//! The guard of portable calls (docs/internals/portable-calls.md). It ends a run that no evidence could make portable,
-//! and records what else the run depended on, which the host checks against the block's profile and its facts.
-use crate::{codec::put_bytes, execute::Evm, instructions::Ctx};
+//! The guard of portable calls (docs/internals/portable-calls.md). It ends a run that can never be portable, and records what
+//! any other run depends on. The host checks that record against what the node has confirmed: the block's *profile* (its
+//! opcodes and prices), and *facts*, each of which confirms one kind of call to a system account.
+use crate::{
+    codec::put_bytes,
+    execute::Evm,
+    instructions::Ctx,
+    precompiles::{BLAKE2F, IDENTITY, MODEXP},
+};
 use revm::{
     bytecode::opcode::*,
     context_interface::cfg::gas_params::{GasId, GasParams},
@@ -17,22 +23,25 @@ use revm::{
 };
 use std::collections::BTreeSet;
 
-/// The probe confirms a depth of 64.
+/// The deepest call that is allowed. It is below the depth of 64 that the master's probe confirms at the node.
 const DEPTH_MAX: usize = 60;
-/// Chains limit the input of the expensive precompiles differently. No more than this is recorded of any input.
+/// The largest input of an expensive precompile, because chains limit that input differently. It is also the most that is
+/// recorded of any call's input.
 const INPUT_BYTES_MAX: usize = 4_096;
-/// The most facts that one run may need.
+/// The most distinct calls to system accounts in one run. Each of them needs a fact.
 const SYSTEM_CALLEES_MAX: usize = 2_048;
-/// Beyond this, an ordinary account is recorded only at its first call, and only with the selector.
+/// The size of the record beyond which only the first call to each ordinary account is recorded, with just its selector.
 const RECORDED_BYTES_MAX: usize = 256 << 10;
-/// What a recorded call takes besides its input.
+/// The estimated memory of a recorded call, without its input.
 const CALLEE_BYTES: usize = 64;
-/// Token lists use these for ether or for no token, so Multicalls often call them. No fork will put a precompile there.
-/// `src/ethereum/evm/portable/request.ts` has the same list.
+/// The size of a function selector.
+const SELECTOR_BYTES: usize = 4;
+/// The addresses that token lists use for ether or for no token, so that Multicalls often call them. No fork will put a
+/// precompile at one of them. `src/ethereum/evm/portable/request.ts` has the same list.
 const PLACEHOLDERS: [Address; 3] =
     [Address::ZERO, Address::repeat_byte(0xee), address!("000000000000000000000000000000000000dead")];
 
-// What a run has done, in the order of `USAGE_FLAGS` in `src/ethereum/revm/usage.ts`.
+// Flags for what a run has done, in the order of `USAGE_FLAGS` in `src/ethereum/revm/usage.ts`.
 const READS_GAS: u8 = 1;
 const READS_FEES: u8 = 2;
 const HALTS: u8 = 4;
@@ -41,15 +50,16 @@ const CREATES: u8 = 16;
 const INSPECTS_SYSTEM: u8 = 32;
 const HAS_SYSTEM_SENDER: u8 = 64;
 
-/// The condition that has failed, by its name in `src/ethereum/revm/evm-values.ts`.
+/// The reason why the guard has ended a run, by its name in `src/ethereum/revm/evm-values.ts`.
 type Refusal = &'static str;
 type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 
-/// One bit for each confirmed opcode, least significant first.
+/// The set of opcodes that the node has confirmed, with one bit for each opcode, least significant first.
 #[derive(Clone, Copy, PartialEq)]
 pub struct Opcodes {
     bits: [u8; 32],
-    /// True if all opcodes are confirmed that fast_path.rs and superblocks run without consulting the instruction table.
+    /// True if the set includes every opcode that the fast path and superblocks run themselves. Both bypass the instruction
+    /// table, which is where unconfirmed opcodes are rejected.
     pub allow_fast_path: bool,
 }
 
@@ -66,7 +76,8 @@ impl Opcodes {
     }
 }
 
-/// Adds what the node charges beyond the fork's prices, in the order of `PRICES` in `src/ethereum/evm/portable/probe.ts`.
+/// Adjusts five of the fork's gas prices by the amounts that the node charges in addition. `differences` is in the order of
+/// `PRICES` in `src/ethereum/evm/portable/probe.ts`.
 pub fn add_to_prices(prices: &mut GasParams, differences: [i32; 5]) {
     let ids = [
         GasId::cold_account_additional_cost(),
@@ -75,18 +86,20 @@ pub fn add_to_prices(prices: &mut GasParams, differences: [i32; 5]) {
         GasId::sstore_set_without_load_cost(),
         GasId::sstore_reset_without_cold_load_cost(),
     ];
+
     let changed: Vec<_> =
         ids.into_iter().zip(differences).map(|(id, by)| (id, prices.get(id).saturating_add_signed(by.into()))).collect();
     prices.override_gas(changed);
 }
 
-/// What a chain may do with an account.
+/// The kind of an account, by whether a chain may treat it specially.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Ordinary,
-    /// It may run native code in place of its bytecode, which a fact rules out. A placeholder counts as one.
+    /// A system account with code, or one of the `PLACEHOLDERS`. The chain might run native code in place of the bytecode, so a
+    /// call to it needs a fact.
     SystemWithCode,
-    /// It may be a precompile of the chain's own, or become one at a fork that nothing announces.
+    /// A system account without code. It may be a chain-specific precompile, or become one at an unannounced fork.
     SystemWithoutCode,
 }
 
@@ -105,13 +118,13 @@ fn kind_of(address: &Address, account: &AccountInfo) -> Kind {
     }
 }
 
-/// Classifies an account that the run has named. What the run has created is ordinary.
+/// Classifies an account that the run has referenced. An account that the run has created is ordinary.
 fn classify<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Kind {
     let journal = &mut context.journaled_state;
     match journal.inner.state.get_mut(&address) {
         Some(account) if account.is_created() => Kind::Ordinary,
         Some(account) => kind_of(&address, account.original_info_mut()),
-        // revm has not loaded it, because the instruction lacked the gas for that.
+        // Read the account from the database. revm has not loaded it, because the instruction ran out of gas first.
         None => match journal.database.basic(address) {
             Ok(account) => kind_of(&address, &account.unwrap_or_default()),
             Err(_) => Kind::SystemWithCode,
@@ -122,19 +135,22 @@ fn classify<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Kind {
 /// One recorded call.
 struct Callee {
     address: Address,
-    /// The key of its fact, if it is a system account: the address, and then a selector or the size of a precompile's input.
+    /// For a system account, the key of the fact that the call needs: the address, followed by the selector or by the result of
+    /// `precompile_key`. Empty for an ordinary account.
     key: Vec<u8>,
-    /// Its part of `Usage::inputs`.
+    /// The position of the call's input in `Usage::inputs`.
     input: core::ops::Range<usize>,
-    /// It stays 0 if the frame halts.
+    /// The gas that the frame has used, or 0 if it has halted.
     gas_used: u64,
-    /// True if it or a frame around it has halted, which hides the gas that it has used.
+    /// True if this frame or an enclosing one has halted. A halt consumes all gas, which hides how much the call has used.
     is_hidden: bool,
 }
 
+/// A frame that has started and not yet ended.
 struct OpenFrame {
-    /// The number of calls that had been recorded before it.
+    /// The number of calls that had been recorded when the frame started.
     callees_before: usize,
+    /// True if the frame's own call was recorded, in which case it is at index `callees_before`.
     is_recorded: bool,
 }
 
@@ -144,13 +160,17 @@ pub struct Usage {
     pub refusal: Option<Refusal>,
     flags: u8,
     callees: Vec<Callee>,
+    /// The inputs of all recorded calls, concatenated.
     inputs: Vec<u8>,
+    /// The keys of the recorded calls to system accounts.
     keys: BTreeSet<Vec<u8>>,
+    /// The accounts in which a frame has started.
     called: AddressSet,
     /// The system accounts that an instruction has accessed without starting a frame.
     inspected: AddressSet,
-    /// Those of them that have no code here, and whose code was asked for.
+    /// The accounts in `inspected` that have no code in our state, and whose code an instruction has read.
     inspected_code: AddressSet,
+    /// The open frames, outermost first.
     open: Vec<OpenFrame>,
 }
 
@@ -177,7 +197,7 @@ pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), 
     if moves_value {
         usage.flags |= MOVES_VALUE;
     }
-    // Fees lower what the sender's own code can pay.
+    // A transfer from the sender's own code depends on the fees, because they reduce the balance that it can spend.
     if moves_value && payer == sender && !is_outermost {
         usage.flags |= READS_FEES;
     }
@@ -191,8 +211,9 @@ pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), 
     }
 }
 
+/// Checks and records a call frame, according to the kind of its callee.
 fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: bool) -> Result<(), Refusal> {
-    // BNB Smart Chain runs no frame at the coinbase.
+    // Refuse a call to the coinbase, because BNB Smart Chain runs no frame there.
     let address = call.bytecode_address;
     if address == evm.ctx.block.beneficiary {
         return Err("no_code");
@@ -206,13 +227,14 @@ fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: 
 
     let key_end = match kind {
         _ if is_precompile => precompile_key(&address, &input)?,
-        Kind::SystemWithCode => prefix(&input, 4).to_vec(),
+        Kind::SystemWithCode => prefix(&input, SELECTOR_BYTES).to_vec(),
         Kind::SystemWithoutCode => return Err("no_code"),
         Kind::Ordinary => {
-            // IoTeX has native recipients at ordinary addresses.
+            // Refuse input for a recipient without code, because IoTeX runs native code at some ordinary addresses.
             if is_outermost && call.known_bytecode.1.is_empty() && !input.is_empty() {
                 return Err("no_code");
             }
+
             chain.usage.record_ordinary(address, &input);
             return Ok(());
         }
@@ -220,20 +242,22 @@ fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: 
     chain.usage.record_system(address, [address.as_slice(), &key_end].concat(), &input)
 }
 
-/// Returns what tells apart the calls to a precompile whose prices may differ.
+/// Returns the part of a fact's key that distinguishes calls to a precompile whose prices may differ. For the four cheap
+/// precompiles, that is only whether the input is empty. For the others, it is the input's length and the bytes on which the
+/// price depends.
 fn precompile_key(address: &Address, input: &[u8]) -> Result<Vec<u8>, Refusal> {
     let number = u16::from_be_bytes([address[18], address[19]]);
-    if number <= 4 {
+    if number <= IDENTITY {
         return Ok(vec![input.is_empty().into()]);
     }
     if input.len() > INPUT_BYTES_MAX {
         return Err("size");
     }
 
-    // The price of MODEXP depends on three lengths, and that of BLAKE2F on its rounds.
+    // The price of MODEXP depends on three lengths of 32 bytes, and that of BLAKE2F on its 4-byte number of rounds.
     let priced_bytes = match number {
-        5 => 96,
-        9 => 4,
+        MODEXP => 96,
+        BLAKE2F => 4,
         _ => 0,
     };
     Ok([&(input.len() as u16).to_be_bytes(), prefix(input, priced_bytes)].concat())
@@ -244,7 +268,7 @@ fn prefix(input: &[u8], bytes: usize) -> &[u8] {
 }
 
 impl Usage {
-    /// Records the first call with each key, because each needs a fact.
+    /// Records a call to a system account, unless one with the same key is recorded already. Each key needs one fact.
     fn record_system(&mut self, address: Address, key: Vec<u8>, input: &[u8]) -> Result<(), Refusal> {
         if self.keys.contains(&key) {
             return Ok(());
@@ -259,13 +283,14 @@ impl Usage {
         Ok(())
     }
 
-    /// Records a call that needs no fact, so that the host can find its cause if a sample differs.
+    /// Records a call to an ordinary account. It needs no fact, but if the node's result of a sampled call differs from ours,
+    /// the host searches these records for the callee that caused the difference.
     fn record_ordinary(&mut self, address: Address, input: &[u8]) {
         let is_first = self.called.insert(address);
         if self.bytes() < RECORDED_BYTES_MAX {
             self.record(address, Vec::new(), prefix(input, INPUT_BYTES_MAX));
         } else if is_first {
-            self.record(address, Vec::new(), prefix(input, 4));
+            self.record(address, Vec::new(), prefix(input, SELECTOR_BYTES));
         }
     }
 
@@ -273,6 +298,7 @@ impl Usage {
         let start = self.inputs.len();
         self.inputs.extend_from_slice(input);
         self.callees.push(Callee { address, key, input: start..self.inputs.len(), gas_used: 0, is_hidden: false });
+
         if let Some(frame) = self.open.last_mut() {
             frame.is_recorded = true;
         }
@@ -290,11 +316,13 @@ impl Usage {
         } else if frame.is_recorded {
             self.callees[frame.callees_before].gas_used = result.gas().limit().saturating_sub(result.gas().remaining());
         }
+
         if !self.open.is_empty() {
             return Ok(());
         }
 
-        // A callee's fact covers its code hash, and whether it is warm from the start. Nothing covers the others.
+        // The run has ended, so check the system accounts that it has inspected. If it has also called one, that call's fact
+        // confirms the account's code hash and whether it starts warm. For any other account, both are unconfirmed.
         if !self.inspected_code.is_subset(&self.called) {
             return Err("no_code");
         }
@@ -304,16 +332,20 @@ impl Usage {
         Ok(())
     }
 
-    /// Estimates its memory.
+    /// Returns an estimate of the record's memory.
     pub fn bytes(&self) -> usize {
         self.inputs.len() + self.callees.len() * CALLEE_BYTES
     }
 
-    /// Layout: flags u8, and then the system and the ordinary callees, each as n u32 bytes. A callee is n u32 key, gas
-    /// used u64, is hidden u8, n u32 input. The key of an ordinary one is its address.
+    /// Encodes the record for the host.
+    ///
+    /// Layout: flags u8, and then the system and the ordinary callees, each as n u32 bytes. A callee is n u32 key, gas used
+    /// u64, is hidden u8, n u32 input. The key of an ordinary callee is its address.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.push(self.flags);
+
         for is_ordinary in [false, true] {
+            // Write the callees after a placeholder for their length in bytes, which is filled in afterwards.
             let start = out.len() + 4;
             out.extend_from_slice(&[0; 4]);
             for callee in self.callees.iter().filter(|callee| callee.key.is_empty() == is_ordinary) {
@@ -329,8 +361,8 @@ impl Usage {
     }
 }
 
-/// Returns true if a frame has failed and lost all its gas. Refuses the failures that the probe does not cover, such as
-/// those of a limit on sizes, which chains change.
+/// Returns true if a frame has failed and lost all its gas. Refuses the kinds of failure that the master's probe does not
+/// compare with the node, such as exceeding a size limit, which differs between chains.
 fn is_halt(end: InstructionResult) -> Result<bool, Refusal> {
     use InstructionResult::*;
     match end {
@@ -345,7 +377,7 @@ fn is_halt(end: InstructionResult) -> Result<bool, Refusal> {
 
 /// Records that an instruction has accessed an account without starting a frame there.
 pub fn inspect<DB: Database>(context: &mut Ctx<DB>, address: Address, opcode: u8) {
-    // The sender is warm on every chain, and has a fact of its own if it needs one.
+    // Do not record the sender: it is warm on every chain, and needs a separate fact if it is a system account.
     if address == context.tx.caller {
         if opcode == BALANCE {
             context.chain.usage.flags |= READS_FEES;
@@ -361,7 +393,7 @@ pub fn inspect<DB: Database>(context: &mut Ctx<DB>, address: Address, opcode: u8
     let usage = &mut context.chain.usage;
     usage.inspected.insert(address);
     match opcode {
-        // A chain may pay the fees to a system account before the run.
+        // The balance may depend on the fees, because a chain may pay them to a system account before the run.
         BALANCE => usage.flags |= READS_FEES,
         EXTCODESIZE | EXTCODECOPY | EXTCODEHASH if kind == Kind::SystemWithoutCode => {
             usage.inspected_code.insert(address);
@@ -378,7 +410,7 @@ pub fn inspect_delegate<DB: Database>(context: &mut Ctx<DB>, callee: Address) {
     }
 }
 
-/// GAS, which does not count as a read of the remaining gas if a call follows it.
+/// Runs GAS, and records that the run reads the remaining gas, unless a call instruction follows directly.
 pub fn gas<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     if !matches!(op.interpreter.bytecode.opcode(), CALL | CALLCODE | DELEGATECALL | STATICCALL) {
         op.host.chain.usage.flags |= READS_GAS;
@@ -386,11 +418,13 @@ pub fn gas<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult>
     system::gas(op)
 }
 
-/// GASPRICE, BASEFEE or SELFBALANCE, whose values may depend on the call's fees.
+/// Runs GASPRICE, BASEFEE or SELFBALANCE, and records that the run depends on the call's fees. SELFBALANCE depends on them only
+/// in the sender's own account.
 pub fn read_fees<const OPCODE: u8, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     if OPCODE != SELFBALANCE || op.interpreter.input.target_address() == op.host.tx.caller {
         op.host.chain.usage.flags |= READS_FEES;
     }
+
     match OPCODE {
         GASPRICE => tx_info::gasprice(op),
         BASEFEE => block_info::basefee(op),

@@ -13,50 +13,63 @@ use crate::{
 use revm::database::State;
 use std::{cell::UnsafeCell, collections::BTreeMap};
 
-/// Exceeds any transaction or hash input in a block. Longer input is rejected.
+/// The largest input that an export accepts. It exceeds any transaction or hash input in a block.
 pub const INPUT_BYTES_MAX: usize = 256 << 20;
 
 /// A mutable field without locking. An instance is single-threaded, and the host never re-enters an export, except for
 /// `alloc`, which uses no state.
 pub struct Field<T>(UnsafeCell<T>);
+
+// SAFETY: the WebAssembly module has only one thread.
 #[cfg(target_family = "wasm")]
 unsafe impl<T> Sync for Field<T> {}
+
 impl<T> Field<T> {
     pub const fn new(value: T) -> Self {
         Self(UnsafeCell::new(value))
     }
+
     #[allow(clippy::mut_from_ref)]
     #[inline(always)]
     pub fn get(&self) -> &mut T {
+        // SAFETY: only one export runs on an instance at a time (see `Field`). Callers must not use a reference to a
+        // field after they have taken another to the same field.
         unsafe { &mut *self.0.get() }
     }
 }
 
-/// Everything that outlives a call of an export.
+/// The state of one EVM instance, which persists between calls of its exports.
 pub struct Instance {
     pub(crate) input: Field<Vec<u8>>,
     pub(crate) output: Field<Vec<u8>>,
     pub(crate) codes: Field<CodeCache>,
     pub(crate) superblocks: Field<Mode>,
+
     pub(crate) environment: Field<Option<Environment>>,
+    /// The EVM that runs calls. A suspended call takes it along, and the next call then builds a new one.
     pub(crate) call: Field<Option<Evm<HostDb>>>,
+    /// The EVM of the open block session.
     pub(crate) block: Field<Option<Evm<State<HostDb>>>>,
     /// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
     pub(crate) spare: Field<Option<Evm<State<HostDb>>>>,
-    /// The suspended calls, by the number that the host gave them.
+    /// The suspended calls, by the id that the host has given them.
     pub(crate) suspended: Field<BTreeMap<u32, Box<SuspendedCall>>>,
-    /// This and the next five control the current execution (instructions.rs).
+
+    // The state of the current execution (instructions.rs).
+    /// The fuel that is left until the next poll of the host.
     pub(crate) fuel: Field<u64>,
+    /// The gas that the current frame had left when fuel was last consumed.
     pub(crate) gas_mark: Field<u64>,
     pub(crate) aborted: Field<bool>,
     pub(crate) suspending: Field<bool>,
     pub(crate) fast_path_enabled: Field<bool>,
+    /// True if instructions check their operands in geth's order, and false if they fail as in revm.
     pub(crate) checks_operands: Field<bool>,
     /// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
     /// every frame.
     pub(crate) precompile_error: Field<String>,
-    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. One that lacks the gas
-    /// for its static cost has not even popped them.
+    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. The operands must not be
+    /// recovered then (operands.rs), because an instruction that cannot pay its static cost has not popped them.
     pub(crate) is_plain_out_of_gas: Field<bool>,
 }
 
@@ -102,6 +115,7 @@ pub extern "C-unwind" fn in_buf(length: usize) -> *mut u8 {
     if length > INPUT_BYTES_MAX {
         return core::ptr::null_mut();
     }
+
     let buffer = instance().input.get();
     if buffer.len() < length {
         buffer.resize(length, 0);

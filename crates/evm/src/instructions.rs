@@ -1,8 +1,8 @@
 //! The instruction table: revm's, with overrides for timeouts, the fast path (fast_path.rs) and geth's stack errors.
 //!
-//! Timeouts and time slices use fuel: the host is polled whenever the fuel runs out. Fuel is consumed with gas, across all
-//! frames. It is checked at every JUMPDEST, which each loop passes, at calls, and after instructions that may be slow. A
-//! precompile may take several milliseconds, so all but the cheapest use up all fuel.
+//! Timeouts and time slices are based on *fuel*, a counter that decreases with the gas spent in all frames. Whenever the fuel
+//! runs out, the host is polled. The fuel is checked at every JUMPDEST (so in every loop), at calls, and after instructions
+//! that may be slow. A precompile may take several milliseconds, so all but the cheapest use up all fuel.
 //!
 //! The host can answer a poll by suspending the execution. revm keeps all frames on the heap, so it is enough to leave
 //! the frame loop between two instructions (rules/mod.rs).
@@ -19,6 +19,7 @@ use crate::{
     rules::{Chain, ChainRules, RuleSet},
 };
 use revm::{
+    bytecode::opcode::*,
     context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
@@ -26,27 +27,24 @@ use revm::{
         instructions::{arithmetic, bitwise, contract, host as host_instructions, memory, stack, system},
         interpreter::EthInterpreter,
         interpreter_types::LoopControl,
-        FrameInput, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
+        FrameInput, GasTable, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
     },
     primitives::{hardfork::SpecId, Address},
     Database,
 };
 
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
+type InstructionTable<DB> = EthInstructions<EthInterpreter, Ctx<DB>>;
 
 /// The gas between two polls of the host: about 2 ms of the slowest instructions, or up to 64 reads of state.
 pub const FUEL_PER_POLL: u64 = 100_000;
-/// The gas of a cold call and of a creation.
+/// The fuel that a call and a creation consume, which equals the gas of a cold call and of a creation.
 const CALL_FUEL: u64 = 2_600;
 const CREATE_FUEL: u64 = 32_000;
-/// Added to the gas of a state access, because one that an access list has made cheap may still read from disk.
+/// The fuel that a state access consumes in addition to its gas, because even an access that an access list has made cheap may
+/// read from disk.
 const STATE_FUEL: u64 = 1_500;
-const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
-const RETURNDATACOPY: u8 = 0x3e;
-const CREATE2: u8 = 0xf5;
-const BLOBHASH: u8 = 0x49;
-const BLOBBASEFEE: u8 = 0x4a;
 
 /// Disables the fast path until the next `reset_execution`, so that the tracer sees every instruction.
 pub fn disable_fast_path() {
@@ -89,7 +87,8 @@ pub fn enter_frame(gas_left: u64) {
     *instance().gas_mark.get() = gas_left;
 }
 
-/// Consumes as much fuel as the current frame has spent gas since the last time. Returns the fuel that is left.
+/// Consumes fuel for the gas that the current frame has spent since the last call of this function or of `enter_frame`. Returns
+/// the fuel that is left.
 #[inline(always)]
 pub fn consume_fuel(gas_left: u64) -> u64 {
     let spent = core::mem::replace(instance().gas_mark.get(), gas_left).saturating_sub(gas_left);
@@ -104,8 +103,8 @@ pub fn charge_fuel(cost: u64) {
     *instance().fuel.get() = instance().fuel.get().saturating_sub(cost);
 }
 
-/// Checks the fuel before a call or a creation, so that the gas which it passes on does not count as spent. The
-/// instruction itself consumes `cost`.
+/// Consumes `cost` for a call or a creation, and polls the host if the fuel has run out. This happens before the instruction
+/// runs, so that the gas which it forwards to the new frame does not count as spent.
 #[inline(always)]
 fn before_frame<DB: Database>(cost: u64, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
     charge_fuel(cost);
@@ -115,6 +114,7 @@ fn before_frame<DB: Database>(cost: u64, op: &mut OpContext<'_, DB>) -> Result<(
     }
 }
 
+/// Refills the fuel and polls the host. Fails if the host aborts the execution.
 #[cold]
 #[inline(never)]
 fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
@@ -127,8 +127,7 @@ fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResul
     Ok(())
 }
 
-/// Checks the fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend. A request
-/// for an empty frame is the one way to leave it without ending the current frame.
+/// Checks the fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend.
 #[inline(always)]
 pub fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
     match consume_fuel(op.interpreter.gas.remaining()) {
@@ -144,6 +143,8 @@ fn poll_or_suspend<DB: Database>(interpreter: &mut Interpreter, context: &mut Ct
     if !is_suspending() {
         return Ok(());
     }
+
+    // Request an empty frame, which is the only way to leave the interpreter without ending the current frame.
     interpreter.bytecode.set_action(InterpreterAction::NewFrame(FrameInput::Empty));
     Err(InstructionResult::Suspend)
 }
@@ -160,7 +161,8 @@ fn jumpdest<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionRe
     enter_fast_path(op)
 }
 
-/// Wraps one of revm's instructions so that the fuel is checked after it. It may consume some beyond its gas.
+/// Wraps one of revm's instructions so that the fuel is checked after it, and the fast path continues. The optional second
+/// argument is fuel that the instruction consumes in addition to its gas.
 macro_rules! slow {
     ($instruction:path $(, $fuel:expr)?) => {
         Instruction::new(|mut op: OpContext<'_, DB>| {
@@ -192,6 +194,7 @@ fn enter_fast_path<DB: Database>(op: OpContext<'_, DB>) -> Result<(), Instructio
 
 type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 
+/// Fails with a stack underflow before any operand is popped, as geth does, unless operand checks are disabled.
 #[inline(always)]
 fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Result<(), InstructionResult> {
     if op.interpreter.stack.len() < operands && *instance().checks_operands.get() {
@@ -201,39 +204,48 @@ fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Re
     }
 }
 
+/// Runs one of the four call instructions, after checking its operands and the fuel.
 fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(OPERANDS, &op)?;
     before_frame(CALL_FUEL, &mut op)?;
+
     if op.host.cfg.spec.is_enabled_in(SpecId::PRAGUE) || !*instance().checks_operands.get() {
         return contract::call::<OPCODE, _, _>(op);
     }
     call_before_prague::<OPCODE, DB>(OPERANDS, op)
 }
 
-/// Before Prague, geth's error for a call that lacks gas depends on which part of the cost it cannot pay.
+/// Runs a call instruction before Prague, and works out geth's error if it lacks gas. In those forks, the error depends on
+/// which part of the cost the call cannot pay.
 #[inline(never)]
 fn call_before_prague<const OPCODE: u8, DB: Database>(operands: usize, op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     use InstructionResult::{CallNotAllowedInsideStatic, MemoryOOG, OutOfGas};
     let InstructionContext { interpreter, host } = op;
+
     let mut call = FailedInstruction::new(OPCODE, interpreter);
     let result = contract::call::<OPCODE, _, _>(InstructionContext { interpreter: &mut *interpreter, host: &mut *host });
     let Err(halt @ (OutOfGas | MemoryOOG | CallNotAllowedInsideStatic)) = result else { return result };
-    // If revm has warmed the callee, the gas covered that access.
+
+    // Repeat geth's gas checks. If revm has already warmed the callee, the gas covered that access, and it counts as 0.
     call.cold_cost = cold_account_cost(call.operands[1], host);
     let error = call.check_gas(host).err();
     *instance().is_plain_out_of_gas.get() = error.as_ref().is_none_or(|error| error == OUT_OF_GAS);
+
+    // Report a forbidden value transfer as out of gas if geth runs out of gas before it checks for a static call.
     if halt == CallNotAllowedInsideStatic && error.is_some_and(|error| error == DYNAMIC_OUT_OF_GAS) {
-        // operands.rs expects that all operands have been popped.
+        // Pop the operands, because operands.rs expects that a failed instruction has popped all of them.
         interpreter.stack.data_mut().truncate(call.stack_items - operands);
         return Err(OutOfGas);
     }
     result
 }
 
-/// revm checks the bounds of the returned data first, but geth charges for the copy first.
+/// Runs RETURNDATACOPY. If the range is out of bounds, also records whether geth would have run out of gas instead, because
+/// geth charges for the copy before it checks the bounds, and revm afterwards.
 fn returndatacopy<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     let InstructionContext { interpreter, host } = op;
     let result = system::returndatacopy(InstructionContext { interpreter: &mut *interpreter, host: &mut *host });
+
     if result == Err(InstructionResult::OutOfOffset) {
         let popped = operands(interpreter, RETURNDATACOPY);
         let operands = core::array::from_fn(|at| popped.get(at).copied().unwrap_or_default());
@@ -243,12 +255,14 @@ fn returndatacopy<DB: Database>(op: OpContext<'_, DB>) -> Result<(), Instruction
     result
 }
 
-/// geth has an error of its own for a SELFDESTRUCT that cannot pay for the access to a cold beneficiary.
+/// Runs SELFDESTRUCT, and records whether it can pay for the access to a cold beneficiary, because geth has a distinct error
+/// message if it cannot.
 fn selfdestruct<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     let InstructionContext { interpreter, host } = op;
     let lacks_access_gas = interpreter.gas.remaining() < host.cfg.gas_params.selfdestruct_cold_cost()
         && cold_account_cost(top_of_stack(interpreter)[0], host) > 0;
     *instance().is_plain_out_of_gas.get() = !lacks_access_gas;
+
     host_instructions::selfdestruct(InstructionContext { interpreter, host })
 }
 
@@ -258,10 +272,11 @@ fn create<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResu
 }
 
 fn create2<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    // revm checks for a static call first.
+    // Reject CREATE2 before its fork here, as geth does, because revm would report a write in a static call first.
     if !op.host.cfg.spec.is_enabled_in(SpecId::PETERSBURG) && *instance().checks_operands.get() {
         return Err(InstructionResult::NotActivated);
     }
+
     require_operands(4, &op)?;
     before_frame(CREATE_FUEL, &mut op)?;
     contract::create::<true, _, _>(op)
@@ -273,32 +288,34 @@ fn log<const TOPICS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), I
 }
 
 /// Builds the instruction table of a fork, with this module's overrides.
-pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> EthInstructions<EthInterpreter, Ctx<DB>> {
+pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> InstructionTable<DB> {
     let mut table = EthInstructions::new_mainnet_with_spec(spec);
     table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
     let gas = *table.gas_table();
+
     let overrides = [
-        // The instructions at which the fast path exits most often, and those that usually follow a call.
-        (0x15, then_fast!(bitwise::iszero)),
-        (0x30, then_fast!(system::address)),
-        (0x33, then_fast!(system::caller)),
-        (0x35, then_fast!(system::calldataload)),
-        (0x37, then_fast!(system::calldatacopy)),
-        (0x39, then_fast!(system::codecopy)),
-        (0x3e, then_fast!(returndatacopy)),
-        (0x51, then_fast!(memory::mload)),
-        (0x52, then_fast!(memory::mstore)),
-        (0x60, then_fast!(stack::push::<1, _, _>)),
-        (0x61, then_fast!(stack::push::<2, _, _>)),
-        (0xa0, Instruction::new(log::<0, DB>)),
-        (0xa1, Instruction::new(log::<1, DB>)),
-        (0xa2, Instruction::new(log::<2, DB>)),
-        (0xa3, Instruction::new(log::<3, DB>)),
-        (0xa4, Instruction::new(log::<4, DB>)),
-        (0xf1, Instruction::new(call::<0xf1, 7, DB>)),
-        (0xf2, Instruction::new(call::<0xf2, 7, DB>)),
-        (0xf4, Instruction::new(call::<0xf4, 6, DB>)),
-        (0xfa, Instruction::new(call::<0xfa, 6, DB>)),
+        // Resume the fast path after the instructions at which it exits most often, and those that usually follow a call.
+        (ISZERO, then_fast!(bitwise::iszero)),
+        (ADDRESS, then_fast!(system::address)),
+        (CALLER, then_fast!(system::caller)),
+        (CALLDATALOAD, then_fast!(system::calldataload)),
+        (CALLDATACOPY, then_fast!(system::calldatacopy)),
+        (CODECOPY, then_fast!(system::codecopy)),
+        (RETURNDATACOPY, then_fast!(returndatacopy)),
+        (MLOAD, then_fast!(memory::mload)),
+        (MSTORE, then_fast!(memory::mstore)),
+        (PUSH1, then_fast!(stack::push::<1, _, _>)),
+        (PUSH2, then_fast!(stack::push::<2, _, _>)),
+        // Check all operands of logs and calls first.
+        (LOG0, Instruction::new(log::<0, DB>)),
+        (LOG1, Instruction::new(log::<1, DB>)),
+        (LOG2, Instruction::new(log::<2, DB>)),
+        (LOG3, Instruction::new(log::<3, DB>)),
+        (LOG4, Instruction::new(log::<4, DB>)),
+        (CALL, Instruction::new(call::<CALL, 7, DB>)),
+        (CALLCODE, Instruction::new(call::<CALLCODE, 7, DB>)),
+        (DELEGATECALL, Instruction::new(call::<DELEGATECALL, 6, DB>)),
+        (STATICCALL, Instruction::new(call::<STATICCALL, 6, DB>)),
     ];
     for (opcode, instruction) in overrides {
         // A zero cost means that the opcode is not active in this fork.
@@ -306,66 +323,79 @@ pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> EthInstru
             table.insert_instruction(opcode, instruction, gas[opcode as usize]);
         }
     }
+
+    // Replace these in every fork, whatever their static cost.
     for (opcode, instruction) in [
-        (0x0a, slow!(arithmetic::exp)),
-        (0x20, slow!(system::keccak256)),
-        (0x31, slow!(host_instructions::balance, STATE_FUEL)),
-        (0x3b, slow!(host_instructions::extcodesize, STATE_FUEL)),
-        (0x3c, slow!(host_instructions::extcodecopy, STATE_FUEL)),
-        (0x3f, slow!(host_instructions::extcodehash, STATE_FUEL)),
-        (0x54, slow!(host_instructions::sload, STATE_FUEL)),
-        (0x55, slow!(host_instructions::sstore, STATE_FUEL)),
-        (0xf0, Instruction::new(create::<DB>)),
-        (0xff, Instruction::new(selfdestruct::<DB>)),
+        (EXP, slow!(arithmetic::exp)),
+        (KECCAK256, slow!(system::keccak256)),
+        (BALANCE, slow!(host_instructions::balance, STATE_FUEL)),
+        (EXTCODESIZE, slow!(host_instructions::extcodesize, STATE_FUEL)),
+        (EXTCODECOPY, slow!(host_instructions::extcodecopy, STATE_FUEL)),
+        (EXTCODEHASH, slow!(host_instructions::extcodehash, STATE_FUEL)),
+        (SLOAD, slow!(host_instructions::sload, STATE_FUEL)),
+        (SSTORE, slow!(host_instructions::sstore, STATE_FUEL)),
+        (CREATE, Instruction::new(create::<DB>)),
+        (SELFDESTRUCT, Instruction::new(selfdestruct::<DB>)),
     ] {
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }
     table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
+
+    // Remove the blob opcodes on Polygon, which does not have them.
     if rules.set == RuleSet::Bor {
         for opcode in [BLOBHASH, BLOBBASEFEE] {
             table.insert_instruction(opcode, Instruction::unknown(), 0);
         }
     }
-    let Some(confirmed) = rules.confirmed else { return table };
-    for (opcode, instruction) in [
-        (0x31, slow!(inspect::<0x31, DB>, STATE_FUEL)),
-        (0x3b, slow!(inspect::<0x3b, DB>, STATE_FUEL)),
-        (0x3c, slow!(inspect::<0x3c, DB>, STATE_FUEL)),
-        (0x3f, slow!(inspect::<0x3f, DB>, STATE_FUEL)),
-        (0x3a, Instruction::new(guard::read_fees::<0x3a, DB>)),
-        (0x47, Instruction::new(guard::read_fees::<0x47, DB>)),
-        (0x48, Instruction::new(guard::read_fees::<0x48, DB>)),
-        (0x5a, Instruction::new(guard::gas::<DB>)),
-        (0xf1, Instruction::new(guarded_call::<0xf1, 7, DB>)),
-        (0xf2, Instruction::new(guarded_call::<0xf2, 7, DB>)),
-        (0xf4, Instruction::new(guarded_call::<0xf4, 6, DB>)),
-        (0xfa, Instruction::new(guarded_call::<0xfa, 6, DB>)),
-    ] {
-        table.insert_instruction(opcode, instruction, gas[opcode as usize]);
-    }
-    for opcode in (0..=u8::MAX).filter(|opcode| !confirmed.contains(*opcode)) {
-        table.insert_instruction(opcode, Instruction::unknown(), 0);
+
+    if let Some(confirmed) = &rules.confirmed {
+        add_guard(&mut table, confirmed, &gas);
     }
     table
 }
 
-/// An instruction that reads another account, which the guard records.
+/// Replaces the instructions that the guard of portable calls observes (guard.rs), and removes all unconfirmed opcodes.
+fn add_guard<DB: Database>(table: &mut InstructionTable<DB>, confirmed: &guard::Opcodes, gas: &GasTable) {
+    for (opcode, instruction) in [
+        (BALANCE, slow!(inspect::<BALANCE, DB>, STATE_FUEL)),
+        (EXTCODESIZE, slow!(inspect::<EXTCODESIZE, DB>, STATE_FUEL)),
+        (EXTCODECOPY, slow!(inspect::<EXTCODECOPY, DB>, STATE_FUEL)),
+        (EXTCODEHASH, slow!(inspect::<EXTCODEHASH, DB>, STATE_FUEL)),
+        (GASPRICE, Instruction::new(guard::read_fees::<GASPRICE, DB>)),
+        (SELFBALANCE, Instruction::new(guard::read_fees::<SELFBALANCE, DB>)),
+        (BASEFEE, Instruction::new(guard::read_fees::<BASEFEE, DB>)),
+        (GAS, Instruction::new(guard::gas::<DB>)),
+        (CALL, Instruction::new(guarded_call::<CALL, 7, DB>)),
+        (CALLCODE, Instruction::new(guarded_call::<CALLCODE, 7, DB>)),
+        (DELEGATECALL, Instruction::new(guarded_call::<DELEGATECALL, 6, DB>)),
+        (STATICCALL, Instruction::new(guarded_call::<STATICCALL, 6, DB>)),
+    ] {
+        table.insert_instruction(opcode, instruction, gas[opcode as usize]);
+    }
+
+    for opcode in (0..=u8::MAX).filter(|opcode| !confirmed.contains(*opcode)) {
+        table.insert_instruction(opcode, Instruction::unknown(), 0);
+    }
+}
+
+/// Runs an instruction that reads another account, and reports that account to the guard.
 fn inspect<const OPCODE: u8, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     let InstructionContext { interpreter, host } = op;
     let address = Address::from_word(interpreter.stack.peek(0)?.into());
 
     let op = InstructionContext { interpreter, host: &mut *host };
     let result = match OPCODE {
-        0x31 => host_instructions::balance(op),
-        0x3b => host_instructions::extcodesize(op),
-        0x3c => host_instructions::extcodecopy(op),
+        BALANCE => host_instructions::balance(op),
+        EXTCODESIZE => host_instructions::extcodesize(op),
+        EXTCODECOPY => host_instructions::extcodecopy(op),
         _ => host_instructions::extcodehash(op),
     };
     guard::inspect(host, address, OPCODE);
     result
 }
 
-/// A call under the guard. If it runs out of gas, the guard sees no frame, although the callee may be warm at the node.
+/// Runs a call instruction under the guard. If it runs out of gas, no frame starts, so the callee is reported to the guard
+/// here: the node may treat it as warm, in which case the gas might have sufficed there.
 fn guarded_call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     let InstructionContext { interpreter, host } = op;
     let callee = Address::from_word(interpreter.stack.peek(1)?.into());

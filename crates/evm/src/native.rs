@@ -1,16 +1,17 @@
-//! What only the native build has: instances that are values, and the exports and imports in a form that the Node addon
-//! can forward (`crates/native/src/evm.rs`). `src/ethereum/revm/native-instance.ts` is the other side.
+//! The parts of the EVM that only the native build has: instances as ordinary values, and the exports and imports in a form
+//! that the Node addon can forward (`crates/native/src/evm.rs`). Its counterpart in the host is
+//! `src/ethereum/revm/native-instance.ts`.
 //!
-//! The host cannot see an instance's memory. Numbers and short values therefore cross in a *window*, a small buffer that
-//! the host owns. Longer ones are *lent*: the host copies them while it answers.
+//! The host cannot see an instance's memory. Numbers and short values are therefore exchanged through the *window*, a small
+//! buffer that the host owns. Longer values are *lent*: the host may copy them while it handles the import.
 pub use crate::instance::Instance;
 use crate::{
     code_cache,
     execute::*,
-    host::{has_code, HostError, RESULT_BYTES},
+    host::{has_code, HostError, ACCOUNT_BYTES, RESULT_BYTES},
     instance::in_buf,
     json_call::call_json,
-    state::with_reader,
+    state::{with_reader, Account, CODE_HASH, EXISTS_AT},
 };
 use revm::{
     interpreter::CallInputs,
@@ -19,13 +20,16 @@ use revm::{
 };
 use std::{cell::Cell, ptr::null, slice};
 
-/// The window begins with the number of the import and its arguments, as u32.
-const KEY: usize = 32;
+// Offsets in the window, which begins with the number of the import and its arguments, each as u32.
 /// The id under which the host has selected the run's state in the reader (state/mod.rs), or 0, as u32.
 const SELECTION: usize = 28;
+/// The key that an import reads, in up to two parts of 32 bytes.
+const KEY: usize = 32;
+/// The result of an import.
 const OUT: usize = 96;
 pub const WINDOW_BYTES: usize = OUT + RESULT_BYTES;
 
+/// The imports, in the order of the numbers by which the host knows them.
 enum Import {
     Account,
     Storage,
@@ -37,12 +41,16 @@ enum Import {
     RunPrecompile,
 }
 
-/// Calls the import that the window describes. If the host cannot run any more, these methods unwind.
+/// The host of an instance. `number` and `bytes` call the import that the window describes, and unwind if the host cannot run
+/// any more.
 pub trait Host {
-    /// The address of `WINDOW_BYTES` bytes.
+    /// Returns the address of the window, which has `WINDOW_BYTES` bytes.
     fn window(&self) -> *mut u8;
+
+    /// Calls an import that returns a number. The host may copy `lent` during the call.
     fn number(&self, lent: &[u8]) -> i32;
-    /// For the imports that answer with bytes, or with a number if they fail.
+
+    /// Calls an import that returns bytes. Returns `None` if it fails.
     fn bytes(&self, lent: &[u8]) -> Option<Vec<u8>>;
 }
 
@@ -62,8 +70,10 @@ fn host() -> &'static dyn Host {
     HOST.get().expect("an instance is running")
 }
 
-/// Restores the previous instance, also after a panic. An import of one instance may enter another.
+/// The instance and host that were running before `Instance::enter`, because an import of one instance may enter another.
+/// Dropping this value restores them, also after a panic.
 struct Outer(*const Instance, Option<&'static dyn Host>);
+
 impl Drop for Outer {
     fn drop(&mut self) {
         INSTANCE.set(self.0);
@@ -72,14 +82,17 @@ impl Drop for Outer {
 }
 
 impl Instance {
-    /// Calls the export with this number. After a panic the instance must be dropped.
+    /// Calls the export with this number, on `input` and up to three numeric arguments. Returns its result, or 0 if it has
+    /// none. After a panic the instance must be dropped.
     pub fn enter(&mut self, host: &dyn Host, export: u32, input: &[u8], [a, b, c]: [f64; 3]) -> f64 {
         // SAFETY: `Outer` removes the reference before this function ends.
         let host = unsafe { core::mem::transmute::<&dyn Host, &'static dyn Host>(host) };
         let _outer = Outer(INSTANCE.replace(self), HOST.replace(Some(host)));
+
         let length = input.len();
         assert!(!in_buf(length).is_null(), "the input is too long");
         instance().input.get()[..length].copy_from_slice(input);
+
         let done = |()| 0.0;
         match export {
             0 => code_cache(a as usize, b as u32) as f64,
@@ -107,50 +120,58 @@ impl Instance {
     }
 }
 
-/// Describes an import in the window. `key` has at most 64 bytes.
+/// Writes an import's number, arguments and key to the window, and returns the host. `key` has at most two parts of up to 32
+/// bytes.
 #[inline(always)]
 fn prepare<const N: usize>(import: Import, arguments: [u32; N], key: &[&[u8]]) -> &'static dyn Host {
     let host = host();
     // SAFETY: the host does not run while the slice exists.
     let window = unsafe { slice::from_raw_parts_mut(host.window(), OUT) };
-    for (place, number) in window.chunks_exact_mut(4).zip([import as u32].into_iter().chain(arguments)) {
-        place.copy_from_slice(&number.to_le_bytes());
+
+    for (field, number) in window.chunks_exact_mut(4).zip([import as u32].into_iter().chain(arguments)) {
+        field.copy_from_slice(&number.to_le_bytes());
     }
-    for (place, part) in window[KEY..].chunks_exact_mut(32).zip(key) {
-        place[..part.len()].copy_from_slice(part);
+    for (field, part) in window[KEY..].chunks_exact_mut(32).zip(key) {
+        field[..part.len()].copy_from_slice(part);
     }
     host
 }
 
-/// The imports of wasm.rs, with the same contracts.
+/// The native versions of the imports in wasm.rs. They have the same contracts, and each pointer must be valid for the size
+/// that is given there.
 pub(crate) mod imports {
     use super::*;
     use slice::from_raw_parts as bytes;
 
+    /// Calls the prepared import, copies `length` bytes of its result to `out`, and returns its status.
     #[inline(always)]
     unsafe fn read(host: &dyn Host, out: *mut u8, length: usize) -> i32 {
-        // The host may leave the value of an absent key unwritten.
+        // Zero the result first, because the host may write nothing for an absent key.
         host.window().add(OUT).write_bytes(0, length);
         let status = host.number(&[]);
         out.copy_from_nonoverlapping(host.window().add(OUT), length);
         status
     }
 
+    /// Returns the id of the state that the host has selected in this thread's reader.
     #[inline(always)]
     fn selection() -> u32 {
-        // SAFETY: the window is longer than this, and the host does not run now.
+        // SAFETY: the four bytes lie within the window, and the host is not running.
         unsafe { host().window().add(SELECTION).cast::<u32>().read_unaligned() }
     }
 
     pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
-        // The host must see a contract whose code it will be asked for, because it fetches missing code by address.
+        // Try the native reader first. Use its result for a contract only if the code is cached: the host fetches missing
+        // code by address, so it must have read the account before it is asked for the code.
         let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
-        match account.filter(|account| account[72] == 0 || has_code(&B256::from_slice(&account[40..72]))) {
+        let needs_no_code = |account: &Account| account[EXISTS_AT] == 0 || has_code(&B256::from_slice(&account[CODE_HASH]));
+
+        match account.filter(needs_no_code) {
             Some(account) => {
-                out.copy_from_nonoverlapping(account.as_ptr(), 72);
-                account[72].into()
+                out.copy_from_nonoverlapping(account.as_ptr(), ACCOUNT_BYTES);
+                account[EXISTS_AT].into()
             }
-            None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, 72),
+            None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, ACCOUNT_BYTES),
         }
     }
 
@@ -197,7 +218,8 @@ pub(crate) fn read_code(hash: &B256) -> Result<Bytes, HostError> {
     prepare(Import::Code, [], &[hash.as_slice()]).bytes(&[]).map(Bytes::from).ok_or(HostError)
 }
 
-/// No precompile of this price runs for so long that the host would move it to another thread.
+/// The highest price of a precompile that runs without the host. At this price, none runs for so long that the host would move
+/// it to another thread.
 const SHORT_GAS_MAX: u64 = 20_000;
 
 /// Runs a precompile without the round trip to the host, which takes longer than a hash does. Returns `None`, before any
@@ -208,11 +230,13 @@ pub(crate) fn run_short_precompile(spec: SpecId, number: u16, gas: u64, input: &
     (!output.halt_reason().is_some_and(|reason| reason.is_oog())).then_some(output)
 }
 
-/// Has the WebAssembly module run a precompile that costs too much for native code, so that the thread can be terminated
-/// meanwhile (docs/decisions/0018).
+/// Asks the host to run a precompile in the WebAssembly module. This is for precompiles that cost too much for native code,
+/// because a thread can be terminated while it runs WebAssembly, but not native code (docs/decisions/0018).
 pub(crate) fn run_precompile(spec: SpecId, number: u16, call: &CallInputs, input: &[u8]) -> PrecompileOutput {
     let request = [&[spec as u8][..], &u32::from(number).to_le_bytes(), &call.gas_limit.to_le_bytes(), input].concat();
     let answer = prepare(Import::RunPrecompile, [request.len() as u32], &[]).bytes(&request).unwrap_or_default();
+
+    // The first byte is the status of `run_precompile` in wasm.rs: 0 for success, 1 for out of gas, 2 for another error.
     let halt = match answer.split_first() {
         Some((0, result)) => {
             let (gas_used, output) = result.split_first_chunk().expect("a result begins with the gas used");

@@ -19,10 +19,10 @@ use revm::{
     Database,
 };
 
-/// geth omits a preimage that ends further than this beyond the frame's memory.
+/// How far a memory range may extend beyond the frame's memory. geth omits a preimage that extends further.
 const PADDING_BYTES_MAX: u64 = 1 << 20;
 
-/// An instruction that ERC-7562 judges by the one that follows it.
+/// An instruction that is not recorded yet, because ERC-7562 allows it if a certain instruction follows.
 enum Pending {
     /// GAS is allowed before a call (OP-012).
     Gas,
@@ -36,7 +36,8 @@ pub struct OpcodeUsage {
     counts: Vec<u64>,
     /// The opcodes whose count is not 0.
     counted: Vec<u8>,
-    /// As in geth, it outlives its frame: if the instruction fails, it counts for the caller.
+    /// The previous instruction, if it is not recorded yet. As in geth, this outlives its frame, so an instruction that fails
+    /// is recorded for the calling frame.
     pending: Option<Pending>,
 }
 
@@ -49,8 +50,11 @@ impl OpcodeUsage {
         context: &mut Ctx<DB>,
         events: &mut EventBuffer,
     ) -> Result<(), DB::Error> {
-        let (opcode, out) = (interpreter.bytecode.opcode(), &mut events.bytes);
+        let opcode = interpreter.bytecode.opcode();
         let is_call = matches!(opcode, CALL | CALLCODE | DELEGATECALL | STATICCALL);
+        let out = &mut events.bytes;
+
+        // Record the previous instruction, unless this one makes it allowed.
         match self.pending.take() {
             _ if matches!(opcode, RETURN | REVERT) => (),
             Some(Pending::Gas) if !is_call => self.count(GAS),
@@ -61,12 +65,15 @@ impl OpcodeUsage {
             }
             _ => (),
         }
+
         match opcode {
             GAS => self.pending = Some(Pending::Gas),
             _ => self.count(opcode),
         }
-        // The address of a call lies below its gas.
-        match (opcode, operand(interpreter, is_call.into())) {
+
+        // Record the slot or account that the instruction references. It is the first operand, or the second of a call.
+        let depth = if is_call { 1 } else { 0 };
+        match (opcode, operand(interpreter, depth)) {
             // Layout: kind 8, opcode u8, key 32, value 32 (0 unless it is an SLOAD).
             (SLOAD | SSTORE | TLOAD | TSTORE, Some(key)) => {
                 let contract = interpreter.input.target_address();
@@ -86,6 +93,7 @@ impl OpcodeUsage {
             }
             _ => (),
         }
+
         events.end_event();
         Ok(())
     }
@@ -116,27 +124,35 @@ pub fn put_preimage(interpreter: &Interpreter, events: &mut EventBuffer) {
         return;
     }
     let Some(preimage) = padded_memory(interpreter, 0) else { return };
+
     events.bytes.push(PREIMAGE);
     events.bytes.extend_from_slice(keccak256(&preimage).as_slice());
     put_bytes(&mut events.bytes, &preimage);
     events.end_event();
 }
 
-/// Copies the memory whose offset is this far below the top of the stack, and whose length follows, padded with zeros. geth
-/// reads the low 64 bits of each as a signed integer, omits a negative range, and takes one whose end overflows as empty.
+/// Copies a range of memory, padded with zeros where it extends beyond the memory. The range's offset is the operand at
+/// `offset_at` below the top of the stack, and its length is the next operand.
+///
+/// As in geth, the low 64 bits of each operand are read as a signed integer. Returns `None` if either is missing or negative,
+/// or if the range needs too much padding. A range whose end overflows is empty.
 pub fn padded_memory(interpreter: &Interpreter, offset_at: usize) -> Option<Vec<u8>> {
     let signed = |below_top| i64::try_from(operand(interpreter, below_top)?.as_limbs()[0]).ok();
-    let (offset, length) = (signed(offset_at)?, signed(offset_at + 1)?);
+    let offset = signed(offset_at)?;
+    let length = signed(offset_at + 1)?;
     let Some(end) = offset.checked_add(length) else { return Some(Vec::new()) };
+
     let size = interpreter.memory.size();
     if end as u64 > size as u64 + PADDING_BYTES_MAX {
         return None;
     }
+
     let mut bytes = interpreter.memory.slice(size.min(offset as usize)..size.min(end as usize)).to_vec();
     bytes.resize(length as usize, 0);
     Some(bytes)
 }
 
+/// Returns the stack word that has `below_top` words above it, or `None` if the stack is too short.
 pub fn operand(interpreter: &Interpreter, below_top: usize) -> Option<U256> {
     interpreter.stack.data().iter().rev().nth(below_top).copied()
 }

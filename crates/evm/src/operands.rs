@@ -6,6 +6,7 @@ use crate::{
     superblocks::{self, Frame},
 };
 use revm::{
+    bytecode::opcode::*,
     context::{
         result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
         ContextError,
@@ -27,7 +28,8 @@ pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<Et
     let stop = match superblocks::program_of(interpreter, &evm.ctx) {
         Some(program) => superblocks::run(&mut program.borrow_mut(), Frame { interpreter, table, context: &mut evm.ctx }),
         None => {
-            let (instructions, costs) = (table.instruction_table(), table.gas_table());
+            let instructions = table.instruction_table();
+            let costs = table.gas_table();
             loop {
                 if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
                     break stop;
@@ -36,11 +38,13 @@ pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<Et
         }
     };
 
-    // If the static cost was not covered, the remaining gas has wrapped around. The halt below resets it to 0.
+    // Detect an instruction that could not pay its static cost, by the remaining gas having wrapped around. This must precede
+    // the halt below, which resets the gas to 0.
     *instance().is_plain_out_of_gas.get() |= interpreter.gas.remaining() > interpreter.gas.limit();
     if interpreter.bytecode.action().is_none() {
         interpreter.halt(stop);
     }
+
     let action = interpreter.take_next_action();
     let next = frame.process_next_action::<_, ContextError<DB::Error>>(&mut evm.ctx, action)?;
     frame.set_finished(next.is_result());
@@ -52,24 +56,28 @@ pub fn depends_on_operands(reason: &HaltReason) -> bool {
     matches!(reason, OutOfGas(_) | OutOfOffset | CreateInitCodeSizeLimit | CreateContractSizeLimit)
 }
 
-/// Returns the operands of a memory instruction or a SELFDESTRUCT, topmost first. The instruction must just have ended its frame, by
-/// returning or by failing on gas or a size limit.
+/// Returns the operands of a memory instruction or a SELFDESTRUCT, topmost first. The instruction must have just ended its
+/// frame, by returning or by failing on gas or a size limit. The result is empty for other instructions, and if geth's error
+/// does not depend on the operands.
 pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
-    // An instruction with a result overwrites its last operand instead of popping it.
+    // Look up how many operands the instruction has taken, and how many of those are still on the stack. An instruction with
+    // a result overwrites its last operand instead of popping it. The topics of a log and the salt of CREATE2 are omitted.
     let (count, on_stack) = match opcode {
-        0x51 => (1, 1),                                    // MLOAD
-        0x20 => (2, 1),                                    // KECCAK256
-        0x52 | 0x53 | 0xa0..=0xa4 | 0xf3 | 0xfd => (2, 0), // MSTORE, MSTORE8, LOG without topics, RETURN, REVERT
-        0x37 | 0x39 | 0x3e | 0x5e | 0xf0 | 0xf5 => (3, 0), // copies, CREATE, CREATE2 without its salt
-        0x3c => (4, 0),                                    // EXTCODECOPY
-        0xf4 | 0xfa => (6, 0),                             // DELEGATECALL, STATICCALL
-        0xf1 | 0xf2 => (7, 0),                             // CALL, CALLCODE
-        0xff => (1, 0),                                    // SELFDESTRUCT
+        MLOAD => (1, 1),
+        KECCAK256 => (2, 1),
+        MSTORE | MSTORE8 | LOG0..=LOG4 | RETURN | REVERT => (2, 0),
+        CALLDATACOPY | CODECOPY | RETURNDATACOPY | MCOPY | CREATE | CREATE2 => (3, 0),
+        EXTCODECOPY => (4, 0),
+        DELEGATECALL | STATICCALL => (6, 0),
+        CALL | CALLCODE => (7, 0),
+        SELFDESTRUCT => (1, 0),
         _ => return Vec::new(),
     };
     if *instance().is_plain_out_of_gas.get() {
         return Vec::new();
     }
+
+    // Read the popped operands from the stack's spare capacity, where they still are.
     let stack = interpreter.stack.data_mut();
     let mut operands: Vec<U256> = stack.iter().rev().take(on_stack).copied().collect();
     let popped = stack.spare_capacity_mut().iter().take(count - on_stack);

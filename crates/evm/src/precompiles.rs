@@ -13,10 +13,24 @@ use revm::{
     primitives::{hardfork::SpecId, Address, AddressSet, U256},
 };
 
-const ECRECOVER: u16 = 1;
-/// The identity precompile only copies, which is cheaper than a call to the host.
-const IDENTITY: u16 = 4;
-/// Up to this price, the fuel of the call covers a precompile too.
+// The numbers of the precompiles, which are their addresses.
+pub const ECRECOVER: u16 = 0x01;
+pub const IDENTITY: u16 = 0x04;
+pub const MODEXP: u16 = 0x05;
+pub const BN254_ADD: u16 = 0x06;
+pub const BN254_MUL: u16 = 0x07;
+pub const BN254_PAIRING: u16 = 0x08;
+pub const BLAKE2F: u16 = 0x09;
+pub const BLS12_G1_ADD: u16 = 0x0b;
+pub const BLS12_G1_MSM: u16 = 0x0c;
+pub const BLS12_G2_ADD: u16 = 0x0d;
+pub const BLS12_G2_MSM: u16 = 0x0e;
+pub const BLS12_PAIRING: u16 = 0x0f;
+pub const BLS12_MAP_FP_TO_G1: u16 = 0x10;
+pub const BLS12_MAP_FP2_TO_G2: u16 = 0x11;
+
+/// The highest price of a precompile after which the host need not be polled. The fuel that the call instruction consumes
+/// covers such a precompile too (instructions.rs).
 const UNPOLLED_GAS_MAX: u64 = 500;
 
 /// A precompile that differs from Ethereum's at the same fork.
@@ -27,10 +41,14 @@ pub struct PrecompileRule {
     pub input_bytes_max: usize,
 }
 
+/// The implementation of a precompile that a chain uses.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Version {
+    /// The chain has no precompile at this address.
     Absent,
+    /// Ethereum's precompile in the current fork.
     Fork,
+    /// Ethereum's precompile in Osaka, whatever the current fork.
     Osaka,
     /// P256VERIFY at half of Osaka's price.
     Rip7212,
@@ -40,6 +58,7 @@ pub enum Version {
 
 static RIP_7212: Precompile = P256VERIFY;
 
+/// A precompile after the chain's rules have been applied.
 struct Resolved {
     precompile: &'static Precompile,
     /// The fork in which the host's native code has the same precompile, if any.
@@ -66,8 +85,11 @@ impl Precompiles {
                 _ => warm.insert(address),
             };
         }
+
         Self { fork, rules, warm, overrides }
     }
+
+    /// Returns the precompile that the chain has at an address, ignoring overrides.
     fn find(&self, address: Address) -> Option<Resolved> {
         let rule = self.rules.iter().find(|rule| u64_to_address(rule.number.into()) == address);
         let version = rule.map_or(Version::Fork, |rule| rule.version);
@@ -77,11 +99,14 @@ impl Precompiles {
             Version::Osaka => (precompile::Precompiles::osaka().get(&address)?, Some(SpecId::OSAKA)),
             Version::Rip7212 => (&RIP_7212, None),
         };
+
         Some(Resolved { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max), version })
     }
+
     pub fn set_overrides(&mut self, overrides: Vec<PrecompileOverride>) {
         self.overrides = overrides;
     }
+
     /// Applies the overrides. Returns the original address of the precompile that may run at `address`, or `None` if
     /// bytecode replaces it.
     fn resolve_address(&self, address: Address) -> Option<Address> {
@@ -105,8 +130,11 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         else {
             return Ok(None);
         };
+
         let [.., high, low] = precompile.address().into_array();
         let number = u16::from_be_bytes([high, low]);
+
+        // Check the chain's own price and input limit, if it has any, and then run the precompile.
         let price = match version {
             Version::Pip88 => pip88_precompile_gas(number, &inputs.input.as_bytes(context)),
             _ => None,
@@ -117,6 +145,7 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             PrecompileOutput::halt(PrecompileHalt::other(format!("input of precompile {number} is too long")), inputs.reservoir)
         } else {
             let input = inputs.input.as_bytes(context);
+            // Prefer the host's native code, except for the identity precompile, whose copy is cheaper than a call to the host.
             let spec = spec.filter(|_| number != IDENTITY);
             match spec.map(|spec| (spec, host::precompile(spec, number, inputs.gas_limit, &input))) {
                 Some((_, Some(Ok((gas_used, bytes))))) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
@@ -126,16 +155,23 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
                 _ => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
             }
         };
-        // The host reports no gas if it has refused to run the precompile.
-        if !output.is_success() || !(1..=UNPOLLED_GAS_MAX).contains(&output.gas_used) {
+
+        // Poll the host soon, unless the precompile was cheap. A result without gas does not count as cheap, because it
+        // means that the host has refused to run the precompile.
+        let was_cheap = output.is_success() && (1..=UNPOLLED_GAS_MAX).contains(&output.gas_used);
+        if !was_cheap {
             exhaust_fuel();
         }
+
+        // Charge the chain's own price. As in geth, a call that cannot pay is out of gas even if its input is invalid.
         if let Some(gas) = price.filter(|_| output.halt_reason().is_none()) {
             output.gas_used = gas;
         }
         if output.halt_reason().is_some() && invalid_input_gas(number, &inputs.input.as_bytes(context)) > inputs.gas_limit {
             output = PrecompileOutput::halt(PrecompileHalt::OutOfGas, inputs.reservoir);
         }
+
+        // Keep the error's text, for the outcome of the outermost call and for traces.
         if let Some(reason) = output.halt_reason().filter(|reason| !reason.is_oog()) {
             let text = reason.to_string();
             if context.journal().depth() == 1 {
@@ -143,10 +179,12 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             }
             *instance().precompile_error.get() = text;
         }
+
         Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)))
     }
 
-    /// Ignores overrides: as in geth, moving a precompile does not change which addresses are warm.
+    /// Returns the precompiles' addresses without overrides. As in geth, moving a precompile does not change which addresses
+    /// are warm.
     fn warm_addresses(&self) -> &AddressSet {
         &self.warm
     }
@@ -158,22 +196,31 @@ fn invalid_input_gas(number: u16, input: &[u8]) -> u64 {
     use precompile::{bls12_381_const::*, bls12_381_utils::msm_required_gas, bn254};
     let bytes = input.len();
     match number {
-        5 => modexp_gas(input),
-        8 => bn254::pair::ISTANBUL_PAIR_BASE + bn254::pair::ISTANBUL_PAIR_PER_POINT * (bytes / bn254::PAIR_ELEMENT_LEN) as u64,
-        12 => msm_required_gas(bytes / G1_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G1_MSM, G1_MSM_BASE_GAS_FEE),
-        14 => msm_required_gas(bytes / G2_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G2_MSM, G2_MSM_BASE_GAS_FEE),
-        15 => PAIRING_OFFSET_BASE + PAIRING_MULTIPLIER_BASE * (bytes / PAIRING_INPUT_LENGTH) as u64,
+        MODEXP => modexp_gas(input),
+        BN254_PAIRING => {
+            bn254::pair::ISTANBUL_PAIR_BASE + bn254::pair::ISTANBUL_PAIR_PER_POINT * (bytes / bn254::PAIR_ELEMENT_LEN) as u64
+        }
+        BLS12_G1_MSM => msm_required_gas(bytes / G1_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G1_MSM, G1_MSM_BASE_GAS_FEE),
+        BLS12_G2_MSM => msm_required_gas(bytes / G2_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G2_MSM, G2_MSM_BASE_GAS_FEE),
+        BLS12_PAIRING => PAIRING_OFFSET_BASE + PAIRING_MULTIPLIER_BASE * (bytes / PAIRING_INPUT_LENGTH) as u64,
         _ => 0,
     }
 }
 
-/// Returns the price of MODEXP (EIP-7883). Before Osaka, revm rejects only lengths that no call can pay for.
+/// Returns the price of MODEXP in Osaka (EIP-7883). It serves for earlier forks too, because there revm rejects only lengths
+/// that no call can pay for.
 fn modexp_gas(input: &[u8]) -> u64 {
     use precompile::{modexp::osaka_gas_calc, utilities::right_pad_with_offset};
     let word_at = |offset: u64| right_pad_with_offset::<32>(input, offset.try_into().unwrap_or(usize::MAX));
-    let [base, exponent, modulus] = [0, 32, 64].map(|offset| U256::from_be_bytes(*word_at(offset)).saturating_to::<u64>());
-    let exponent_head = U256::from_be_slice(&word_at(base.saturating_add(96))[..exponent.min(32) as usize]);
-    osaka_gas_calc(base, exponent, modulus, &exponent_head)
+    let length_at = |offset: u64| U256::from_be_bytes(*word_at(offset)).saturating_to::<u64>();
+
+    // The input begins with three lengths of 32 bytes, which the base and the exponent follow.
+    let base_length = length_at(0);
+    let exponent_length = length_at(32);
+    let modulus_length = length_at(64);
+    let exponent_head = U256::from_be_slice(&word_at(base_length.saturating_add(96))[..exponent_length.min(32) as usize]);
+
+    osaka_gas_calc(base_length, exponent_length, modulus_length, &exponent_head)
 }
 
 /// The most authorities that the host recovers for one transaction. Recovery happens before the transaction's gas is
@@ -182,7 +229,8 @@ const AUTHORITIES_MAX: usize = 64;
 
 type Authorization = Either<SignedAuthorization, RecoveredAuthorization>;
 
-/// Recovers the authorities of EIP-7702 authorizations with the host's native code. revm recovers or rejects the rest.
+/// Recovers the authorities of EIP-7702 authorizations with the host's native code. Any authorization that is not recovered
+/// here is left for revm to recover or reject.
 pub fn with_authorities(list: Vec<SignedAuthorization>) -> Vec<Authorization> {
     list.into_iter()
         .enumerate()
@@ -190,15 +238,20 @@ pub fn with_authorities(list: Vec<SignedAuthorization>) -> Vec<Authorization> {
         .collect()
 }
 
+/// Recovers one authority with the ECRECOVER precompile. Returns the authorization unchanged if that is not possible.
 fn with_authority(signed: SignedAuthorization) -> Authorization {
-    if !signed.signature().is_ok_and(|signature| signature.normalize_s().is_none()) {
+    // Leave a signature with a high s to revm, because ECRECOVER accepts it and EIP-7702 does not.
+    let has_low_s = signed.signature().is_ok_and(|signature| signature.normalize_s().is_none());
+    if !has_low_s {
         return Either::Left(signed);
     }
+
     let words = [signed.signature_hash().into(), U256::from(27 + signed.y_parity()), signed.r(), signed.s()];
     let input = words.map(|word| word.to_be_bytes::<32>());
     let recovered = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened()).and_then(Result::ok);
     let Some(authority) = recovered.and_then(|(_, word)| word.last_chunk::<20>().map(Address::from)) else {
         return Either::Left(signed);
     };
+
     Either::Right(RecoveredAuthorization::new_unchecked(signed.strip_signature(), RecoveredAuthority::Valid(authority)))
 }

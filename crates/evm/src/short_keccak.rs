@@ -3,6 +3,7 @@
 //! memory (docs/decisions/0008).
 use revm::primitives::U256;
 
+/// The size of one input block of keccak-256.
 pub const RATE_BYTES: usize = 136;
 
 #[rustfmt::skip]
@@ -23,15 +24,20 @@ macro_rules! five {
 /// Hashes `data`, which must be shorter than `RATE_BYTES`. Follows the Keccak reference 3.0, section 1.2.
 #[inline(never)]
 pub fn short_keccak(data: &[u8]) -> U256 {
+    // Pad the input to one block, and load it into the state's 5 × 5 lanes, which are indexed as `a[y][x]`.
     let mut block = [[0u8; 8]; 25];
     let bytes = block.as_flattened_mut();
     bytes[..data.len()].copy_from_slice(data);
     bytes[data.len()] = 0x01;
     bytes[RATE_BYTES - 1] |= 0x80;
     let mut a = five!(|y| five!(|x| u64::from_le_bytes(block[x + 5 * y])));
+
     for constant in &ROUND_CONSTANTS {
+        // θ: compute what is added to each column.
         let parity = five!(|x| a[0][x] ^ a[1][x] ^ a[2][x] ^ a[3][x] ^ a[4][x]);
         let added = five!(|x| parity[(x + 4) % 5] ^ parity[(x + 1) % 5].rotate_left(1));
+
+        // Apply θ, and then ρ and π (which yield `b`) and χ, one row at a time.
         a = five!(|y| {
             let b = five!(|x| {
                 let from = (x + 3 * y) % 5;
@@ -39,7 +45,11 @@ pub fn short_keccak(data: &[u8]) -> U256 {
             });
             five!(|x| b[x] ^ (!b[(x + 1) % 5] & b[(x + 2) % 5]))
         });
+
+        // ι: add the round constant.
         a[0][0] ^= constant;
     }
+
+    // The hash is the first four lanes, which are little-endian.
     U256::from_limbs([a[0][3], a[0][2], a[0][1], a[0][0]].map(u64::swap_bytes))
 }

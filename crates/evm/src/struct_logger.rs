@@ -28,9 +28,12 @@ pub struct StructLogger {
     /// geth's `limit`: a step is logged only if the output so far is at most this many bytes. 0 means no limit, and a
     /// negative value logs nothing.
     bytes_max: f64,
+    /// The bytes that have been logged so far.
     bytes: f64,
     /// The static gas cost of each opcode.
     pub costs: Vec<u16>,
+
+    // The state before the current instruction.
     pc: usize,
     opcode: u8,
     gas: u64,
@@ -46,6 +49,7 @@ pub struct StructLogger {
     memory_words: u64,
     /// The cold access cost of the last call or SELFDESTRUCT. revm may warm the target before it runs out of gas.
     cold_cost: u64,
+
     /// The JSON fields that follow `error`. They are captured before the instruction runs, and buffered until its
     /// cost is known.
     state: Vec<u8>,
@@ -61,7 +65,8 @@ impl StructLogger {
         Self { kinds, bytes_max, costs: costs.to_vec(), ..Default::default() }
     }
 
-    /// Returns true past the size limit, and for the implicit STOP that revm runs in a frame without code.
+    /// Returns true if the instruction is not logged: either the size limit has been passed, or it is the implicit STOP that
+    /// revm runs in a frame without code.
     fn is_skipped(&self, interpreter: &Interpreter) -> bool {
         (self.bytes_max != 0.0 && self.bytes > self.bytes_max) || interpreter.bytecode.bytecode_len() == 0
     }
@@ -69,6 +74,8 @@ impl StructLogger {
     pub fn enter_frame(&mut self) {
         self.refunds.push(self.refund);
     }
+
+    /// Closes a frame, and restores the refund counter if the frame has failed.
     pub fn leave_frame(&mut self, succeeded: bool) {
         let before = self.refunds.pop().unwrap_or_default();
         if !succeeded {
@@ -76,6 +83,7 @@ impl StructLogger {
         }
     }
 
+    /// Captures the state before an instruction.
     pub fn step<DB: Database>(&mut self, interpreter: &Interpreter, context: &mut Ctx<DB>) {
         self.pc = interpreter.bytecode.pc();
         self.opcode = interpreter.bytecode.opcode();
@@ -87,28 +95,33 @@ impl StructLogger {
         self.stack_items = interpreter.stack.len();
         self.operands = top_of_stack(interpreter);
         self.memory_words = (interpreter.memory.size() / 32) as u64;
+
         let [first, second, ..] = self.operands;
         match self.opcode {
             CALL | CALLCODE | DELEGATECALL | STATICCALL => self.cold_cost = cold_account_cost(second, context),
             SELFDESTRUCT => self.cold_cost = cold_account_cost(first, context),
             _ => {}
         }
+
         self.state.clear();
         if self.is_skipped(interpreter) {
             return;
         }
+
         let out = &mut self.state;
         if self.kinds & STACK != 0 {
             out.extend_from_slice(b",\"stack\":[");
             put_list(out, interpreter.stack.data(), |out, word| put_quantity(out, *word));
             out.push(b']');
         }
+
         let returned = interpreter.return_data.buffer();
         if self.kinds & RETURN_DATA != 0 && !returned.is_empty() {
             out.extend_from_slice(b",\"returnData\":\"0x");
             put_hex(out, returned);
             out.push(b'"');
         }
+
         let size = interpreter.memory.size();
         if self.kinds & MEMORY != 0 && size > 0 {
             let memory = interpreter.memory.slice(0..size);
@@ -118,15 +131,19 @@ impl StructLogger {
         }
     }
 
+    /// Writes the JSON object of the instruction that has just run.
     pub fn step_end<DB: Database>(&mut self, interpreter: &mut Interpreter, context: &mut Ctx<DB>, out: &mut Vec<u8>) {
-        // A step shows the refund from before its instruction.
-        let (halt, refund) = (halt_of(interpreter), self.refund);
+        // Update the refund counter, but log its value from before the instruction.
+        let halt = halt_of(interpreter);
+        let refund = self.refund;
         if halt.is_none() {
             self.refund = self.refunds.last().copied().unwrap_or_default() + interpreter.gas.refunded();
         }
+
         if self.is_skipped(interpreter) {
             return;
         }
+
         if self.bytes > 0.0 {
             out.push(b',');
         }
@@ -134,7 +151,8 @@ impl StructLogger {
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", self.pc));
         put_name_in_fork(out, self.opcode, context.cfg.spec);
         write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{}", self.gas, self.cost(interpreter)));
-        // The cost is negative if an SSTORE clears a slot that the transaction has created.
+
+        // The state gas cost is negative if an SSTORE clears a slot that the transaction has created.
         let state_cost = interpreter.gas.state_gas_spent() - self.state_gas_spent;
         if halt.is_none() && state_cost != 0 {
             write_text(out, format_args!(",\"stateGasCost\":{state_cost}"));
@@ -142,10 +160,12 @@ impl StructLogger {
         if self.reservoir != 0 {
             write_text(out, format_args!(",\"stateGasReservoir\":{}", self.reservoir));
         }
+
         write_text(out, format_args!(",\"depth\":{}", self.depth));
         if let Some(result) = halt {
             write_text(out, format_args!(",\"error\":\"{}\"", self.failed_instruction(interpreter).error(result, context)));
         }
+
         out.extend_from_slice(&self.state);
         if halt.is_none() && self.kinds & STORAGE != 0 {
             self.put_storage(interpreter, out);
@@ -153,6 +173,7 @@ impl StructLogger {
         if refund > 0 {
             write_text(out, format_args!(",\"refund\":{refund}"));
         }
+
         out.push(b'}');
         self.bytes += (out.len() - start) as f64;
     }
@@ -163,6 +184,7 @@ impl StructLogger {
         if halt_of(interpreter).is_some() {
             return 0;
         }
+
         let for_state = interpreter.gas.state_gas_spilled().wrapping_sub(self.state_gas_spilled);
         let charged = self.gas.wrapping_sub(interpreter.gas.remaining()).wrapping_sub(for_state);
         match interpreter.bytecode.action() {
@@ -192,8 +214,10 @@ impl StructLogger {
             (SLOAD, Some(loaded)) => *loaded,
             _ => return,
         };
+
         let slots = self.storage.entry(interpreter.input.target_address()).or_default();
         slots.insert(self.operands[0], value);
+
         out.extend_from_slice(b",\"storage\":{");
         put_list(out, slots.iter(), |out, (slot, value)| {
             put_word(out, &slot.to_be_bytes::<32>());
@@ -204,7 +228,7 @@ impl StructLogger {
     }
 }
 
-/// Returns the reason if the last instruction halted its frame exceptionally. A REVERT is no such halt.
+/// Returns the reason if the last instruction halted its frame exceptionally. A REVERT does not count as a halt.
 fn halt_of(interpreter: &mut Interpreter) -> Option<InstructionResult> {
     interpreter.bytecode.instruction_result().filter(|result| result.is_halt())
 }
@@ -241,7 +265,7 @@ pub fn put_opcode_name(out: &mut Vec<u8>, opcode: u8) {
     }
 }
 
-/// Writes the name that an opcode has in one fork. Only struct logs use it.
+/// Writes the name that an opcode has in the given fork, as geth's struct logs do. An opcode of a later fork is undefined.
 fn put_name_in_fork(out: &mut Vec<u8>, opcode: u8, spec: SpecId) {
     match OPCODE_INFO[opcode as usize].filter(|_| !is_of_later_fork(opcode, spec)) {
         Some(_) if opcode == DIFFICULTY && spec.is_enabled_in(SpecId::MERGE) => out.extend_from_slice(b"PREVRANDAO"),
@@ -282,6 +306,7 @@ fn put_word(out: &mut Vec<u8>, bytes: &[u8]) {
 pub fn put_quantity(out: &mut Vec<u8>, word: U256) {
     out.extend_from_slice(b"\"0x");
     let digits = word.bit_len().div_ceil(4).max(1);
-    out.extend((0..digits).rev().map(|at| DIGITS[(word.as_limbs()[at / 16] >> (4 * (at % 16)) & 15) as usize]));
+    let nibble = |at: usize| word.as_limbs()[at / 16] >> (4 * (at % 16)) & 15;
+    out.extend((0..digits).rev().map(|at| DIGITS[nibble(at) as usize]));
     out.push(b'"');
 }

@@ -10,6 +10,7 @@ use crate::{
     tracer::{EventBuffer, ACCOUNT},
 };
 use revm::{
+    bytecode::opcode::*,
     context_interface::{context::ContextError, transaction::AuthorizationTr, Cfg},
     interpreter::{interpreter_types::InputsTr, Interpreter},
     primitives::{hardfork::SpecId, Address, HashMap, U256},
@@ -19,7 +20,7 @@ use revm::{
 
 /// An instruction referenced the account or slot.
 const NAMED: u8 = 1;
-/// That instruction did not fail, or the transaction itself references the account.
+/// An instruction referenced the account or slot and did not fail, or the transaction itself references the account.
 const REACHED: u8 = 2;
 /// The transaction created the account, or tried to.
 const CREATED: u8 = 4;
@@ -27,13 +28,14 @@ const CREATED: u8 = 4;
 const DESTRUCTED: u8 = 8;
 /// The creation of the account was not reverted.
 const DEPLOYED: u8 = 16;
-/// The account is deleted at the end of the transaction. Its `after` holds the values until then.
+/// The account is deleted at the end of the transaction. The event's `after` fields hold its values before the deletion.
 const DELETED: u8 = 32;
 /// The account is not in the state before the transaction.
 const ABSENT_BEFORE: u8 = 64;
-/// The account is not in the state after the transaction. An empty account may be, if nothing touched it (EIP-161).
+/// The account is not in the state after the transaction. An empty account stays in the state if nothing touched it (EIP-161).
 const ABSENT_AFTER: u8 = 128;
 
+/// The flags of one account, and of each of its slots.
 #[derive(Default)]
 struct Access {
     flags: u8,
@@ -60,10 +62,12 @@ impl Touched {
         for address in [context.tx.caller, to, context.block.beneficiary] {
             self.mark(address, REACHED);
         }
+
         // op-geth's tracer includes the base fee vault, but not the other two vaults.
         if let (RuleSet::OpStack, Some(vault)) = (context.chain.rules.set, context.chain.rules.base_fee_recipient) {
             self.mark(vault, REACHED);
         }
+
         let code = original_code(context, to);
         self.mark_delegate(context, code.as_ref());
     }
@@ -72,48 +76,50 @@ impl Touched {
         self.mark(address, REACHED | CREATED);
     }
 
+    /// Records the account or slot that the next instruction references.
     pub fn step(&mut self, opcode: u8, interpreter: &Interpreter) {
         let stack = interpreter.stack.data();
         let word = |below_top: usize| stack.len().checked_sub(below_top + 1).map(|at| stack[at]);
         let address = |below_top| word(below_top).map(|word| (Address::from_word(word.into()), None));
+
         self.current = match opcode {
-            // SLOAD, SSTORE
-            0x54 | 0x55 => word(0).map(|slot| (interpreter.input.target_address(), Some(slot))),
-            // BALANCE, EXTCODESIZE, EXTCODECOPY, EXTCODEHASH, SELFDESTRUCT
-            0x31 | 0x3b | 0x3c | 0x3f | 0xff => address(0),
-            // CALL, CALLCODE, DELEGATECALL, STATICCALL
-            0xf1 | 0xf2 | 0xf4 | 0xfa if stack.len() >= 5 => address(1),
+            SLOAD | SSTORE => word(0).map(|slot| (interpreter.input.target_address(), Some(slot))),
+            BALANCE | EXTCODESIZE | EXTCODECOPY | EXTCODEHASH | SELFDESTRUCT => address(0),
+            // geth's tracers ignore a call with fewer than five operands.
+            CALL | CALLCODE | DELEGATECALL | STATICCALL if stack.len() >= 5 => address(1),
             _ => None,
         };
         self.flag(NAMED);
     }
 
-    /// Notes the destination of a CREATE or CREATE2. From Amsterdam on, one may end without a frame, because it lacks the
-    /// funds or the gas for the new account (EIP-8037). So does a CREATE2 before its fork. geth's prestate has the
-    /// destination all the same.
+    /// Computes the address that a CREATE or CREATE2 would create, if the instruction may end without starting a frame, because
+    /// geth's prestate includes that address even then. From Amsterdam on, this happens if it lacks the funds or the gas for
+    /// the new account (EIP-8037). It also happens to a CREATE2 before its fork.
     #[inline(never)]
     pub fn before_create<DB: Database>(&mut self, opcode: u8, interpreter: &Interpreter, context: &Ctx<DB>) {
         let creator = interpreter.input.target_address();
         let is_allowed = |length: U256| length <= U256::from(Cfg::max_initcode_size(&context.cfg));
         let may_lack_frame = is_of_later_fork(opcode, context.cfg.spec)
             || (context.cfg.spec.is_enabled_in(SpecId::AMSTERDAM) && operand(interpreter, 2).is_some_and(is_allowed));
+
         self.destination = match opcode {
             _ if !may_lack_frame => None,
-            0xf0 => context.journaled_state.state.get(&creator).map(|account| creator.create(account.info.nonce)),
+            CREATE => context.journaled_state.state.get(&creator).map(|account| creator.create(account.info.nonce)),
             _ => operand(interpreter, 3)
                 .zip(padded_memory(interpreter, 1))
                 .map(|(salt, code)| creator.create2_from_code(salt.to_be_bytes::<32>(), code)),
         };
     }
 
-    /// Marks that destination, unless the instruction halted before it had read it.
+    /// Marks the address that `before_create` has computed, unless the instruction halted before it loaded that account.
     pub fn after_create<DB: Database>(&mut self, has_halted: bool, context: &Ctx<DB>) {
-        if let Some(address) = self.destination.take().filter(|at| !has_halted || context.journaled_state.state.contains_key(at))
-        {
+        let Some(address) = self.destination.take() else { return };
+        if !has_halted || context.journaled_state.state.contains_key(&address) {
             self.mark(address, REACHED);
         }
     }
 
+    /// Sets a flag on the account or slot that the current instruction references, if there is one.
     fn flag(&mut self, flag: u8) {
         let Some((address, slot)) = self.current else { return };
         let access = self.accounts.entry(address).or_default();
@@ -127,8 +133,8 @@ impl Touched {
     pub fn step_end<DB: Database>(&mut self, opcode: u8, contract: Address, context: &Ctx<DB>) {
         self.flag(REACHED);
         match (opcode, self.current.take()) {
-            (0xff, _) => self.mark(contract, DESTRUCTED),
-            (0xf1 | 0xf2 | 0xf4 | 0xfa, Some((address, _))) => {
+            (SELFDESTRUCT, _) => self.mark(contract, DESTRUCTED),
+            (CALL | CALLCODE | DELEGATECALL | STATICCALL, Some((address, _))) => {
                 let called = context.journaled_state.state.get(&address);
                 self.mark_delegate(context, called.and_then(|account| account.info.code.as_ref()));
             }
@@ -154,6 +160,7 @@ impl Touched {
         events: &mut EventBuffer,
         with_codes: bool,
     ) -> Result<(), DB::Error> {
+        // Add the authorities, and every other account that revm has loaded.
         for authorization in context.tx.authorization_list.clone() {
             if let Some(authority) = authorization.authority() {
                 self.mark(authority, REACHED);
@@ -162,14 +169,18 @@ impl Touched {
         for address in context.journaled_state.state.keys() {
             self.accounts.entry(*address).or_default();
         }
+
         for (address, access) in sorted(core::mem::take(&mut self.accounts)) {
             let account = match context.journaled_state.state.get(&address) {
                 Some(account) => account.clone(),
                 None => context.journaled_state.database.basic(address)?.map_or_else(not_existing, Account::from),
             };
-            // An empty authority may have been marked as absent (rules/mod.rs).
+
+            // Confirm an absence in the database if the transaction has authorizations, because `hide_empty_authorities`
+            // (rules/mod.rs) may have marked an empty account as absent.
             let was_absent = account.is_loaded_as_not_existing()
                 && (context.tx.authorization_list.is_empty() || context.journaled_state.database.basic(address)?.is_none());
+
             events.bytes.push(ACCOUNT);
             events.bytes.extend_from_slice(address.as_slice());
             let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
@@ -178,6 +189,7 @@ impl Touched {
                 | flag(was_absent, ABSENT_BEFORE)
                 | flag(is_absent(&account, context.cfg.spec), ABSENT_AFTER);
             events.bytes.push(access.flags | outcome);
+
             for info in [account.original_info(), account.info.clone()] {
                 write_info(context, &mut events.bytes, &info, with_codes)?;
             }
@@ -188,7 +200,8 @@ impl Touched {
     }
 }
 
-/// The order of a hash map is random in native code.
+/// Returns the entries sorted by key. This keeps the output deterministic, because the order of a hash map is random in native
+/// code.
 pub fn sorted<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
     let mut entries = Vec::from_iter(entries);
     entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
@@ -199,7 +212,8 @@ fn not_existing() -> Account {
     Account::new_not_existing(TransactionId::ZERO)
 }
 
-/// Touching an empty account deletes it from Spurious Dragon on, and creates it before.
+/// Returns true if the account is not in the state after the transaction. Touching an empty account deletes it from Spurious
+/// Dragon on, and creates it in earlier forks.
 fn is_absent(account: &Account, spec: SpecId) -> bool {
     if !account.is_empty() {
         account.is_selfdestructed()
@@ -242,9 +256,11 @@ pub fn present_code_size<DB: Database>(context: &mut Ctx<DB>, address: Address) 
     if info.is_empty_code_hash() {
         return Ok(0);
     }
+
     Ok(info.code.map_or_else(|| journal.database.code_by_hash(info.code_hash), Ok)?.original_byte_slice().len())
 }
 
+/// Encodes an account's nonce, balance, code hash and code. The code is empty unless `with_code` is set.
 fn write_info<DB: Database>(
     context: &mut Ctx<DB>,
     out: &mut Vec<u8>,
@@ -254,6 +270,7 @@ fn write_info<DB: Database>(
     out.extend_from_slice(&info.nonce.to_le_bytes());
     out.extend_from_slice(&info.balance.to_be_bytes::<32>());
     out.extend_from_slice(info.code_hash.as_slice());
+
     let code = match &info.code {
         _ if !with_code => Bytecode::default(),
         Some(code) => code.clone(),
@@ -263,6 +280,7 @@ fn write_info<DB: Database>(
     Ok(())
 }
 
+/// Encodes the slots of an account that were referenced or loaded, with their values before and after the transaction.
 fn write_slots<DB: Database>(
     context: &mut Ctx<DB>,
     out: &mut Vec<u8>,
@@ -273,6 +291,7 @@ fn write_slots<DB: Database>(
     for key in account.storage.keys() {
         access.slots.entry(*key).or_default();
     }
+
     out.extend_from_slice(&(access.slots.len() as u32).to_le_bytes());
     for (key, flags) in sorted(access.slots) {
         let (before, after) = match account.storage.get(&key) {
@@ -282,6 +301,7 @@ fn write_slots<DB: Database>(
                 (value, value)
             }
         };
+
         out.extend_from_slice(&key.to_be_bytes::<32>());
         out.push(flags);
         out.extend_from_slice(&before.to_be_bytes::<32>());

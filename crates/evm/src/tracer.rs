@@ -2,7 +2,7 @@
 //! drives the struct logger and `vmTrace`. Events are streamed to the host in chunks, so a trace is never held in
 //! memory here, and the host can abort the execution at any chunk. Untraced executions bypass the inspector.
 use crate::{
-    codec::{put_bytes, put_operands},
+    codec::{put_bytes, put_operands, Status},
     failed_instruction::{is_of_later_fork, FailedInstruction},
     geth_vm_trace::GethVmTrace,
     host,
@@ -16,7 +16,7 @@ use crate::{
     vm_trace::VmTrace,
 };
 use revm::{
-    bytecode::opcode::{CREATE, CREATE2, DUPN, EXCHANGE, OPCODE_INFO},
+    bytecode::opcode::{CALL, CALLCODE, CREATE, CREATE2, DELEGATECALL, DUPN, EXCHANGE, OPCODE_INFO, SELFDESTRUCT, STATICCALL},
     context::{result::HaltReason, TxEnv},
     context_interface::context::ContextError,
     handler::FrameResult,
@@ -51,8 +51,8 @@ pub const STEPS: u32 = 8;
 pub const OPERATIONS: u32 = 256;
 /// Includes the code of each frame in `vmTrace`.
 pub const OPERATION_CODES: u32 = 512;
-/// Lets frames end as in revm: an instruction that lacks operands may report another failure first (instructions.rs), and
-/// a creation reports only code that was stored.
+/// Reports the end of frames as revm does, and not as geth does: an instruction that lacks operands may report another failure
+/// first (instructions.rs), and a creation reports only code that was stored.
 pub const REVM_HALTS: u32 = 1024;
 /// Charges the sender no fees, and pays none to the beneficiary.
 pub const NO_FEES: u32 = 2048;
@@ -63,10 +63,10 @@ pub const PREIMAGES: u32 = 8192;
 /// geth's `vmTrace` as JSON in `TEXT` events (geth_vm_trace.rs). Cannot be combined with `OPERATIONS`.
 pub const GETH_OPERATIONS: u32 = 16384;
 
-/// The buffer is flushed when it reaches this size.
+/// The size at which buffered events are sent to the host.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The first byte of each event.
+/// The kinds of events. The first byte of each event is its kind.
 pub const ENTER: u8 = 1;
 pub const EXIT: u8 = 2;
 pub const LOG: u8 = 3;
@@ -80,14 +80,14 @@ pub const CODE_ACCESS: u8 = 9;
 pub const CODE_SIZE: u8 = 10;
 pub const PREIMAGE: u8 = 11;
 
-const SELFDESTRUCT: u8 = 0xff;
-
 /// Buffers encoded events until they are sent to the host.
 #[derive(Default)]
 pub struct EventBuffer {
     pub bytes: Vec<u8>,
+    /// True once the host has requested an abort. Later events are dropped.
     aborted: bool,
 }
+
 impl EventBuffer {
     /// Marks the end of an event, and flushes the buffer if it is full.
     pub fn end_event(&mut self) {
@@ -95,6 +95,7 @@ impl EventBuffer {
             self.flush();
         }
     }
+
     pub fn flush(&mut self) {
         if !self.aborted && !self.bytes.is_empty() {
             self.aborted = host::record(&self.bytes);
@@ -106,11 +107,11 @@ impl EventBuffer {
 /// The gas of a frame and its subcalls.
 #[derive(Default)]
 struct GasUsed {
-    /// What it took from its gas limit.
+    /// The gas that the frame has consumed from its gas limit.
     total: u64,
-    /// The part of that which paid for state gas (EIP-8037).
+    /// The part of `total` that paid for state gas (EIP-8037).
     spilled: u64,
-    /// Its state gas from any source. It is negative if the frame refilled more than it spent.
+    /// The frame's state gas, from its reservoir or its gas limit. It is negative if the frame refilled more than it spent.
     state: i64,
 }
 
@@ -118,15 +119,19 @@ struct GasUsed {
 pub struct Tracer {
     kinds: u32,
     events: EventBuffer,
+
     touched: Touched,
     struct_logger: StructLogger,
     vm_trace: VmTrace,
-    /// Writes to the buffer of `vm_trace`.
+    /// Writes its JSON to `vm_trace.text`, because the two forms of `vmTrace` are never combined.
     geth_vm_trace: GethVmTrace,
     opcode_usage: OpcodeUsage,
+
+    /// True once any frame has started.
     has_frame: bool,
     /// The gas and the reservoir of a transaction that ran out of gas before its first frame.
     unstarted_gas: Option<(u64, u64)>,
+
     /// The current opcode, its immediate and the stack height, which are reported if the frame halts.
     opcode: u8,
     immediate: u8,
@@ -154,7 +159,7 @@ impl Tracer {
         self.struct_logger.refund = gas as i64;
     }
 
-    /// Sets the gas that was left when a charge before the first frame failed (EIP-2780). The first call counts.
+    /// Records the gas that was left when a charge before the first frame failed (EIP-2780). Later calls are ignored.
     pub fn set_unstarted_gas(&mut self, gas: u64, reservoir: u64) {
         self.unstarted_gas.get_or_insert((gas, reservoir));
     }
@@ -169,10 +174,12 @@ impl Tracer {
             self.emit_unstarted_frame(context);
         }
         self.flush_vm_trace(1);
+
         if self.kinds & TOUCHED != 0 {
-            // A failed read leaves half an event in the buffer, which must not reach the host.
+            // Return without flushing if a state read fails, because the buffer then ends with half an event.
             self.touched.write(context, &mut self.events, self.kinds & CODES != 0)?;
         }
+
         self.events.flush();
         Ok(())
     }
@@ -182,21 +189,25 @@ impl Tracer {
     fn emit_unstarted_frame<DB: Database>(&mut self, context: &mut Ctx<DB>) {
         let TxEnv { caller, kind, value, gas_limit, nonce, data, .. } = context.tx.clone();
         let (opcode, to) = match kind {
-            TxKind::Call(to) => (0xf1, to),
-            TxKind::Create => (0xf0, caller.create(nonce)),
+            TxKind::Call(to) => (CALL, to),
+            TxKind::Create => (CREATE, caller.create(nonce)),
         };
+
         if self.kinds & TOUCHED != 0 {
             self.touched.start(context, to);
         }
+
         if self.kinds & FRAMES != 0 {
             let gas = self.unstarted_gas.filter(|_| self.kinds & REVM_HALTS == 0).unwrap_or((gas_limit, 0));
             self.enter(opcode, caller, to, Some(value), gas, &data);
+
             let used = GasUsed { total: gas_limit, ..Default::default() };
             match context.chain.fee_mode {
-                FeeMode::Deposit(_) => self.put_exit(2, "FailedDeposit", used, &[]),
+                FeeMode::Deposit(_) => self.put_exit(Status::Halt, "FailedDeposit", used, &[]),
                 _ => self.exit(InstructionResult::OutOfGas, used, &[]),
             }
         }
+
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.enter_frame(false);
             self.vm_trace.leave_frame(&[]);
@@ -212,6 +223,7 @@ impl Tracer {
         if self.vm_trace.text.len() < bytes_min {
             return;
         }
+
         self.events.bytes.push(TEXT);
         put_bytes(&mut self.events.bytes, &self.vm_trace.text);
         self.vm_trace.text.clear();
@@ -223,6 +235,7 @@ impl Tracer {
     fn enter(&mut self, opcode: u8, from: Address, to: Address, value: Option<U256>, (gas, reservoir): (u64, u64), input: &[u8]) {
         let out = &mut self.events.bytes;
         self.opcode_usage.flush(out);
+
         out.extend_from_slice(&[ENTER, opcode]);
         out.extend_from_slice(from.as_slice());
         out.extend_from_slice(to.as_slice());
@@ -231,6 +244,7 @@ impl Tracer {
         out.extend_from_slice(&gas.to_le_bytes());
         out.extend_from_slice(&reservoir.to_le_bytes());
         put_bytes(out, input);
+
         self.events.end_event();
     }
 
@@ -238,29 +252,33 @@ impl Tracer {
     /// opcode u8, immediate u8, stack height u32, n u8 × operand 32, n u32 output.
     fn exit(&mut self, result: InstructionResult, gas_used: GasUsed, output: &[u8]) {
         let (status, reason) = match SuccessOrHalt::<HaltReason>::from(result) {
-            SuccessOrHalt::Success(_) => (0, String::new()),
-            SuccessOrHalt::Revert => (1, String::new()),
+            SuccessOrHalt::Success(_) => (Status::Success, String::new()),
+            SuccessOrHalt::Revert => (Status::Revert, String::new()),
             SuccessOrHalt::Halt(HaltReason::PrecompileError) => {
-                (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(instance().precompile_error.get())))
+                (Status::Halt, format!("PrecompileErrorWithContext({:?})", core::mem::take(instance().precompile_error.get())))
             }
-            SuccessOrHalt::Halt(reason) => (2, self.error.take().unwrap_or_else(|| format!("{reason:?}"))),
-            other => (2, format!("{other:?}")),
+            SuccessOrHalt::Halt(reason) => (Status::Halt, self.error.take().unwrap_or_else(|| format!("{reason:?}"))),
+            other => (Status::Halt, format!("{other:?}")),
         };
         self.put_exit(status, &reason, gas_used, output);
     }
 
-    fn put_exit(&mut self, status: u8, reason: &str, gas_used: GasUsed, output: &[u8]) {
+    /// Like `exit`, with a given status and reason.
+    fn put_exit(&mut self, status: Status, reason: &str, gas_used: GasUsed, output: &[u8]) {
         let out = &mut self.events.bytes;
         self.opcode_usage.flush(out);
-        out.extend_from_slice(&[EXIT, status]);
+
+        out.extend_from_slice(&[EXIT, status as u8]);
         for gas in [gas_used.total, gas_used.spilled, gas_used.state as u64] {
             out.extend_from_slice(&gas.to_le_bytes());
         }
         put_bytes(out, reason.as_bytes());
+
         out.extend_from_slice(&[self.opcode, self.immediate]);
         out.extend_from_slice(&self.stack.to_le_bytes());
         put_operands(out, &core::mem::take(&mut self.operands));
         put_bytes(out, output);
+
         self.events.end_event();
     }
 
@@ -269,6 +287,7 @@ impl Tracer {
         if self.kinds & FRAMES == 0 {
             return;
         }
+
         let out = &mut self.events.bytes;
         out.push(event);
         out.extend_from_slice(log.address.as_slice());
@@ -277,9 +296,11 @@ impl Tracer {
             out.extend_from_slice(topic.as_slice());
         }
         put_bytes(out, &log.data.data);
+
         self.events.end_event();
     }
 
+    /// Records the next instruction's KECCAK256 preimage and its opcode usage, if they are traced.
     fn record_instruction<DB: Database>(&mut self, interpreter: &Interpreter, context: &mut Ctx<DB>) -> Result<(), DB::Error> {
         if self.kinds & PREIMAGES != 0 {
             put_preimage(interpreter, &mut self.events);
@@ -290,8 +311,8 @@ impl Tracer {
         Ok(())
     }
 
-    /// Returns the error that geth meets while it charges for a write in a static call. revm rejects the write first, and
-    /// leaves its operands on the stack.
+    /// Returns geth's error for a write in a static call, if that error arises while geth charges the gas. The operands are
+    /// still on the stack, because revm rejects the write before it pops them.
     #[cold]
     fn gas_error_of_write<DB: Database>(&self, interpreter: &Interpreter, context: &Ctx<DB>) -> Option<String> {
         let static_gas = self.struct_logger.costs[self.opcode as usize].into();
@@ -300,6 +321,52 @@ impl Tracer {
             .err()
     }
 
+    /// Records the details that the `EXIT` event needs of an instruction which has ended its frame with `result`.
+    #[inline]
+    fn record_last_instruction<DB: Database>(
+        &mut self,
+        result: InstructionResult,
+        interpreter: &mut Interpreter,
+        context: &Ctx<DB>,
+    ) {
+        let follows_geth = self.kinds & REVM_HALTS == 0;
+
+        // Before Homestead, keep the code that a creation returns, which revm drops if the gas does not cover storing it.
+        let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
+        if returns_code && follows_geth && !context.cfg.spec.is_enabled_in(SpecId::HOMESTEAD) {
+            if let Some(InterpreterAction::Return(returned)) = interpreter.bytecode.action() {
+                self.returned_code = Some(returned.output.clone());
+            }
+        }
+
+        // Keep the operands if geth's error may depend on them. That includes a RETURN from a creation, which can still
+        // fail on the size of the returned code.
+        let halt = SuccessOrHalt::<HaltReason>::from(result).to_halt();
+        if returns_code || halt.as_ref().is_some_and(depends_on_operands) {
+            self.operands = operands(interpreter, self.opcode);
+        }
+
+        if result == InstructionResult::StateChangeDuringStaticCall && follows_geth {
+            self.error = self.gas_error_of_write(interpreter, context);
+        }
+
+        // Report an inactive opcode or a stack overflow in place of a lack of gas, because geth checks both before it
+        // charges the static gas, and revm afterwards.
+        if result == InstructionResult::OutOfGas && follows_geth {
+            let grows = OPCODE_INFO[self.opcode as usize].is_some_and(|info| info.io_diff() > 0);
+            if is_of_later_fork(self.opcode, context.cfg.spec) {
+                self.error = Some("NotActivated".into());
+            } else if grows && self.stack as usize == STACK_LIMIT {
+                self.error = Some("StackOverflow".into());
+            }
+        }
+
+        if result == InstructionResult::SelfDestruct {
+            self.emit_selfdestruct(interpreter.input.target_address());
+        }
+    }
+
+    /// Emits the current SELFDESTRUCT as a frame of its own, as geth does.
     fn emit_selfdestruct(&mut self, contract: Address) {
         let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
         self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), (0, 0), &[]);
@@ -318,21 +385,25 @@ fn callee(call: &CallInputs) -> Address {
 /// Returns the failure that geth reports for code above the size limit. It first checks the code's first byte (EIP-3541)
 /// and, before Amsterdam, the gas to store it.
 fn oversized_code_halt<DB: Database>(created: &InterpreterResult, context: &Ctx<DB>) -> InstructionResult {
-    let (cfg, code) = (&context.cfg, &created.output);
+    let cfg = &context.cfg;
+    let code = &created.output;
     if cfg.spec.is_enabled_in(SpecId::LONDON) && code.first() == Some(&0xef) {
-        InstructionResult::CreateContractStartingWithEF
-    } else if !cfg.spec.is_enabled_in(SpecId::AMSTERDAM) && created.gas.remaining() < cfg.gas_params.code_deposit_cost(code.len())
-    {
-        InstructionResult::OutOfGas
-    } else {
-        InstructionResult::CreateContractSizeLimit
+        return InstructionResult::CreateContractStartingWithEF;
     }
+
+    let checks_gas_first = !cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
+    if checks_gas_first && created.gas.remaining() < cfg.gas_params.code_deposit_cost(code.len()) {
+        return InstructionResult::OutOfGas;
+    }
+
+    InstructionResult::CreateContractSizeLimit
 }
 
 impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
     fn frame_start(&mut self, context: &mut Ctx<DB>, input: &mut FrameInput) -> Option<FrameResult> {
         self.has_frame = true;
         self.struct_logger.enter_frame();
+
         if self.kinds & OPERATIONS != 0 {
             // Parity omits inner calls to precompiles, unless they carry ether.
             let journal = &context.journaled_state;
@@ -341,6 +412,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
                 && journal.warm_addresses.precompiles().contains(&callee(call)));
             self.vm_trace.enter_frame(is_hidden);
         }
+
         if self.kinds & GETH_OPERATIONS != 0 {
             self.geth_vm_trace.enter_frame();
         }
@@ -352,36 +424,44 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             interpreter.halt(abort(context));
             return;
         }
+
         let static_gas = self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
         *instance().is_plain_out_of_gas.get() = interpreter.gas.remaining() < static_gas;
+
         if self.kinds & STEPS != 0 {
             return self.struct_logger.step(interpreter, context);
         }
+
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.step(interpreter);
         }
         if self.kinds & GETH_OPERATIONS != 0 {
             self.geth_vm_trace.step(interpreter, static_gas, &mut self.vm_trace.text);
         }
-        // revm runs a STOP in a frame without code, and geth runs nothing.
+
+        // Skip a frame without code, in which revm runs a STOP and geth runs nothing.
         if self.kinds & (OPCODES | PREIMAGES) != 0 && interpreter.bytecode.bytecode_len() > 0 {
             if let Err(error) = self.record_instruction(interpreter, context) {
                 context.error = Err(ContextError::Db(error));
                 return interpreter.halt(InstructionResult::FatalExternalError);
             }
         }
+
+        // Remember the state before the instruction, which is reported if the instruction ends its frame.
         self.opcode = interpreter.bytecode.opcode();
         if matches!(self.opcode, DUPN..=EXCHANGE) {
             self.immediate = interpreter.bytecode.bytecode_slice().get(interpreter.bytecode.pc() + 1).copied().unwrap_or(0);
         }
         self.stack = interpreter.stack.len() as u32;
         self.gas = interpreter.gas.remaining();
+
         if self.kinds & TOUCHED != 0 {
             self.touched.step(self.opcode, interpreter);
             if matches!(self.opcode, CREATE | CREATE2) && self.kinds & REVM_HALTS == 0 {
                 self.touched.before_create(self.opcode, interpreter, context);
             }
         }
+
         if self.opcode == SELFDESTRUCT {
             let contract = context.journaled_state.state.get(&interpreter.input.target_address());
             let balance = contract.map(|account| account.info.balance).unwrap_or_default();
@@ -394,6 +474,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.struct_logger.step_end(interpreter, context, &mut self.events.bytes);
             return self.events.end_event();
         }
+
         let result = interpreter.bytecode.instruction_result();
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.step_end(interpreter);
@@ -403,8 +484,10 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.geth_vm_trace.step_end(interpreter, context, &mut self.vm_trace.text);
             self.flush_vm_trace(CHUNK_BYTES);
         }
+
         if self.kinds & TOUCHED != 0 {
-            // geth's prestate has the account of an instruction that does not exist yet, because it fails only when it runs.
+            // Do not count an opcode of a later fork as halted. geth fails such an instruction only when it executes, so its
+            // prestate already includes the account that the instruction references.
             let has_halted = result.is_some_and(InstructionResult::is_halt)
                 && (self.kinds & REVM_HALTS != 0 || !is_of_later_fork(self.opcode, context.cfg.spec));
             if matches!(self.opcode, CREATE | CREATE2) {
@@ -413,32 +496,9 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
                 self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
             }
         }
-        let Some(result) = result.filter(|_| self.kinds & FRAMES != 0) else { return };
-        // A create can still fail on the size of the returned code.
-        let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
-        if returns_code && self.kinds & REVM_HALTS == 0 && !context.cfg.spec.is_enabled_in(SpecId::HOMESTEAD) {
-            if let Some(InterpreterAction::Return(returned)) = interpreter.bytecode.action() {
-                self.returned_code = Some(returned.output.clone());
-            }
-        }
-        let halt = SuccessOrHalt::<HaltReason>::from(result).to_halt();
-        if returns_code || halt.as_ref().is_some_and(depends_on_operands) {
-            self.operands = operands(interpreter, self.opcode);
-        }
-        if result == InstructionResult::StateChangeDuringStaticCall && self.kinds & REVM_HALTS == 0 {
-            self.error = self.gas_error_of_write(interpreter, context);
-        }
-        // revm charges the static gas first, and geth last.
-        if result == InstructionResult::OutOfGas && self.kinds & REVM_HALTS == 0 {
-            let grows = OPCODE_INFO[self.opcode as usize].is_some_and(|info| info.io_diff() > 0);
-            if is_of_later_fork(self.opcode, context.cfg.spec) {
-                self.error = Some("NotActivated".into());
-            } else if grows && self.stack as usize == STACK_LIMIT {
-                self.error = Some("StackOverflow".into());
-            }
-        }
-        if result == InstructionResult::SelfDestruct {
-            self.emit_selfdestruct(interpreter.input.target_address());
+
+        if let Some(result) = result.filter(|_| self.kinds & FRAMES != 0) {
+            self.record_last_instruction(result, interpreter, context);
         }
     }
 
@@ -450,12 +510,15 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         if self.kinds & TOUCHED != 0 && context.journaled_state.depth == 0 {
             self.touched.start(context, inputs.target_address);
         }
+
         if self.kinds & FRAMES != 0 {
             let (opcode, from, to, value) = match inputs.scheme {
-                CallScheme::Call => (0xf1, inputs.caller, inputs.target_address, Some(inputs.value.get())),
-                CallScheme::CallCode => (0xf2, inputs.target_address, inputs.bytecode_address, Some(inputs.value.get())),
-                CallScheme::DelegateCall => (0xf4, inputs.target_address, inputs.bytecode_address, Some(inputs.value.get())),
-                CallScheme::StaticCall => (0xfa, inputs.caller, inputs.target_address, None),
+                CallScheme::Call => (CALL, inputs.caller, inputs.target_address, Some(inputs.value.get())),
+                CallScheme::CallCode => (CALLCODE, inputs.target_address, inputs.bytecode_address, Some(inputs.value.get())),
+                CallScheme::DelegateCall => {
+                    (DELEGATECALL, inputs.target_address, inputs.bytecode_address, Some(inputs.value.get()))
+                }
+                CallScheme::StaticCall => (STATICCALL, inputs.caller, inputs.target_address, None),
             };
             self.enter(opcode, from, to, value, (inputs.gas_limit, inputs.reservoir), &inputs.input.as_bytes(context));
         }
@@ -465,14 +528,16 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
     fn create(&mut self, context: &mut Ctx<DB>, inputs: &mut CreateInputs) -> Option<CreateOutcome> {
         let creator = context.journaled_state.state.get(&inputs.caller());
         let address = inputs.created_address(creator.map(|account| account.info.nonce).unwrap_or_default());
+
         if self.kinds & TOUCHED != 0 {
             if context.journaled_state.depth == 0 {
                 self.touched.start(context, address);
             }
             self.touched.create(address);
         }
+
         if self.kinds & FRAMES != 0 {
-            let opcode = if matches!(inputs.scheme(), CreateScheme::Create2 { .. }) { 0xf5 } else { 0xf0 };
+            let opcode = if matches!(inputs.scheme(), CreateScheme::Create2 { .. }) { CREATE2 } else { CREATE };
             let gas = (inputs.gas_limit(), inputs.reservoir());
             self.enter(opcode, inputs.caller(), address, Some(inputs.value()), gas, inputs.init_code());
         }
@@ -484,8 +549,10 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         let overflows = matches!(result, FrameResult::Create(created) if created.result.is_ok() && created.address.is_none());
         let result = result.interpreter_result();
         self.struct_logger.leave_frame(result.result.is_ok());
+
         if self.kinds & OPERATIONS != 0 {
-            // As in reth, this is the code that the frame's address had before the transaction.
+            // Report the code that the frame's address had before the transaction, as reth does. A creation has such code only
+            // if it collides with an existing contract.
             let address = match input {
                 _ if self.kinds & OPERATION_CODES == 0 => None,
                 FrameInput::Call(call) => Some(callee(call)),
@@ -499,13 +566,16 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.vm_trace.leave_frame(code.original_byte_slice());
             self.flush_vm_trace(CHUNK_BYTES);
         }
+
         if self.kinds & GETH_OPERATIONS != 0 {
             let is_refused = overflows || matches!(result.result, InstructionResult::CallTooDeep | InstructionResult::OutOfFunds);
             self.geth_vm_trace.leave_frame(is_refused, &mut self.vm_trace.text);
         }
+
         if self.kinds & FRAMES == 0 {
             return;
         }
+
         let gas = &result.gas;
         let remaining = match result.result {
             result if result.is_ok() => gas.remaining(),
@@ -515,10 +585,13 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         };
         let (spilled, state) = if result.result.is_ok() { (gas.state_gas_spilled(), gas.state_gas_spent()) } else { (0, 0) };
         let used = GasUsed { total: gas.limit() - remaining, spilled, state };
-        // The creation succeeds without code, but geth still reports what it returned.
+
+        // Before Homestead, a creation that cannot pay to store its code succeeds without code. Report the returned code
+        // anyway, as geth does.
         if let Some(code) = self.returned_code.take().filter(|code| code.len() > result.output.len()) {
-            return self.put_exit(0, "CodeNotStored", used, &code);
+            return self.put_exit(Status::Success, "CodeNotStored", used, &code);
         }
+
         let status = match result.result {
             _ if overflows => InstructionResult::NonceOverflow,
             InstructionResult::CreateContractSizeLimit if self.kinds & REVM_HALTS == 0 => oversized_code_halt(result, context),

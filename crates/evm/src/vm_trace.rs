@@ -24,15 +24,16 @@ pub struct VmTrace {
 
 #[derive(Default)]
 struct Frame {
+    /// True if the frame is omitted from the trace.
     is_hidden: bool,
-    /// The last instruction, whose object is written up to the value of `sub`.
+    /// The opcode of the last instruction, whose JSON object is incomplete and ends just before the value of the field `sub`.
     last: Option<u8>,
-    /// That instruction has a subtrace.
+    /// True if the last instruction has started a frame, whose trace is then the value of `sub`.
     has_sub: bool,
 }
 
 impl VmTrace {
-    /// Opens a frame. A hidden frame leaves `sub` null.
+    /// Opens a frame. A hidden frame is not written, so the `sub` of the instruction that started it is null.
     pub fn enter_frame(&mut self, is_hidden: bool) {
         if !is_hidden {
             if let Some(parent) = self.frames.last_mut() {
@@ -51,6 +52,7 @@ impl VmTrace {
         self.text.extend_from_slice(b"\"}");
     }
 
+    /// Captures the state before an instruction.
     pub fn step(&mut self, interpreter: &Interpreter) {
         self.pc = interpreter.bytecode.pc();
         self.opcode = interpreter.bytecode.opcode();
@@ -59,22 +61,27 @@ impl VmTrace {
         self.memory.extend_from_slice(&interpreter.memory.slice(0..interpreter.memory.size()));
     }
 
+    /// Writes the instruction that has just run, up to its subtrace.
     pub fn step_end(&mut self, interpreter: &Interpreter) {
         let is_outermost = self.frames.len() == 1;
         let Some(frame) = self.frames.last_mut().filter(|frame| !frame.is_hidden) else { return };
         let out = &mut self.text;
+
         if frame.close_operation(out) {
             out.push(b',');
         } else if is_outermost && self.opcode == STOP {
-            // A transaction that stops at once has no instructions, like a transfer.
+            // Omit a STOP that is the transaction's first instruction, so that the trace looks like that of a plain transfer.
             return;
         }
         frame.last = Some(self.opcode);
+
         let cost = self.gas.saturating_sub(interpreter.gas.remaining());
         write_text(out, format_args!("{{\"cost\":{cost},\"ex\":{{\"used\":{},\"push\":[", self.gas));
+
         let stack = interpreter.stack.data();
         let pushed = OPCODE_INFO[self.opcode as usize].map(|info| info.outputs() as usize).unwrap_or_default();
         put_list(out, &stack[stack.len().saturating_sub(pushed)..], |out, word| put_quantity(out, *word));
+
         write_text(out, format_args!("],\"mem\":{{\"off\":{},\"data\":\"0x", self.memory.len()));
         put_hex(out, &self.memory);
         write_text(out, format_args!("\"}},\"store\":null}},\"pc\":{},\"sub\":", self.pc));
@@ -88,6 +95,7 @@ impl Frame {
         if !core::mem::take(&mut self.has_sub) {
             out.extend_from_slice(b"null");
         }
+
         match OPCODE_INFO[opcode as usize] {
             Some(info) => write_text(out, format_args!(",\"op\":\"{}\"}}", info.name())),
             None => write_text(out, format_args!(",\"op\":\"UNKNOWN(0x{opcode:02X})\"}}")),

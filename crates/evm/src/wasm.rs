@@ -1,5 +1,5 @@
-//! What only the WebAssembly module has: imports that take pointers into its memory, and exports of Ethereum's
-//! cryptography (keccak-256, SHA-256, secp256k1 recovery, precompiles).
+//! The parts of the EVM that only the WebAssembly module has: imports that take pointers into its memory, and exports of
+//! Ethereum's cryptography (keccak-256, SHA-256, secp256k1 recovery, precompiles).
 use crate::{
     codec::Reader,
     host::HostError,
@@ -56,13 +56,16 @@ pub fn report_panics() {
     if !core::mem::replace(INSTALLED.get(), true) {
         std::panic::set_hook(Box::new(|info| {
             let text = info.to_string();
+            // SAFETY: the import only reads the text, and is given its length.
             unsafe { imports::panic(text.as_ptr(), text.len()) };
         }));
     }
 }
 
+/// Reads bytecode from the host, by its hash.
 pub fn read_code(hash: &B256) -> Result<Bytes, HostError> {
     let mut pointer: u32 = 0;
+    // SAFETY: the import reads 32 bytes of hash, and writes one u32.
     match unsafe { imports::code(hash.as_ptr(), &mut pointer) } {
         0 => Ok(Bytes::new()),
         length @ 1.. if pointer != 0 => {
@@ -75,10 +78,13 @@ pub fn read_code(hash: &B256) -> Result<Bytes, HostError> {
     }
 }
 
+/// Returns the address of the output buffer.
 #[no_mangle]
 pub extern "C" fn out_ptr() -> *const u8 {
     instance().output.get().as_ptr()
 }
+
+/// Returns the length of the output in bytes.
 #[no_mangle]
 pub extern "C" fn out_len() -> usize {
     instance().output.get().len()
@@ -97,7 +103,7 @@ pub extern "C" fn alloc(length: usize) -> *mut u8 {
 /// Input length of `recover`: message hash 32 | r 32 | s 32 | y parity 1.
 const RECOVER_INPUT_BYTES: usize = 97;
 
-// k256 requires a source of randomness for signing, which this module never does.
+// k256 links only if a source of randomness is registered. It needs one for signing, which this module never does.
 fn unsupported_random(_: &mut [u8]) -> Result<(), getrandom02::Error> {
     Err(getrandom02::Error::UNSUPPORTED)
 }
@@ -125,6 +131,7 @@ pub extern "C" fn recover() -> i32 {
         return 0;
     };
     let Some(signature) = signature.first_chunk::<64>() else { return 0 };
+
     match revm::precompile::crypto().secp256k1_ecrecover(signature, *parity, message) {
         Ok(word) => {
             out.extend_from_slice(&word[12..]);
@@ -140,15 +147,19 @@ pub extern "C" fn recover() -> i32 {
 #[no_mangle]
 pub extern "C" fn run_precompile(length: usize) -> i32 {
     report_panics();
-    let (mut reader, out) = (Reader(input(length)), output());
+    let mut reader = Reader(input(length));
+    let out = output();
     let (Ok(spec), Ok(number), Ok(gas)) = (reader.u8(), reader.u32(), reader.u64()) else { panic!("malformed input") };
+
     let fork = Precompiles::new(PrecompileSpecId::from_spec_id(SpecId::try_from_u8(spec).expect("the fork exists")));
     let precompile = fork.get(&u64_to_address(number.into())).expect("the precompile exists");
     let result = precompile.execute(reader.0, gas, 0).expect("Ethereum's precompiles have no fatal errors");
+
     if let Some(reason) = result.halt_reason() {
         out.extend_from_slice(reason.to_string().as_bytes());
         return if reason.is_oog() { 1 } else { 2 };
     }
+
     out.extend_from_slice(&result.gas_used.to_le_bytes());
     out.extend_from_slice(&result.bytes);
     0

@@ -6,7 +6,8 @@ use std::{
     panic::resume_unwind,
 };
 
-/// The budget outside an instance, which no sequence of allocations and frees exhausts or overflows in practice.
+/// The budget of code that runs outside an instance. In practice, no sequence of allocations and frees exhausts or overflows
+/// it.
 pub const UNLIMITED: isize = isize::MAX / 2;
 
 thread_local! {
@@ -22,17 +23,19 @@ pub fn replace_budget(bytes: isize) -> isize {
 /// Makes failed allocations unwind, with a message as the payload.
 pub fn unwind_on_failure() {
     set_alloc_error_hook(|layout| {
-        // Unwinding allocates too.
+        // Lift the limit first, because unwinding allocates too.
         BUDGET.set(UNLIMITED);
         resume_unwind(Box::new(format!("cannot allocate {} bytes", layout.size())))
     });
 }
 
+/// The system's allocator, limited by this thread's budget.
 struct Budgeted;
 
 #[global_allocator]
 static ALLOCATOR: Budgeted = Budgeted;
 
+/// Calls `allocate` if the budget covers `bytes`, and deducts them if it succeeds. Returns null otherwise.
 #[inline(always)]
 fn charged(bytes: isize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
     BUDGET.with(|budget| {
@@ -49,12 +52,15 @@ unsafe impl GlobalAlloc for Budgeted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         charged(layout.size() as isize, || System.alloc(layout))
     }
+
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         charged(layout.size() as isize, || System.alloc_zeroed(layout))
     }
+
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         charged(size as isize - layout.size() as isize, || System.realloc(pointer, layout, size))
     }
+
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         BUDGET.set(BUDGET.get() + layout.size() as isize);
         System.dealloc(pointer, layout)

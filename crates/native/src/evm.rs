@@ -15,12 +15,13 @@ use std::{
     sync::Once,
 };
 
+/// An instance as JavaScript holds it.
 pub struct Handle {
-    /// `None` once freed. Borrowed while the instance runs.
+    /// The instance, or `None` once it has been freed. It is borrowed while it runs.
     instance: RefCell<Option<Box<Instance>>>,
     /// The bytes that the instance may still allocate.
     budget: Cell<isize>,
-    /// What `evm_read` copies during an import.
+    /// The bytes that the instance lends to the host during an import, which `evm_read` copies.
     lent: Cell<*const [u8]>,
     /// Why the instance has failed.
     failure: RefCell<String>,
@@ -38,16 +39,20 @@ pub fn evm_create(bytes_max: f64) -> External<Handle> {
     static HOOKS: Once = Once::new();
     HOOKS.call_once(|| {
         unwind_on_failure();
+
+        // Record a panic inside an instance as its failure, and print any other panic as usual.
         let print = take_hook();
         set_hook(Box::new(move |info| {
             if !IS_RUNNING.get() {
                 return print(info);
             }
-            // A failed allocation in a panic hook would abort.
+
+            // Lift the memory limit first, because a failed allocation in a panic hook would abort the process.
             replace_budget(UNLIMITED);
             PANIC.set(Some(info.to_string()));
         }));
     });
+
     External::new(Handle {
         instance: RefCell::new(Some(Box::new(Instance::empty()))),
         budget: Cell::new(bytes_max as isize),
@@ -70,9 +75,9 @@ pub fn evm_budget(handle: &External<Handle>) -> f64 {
     handle.budget.get() as f64
 }
 
-/// Calls an export, and writes the length of the output to the start of the window. `imports` answers the imports. After
-/// a panic, a failed allocation or an exception in `imports`, frees the instance and returns NaN; the output is then the
-/// reason.
+/// Calls an export, and writes the length of its output to the start of the window (see `../evm/src/native.rs`). `imports` is
+/// the JavaScript function that handles all imports. After a panic, a failed allocation or an exception in `imports`, frees the
+/// instance and returns NaN; the output is then the reason.
 #[napi]
 #[allow(clippy::too_many_arguments)]
 pub fn evm_enter(
@@ -86,15 +91,24 @@ pub fn evm_enter(
     b: f64,
     c: f64,
 ) -> f64 {
-    let (Ok(mut slot), true) = (handle.instance.try_borrow_mut(), window.len() >= WINDOW_BYTES) else { return f64::NAN };
+    let Ok(mut slot) = handle.instance.try_borrow_mut() else { return f64::NAN };
     let Some(instance) = slot.as_mut() else { return f64::NAN };
+    if window.len() < WINDOW_BYTES {
+        return f64::NAN;
+    }
+
     // SAFETY: the argument keeps the buffer alive, and its owner never detaches it.
     let window = unsafe { window.as_mut() }.as_mut_ptr();
     let host = JavaScript { env: env.raw(), imports: imports.raw(), window, handle };
-    let outer = (replace_budget(handle.budget.get()), IS_RUNNING.replace(true));
+
+    // Run the export under this instance's budget. Restore the previous values afterwards, because an import of another
+    // instance may have made this call.
+    let outer_budget = replace_budget(handle.budget.get());
+    let was_running = IS_RUNNING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(|| instance.enter(&host, export, input, [a, b, c])));
-    handle.budget.set(replace_budget(outer.0));
-    IS_RUNNING.set(outer.1);
+    handle.budget.set(replace_budget(outer_budget));
+    IS_RUNNING.set(was_running);
+
     let (result, length) = match result {
         Ok(result) => (result, instance.output().len()),
         Err(payload) => {
@@ -105,22 +119,26 @@ pub fn evm_enter(
             (f64::NAN, length)
         }
     };
+
     // SAFETY: the window is long enough, and no other reference to it exists.
     unsafe { window.cast::<u32>().write_unaligned(length as u32) };
     result
 }
 
-/// Copies the bytes that the running instance has lent, or else its output. Copies nothing if `out` is too short.
+/// Copies bytes to `out`: those that a running instance has lent, the output of an idle instance, or the reason why the
+/// instance has failed. Copies nothing if `out` is too short.
 #[napi]
 pub fn evm_read(handle: &External<Handle>, mut out: Uint8ArraySlice) {
     match handle.instance.try_borrow().as_deref() {
-        // SAFETY: JavaScript runs below a running instance only in `JavaScript::call`, whose caller holds the bytes.
+        // SAFETY: while an instance is running, JavaScript runs only within `JavaScript::call`, whose caller keeps the lent
+        // bytes alive.
         Err(_) => crate::write(unsafe { &*handle.lent.get() }, &mut out),
         Ok(Some(instance)) => crate::write(instance.output(), &mut out),
         Ok(None) => crate::write(handle.failure.borrow().as_bytes(), &mut out),
     };
 }
 
+/// The host of a running instance, which forwards imports to a JavaScript function.
 struct JavaScript<'a> {
     env: sys::napi_env,
     imports: sys::napi_value,
@@ -128,8 +146,10 @@ struct JavaScript<'a> {
     handle: &'a Handle,
 }
 
-/// Releases the JavaScript values of one import. A run can make millions.
+/// A Node-API handle scope, which releases the JavaScript values of one import when it is dropped. Without it they would
+/// accumulate, because a run can call millions of imports.
 struct Scope(sys::napi_env, sys::napi_handle_scope);
+
 impl Drop for Scope {
     fn drop(&mut self) {
         // SAFETY: the scope is open, and the innermost one.
@@ -137,7 +157,8 @@ impl Drop for Scope {
     }
 }
 
-/// Ends the run if Node has failed, which it does if the import threw or the thread is being terminated.
+/// Ends the run by unwinding if a Node-API call has failed, which happens if the import threw or the thread is being
+/// terminated.
 fn check(status: sys::napi_status) {
     if status != sys::Status::napi_ok {
         replace_budget(UNLIMITED);
@@ -145,19 +166,25 @@ fn check(status: sys::napi_status) {
     }
 }
 
-// SAFETY of the Node-API calls: `env` and `imports` are valid during `evm_enter`, and a result while its scope is open.
 impl JavaScript<'_> {
+    /// Calls the function that handles imports. Its result is valid for as long as the returned scope exists.
     #[inline(always)]
     fn call(&self, lent: &[u8]) -> (Scope, sys::napi_value) {
-        let (mut scope, mut result) = (null_mut(), null_mut());
+        let mut scope = null_mut();
+        // SAFETY: `env` is valid during `evm_enter`.
         check(unsafe { sys::napi_open_handle_scope(self.env, &mut scope) });
         let scope = Scope(self.env, scope);
+
+        // Lift the memory limit during the call, because JavaScript may call the addon's other functions, which must not
+        // fail because of this instance's limit.
         self.handle.lent.set(lent);
-        // JavaScript may call the addon's other functions, which must not fail for this instance's limit.
         let budget = replace_budget(UNLIMITED);
+        let mut result = null_mut();
+        // SAFETY: `env` and `imports` are valid during `evm_enter`.
         let status = unsafe { sys::napi_call_function(self.env, self.imports, self.imports, 0, null(), &mut result) };
         replace_budget(budget);
         self.handle.lent.set(&[]);
+
         check(status);
         (scope, result)
     }
@@ -169,22 +196,36 @@ impl Host for JavaScript<'_> {
     }
 
     fn number(&self, lent: &[u8]) -> i32 {
-        let ((_scope, result), mut number) = (self.call(lent), 0);
+        let (_scope, result) = self.call(lent);
+
+        let mut number = 0;
+        // SAFETY: `env` is valid during `evm_enter`, and `result` while its scope is open.
         check(unsafe { sys::napi_get_value_int32(self.env, result, &mut number) });
         number
     }
 
     fn bytes(&self, lent: &[u8]) -> Option<Vec<u8>> {
-        let ((_scope, result), mut kind) = (self.call(lent), 0);
+        let (_scope, result) = self.call(lent);
+
+        // An import that fails returns a number instead of bytes.
+        let mut kind = 0;
+        // SAFETY: `env` is valid during `evm_enter`, and `result` while its scope is open.
         check(unsafe { sys::napi_typeof(self.env, result, &mut kind) });
         if kind == sys::ValueType::napi_number {
             return None;
         }
-        let (mut length, mut data) = (0, null_mut());
+
+        let mut length = 0;
+        let mut data = null_mut();
+        // SAFETY: `env` is valid during `evm_enter`, and `result` while its scope is open.
         check(unsafe {
             sys::napi_get_typedarray_info(self.env, result, null_mut(), &mut length, &mut data, null_mut(), null_mut())
         });
+        if length == 0 {
+            return Some(Vec::new());
+        }
+
         // SAFETY: a typed array has at least one byte for each element.
-        Some(if length == 0 { Vec::new() } else { unsafe { slice::from_raw_parts(data.cast(), length) }.to_vec() })
+        Some(unsafe { slice::from_raw_parts(data.cast(), length) }.to_vec())
     }
 }

@@ -1,5 +1,6 @@
 //! A Node addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
-//! keccak-256 and a few system calls. Only EVM instances and each thread's reader have state, so all threads share the addon.
+//! keccak-256 and a few system calls. All threads can share the addon, because its only state is in EVM instances and in each
+//! thread's reader of state.
 #![feature(alloc_error_hook)]
 
 mod allocator;
@@ -20,19 +21,26 @@ use revm_precompile::{
 };
 use std::panic::catch_unwind;
 
-/// Gas bounds a precompile's allocations and its time. A thread cannot be terminated while it runs one here.
+/// The most gas that a precompile gets here, which bounds its allocations and its time. The limit is needed because a thread
+/// cannot be terminated while it runs native code.
 const GAS_MAX: u32 = 100_000_000;
 const MODEXP: u32 = 5;
+/// The offset of the modulus's length in the input of MODEXP.
+const MODULUS_LENGTH_AT: usize = 64;
 
 /// Runs the precompile at `address` in fork `spec`, and writes gas used u32 | output, or `INVALID_INPUT` | text, to
 /// `out`. Returns the bytes written, or 0 if the precompile is out of gas or `out` is too short.
 #[napi]
 pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8ArraySlice) -> u32 {
     // A modexp result is as long as the modulus. Skip the work if the result would not fit in `out`.
-    if address == MODEXP && U256::from_be_bytes(*right_pad_with_offset::<32>(input, 64)) > U256::from(out.len().saturating_sub(4))
-    {
-        return 0;
+    if address == MODEXP {
+        let modulus_length = U256::from_be_bytes(*right_pad_with_offset::<32>(input, MODULUS_LENGTH_AT));
+        let output_bytes_max = out.len().saturating_sub(size_of::<u32>());
+        if modulus_length > U256::from(output_bytes_max) {
+            return 0;
+        }
     }
+
     let result = catch_unwind(|| {
         let fork = Precompiles::new(PrecompileSpecId::from_spec_id(SpecId::try_from_u8(spec)?));
         let result = fork.get(&u64_to_address(address.into()))?.execute(input, gas.min(GAS_MAX).into(), 0).ok()?;
@@ -50,10 +58,11 @@ pub fn keccak(data: &[u8], mut out: Uint8ArraySlice) {
     write(revm_precompile::primitives::keccak256(data).as_slice(), &mut out);
 }
 
-/// Finds the `eth_call` requests of a body, and describes them in `out`. Returns 0 if it has any other request.
+/// Finds the `eth_call` requests in a body, describes them in `out` (see `json_call::scan`) and returns their number. Returns 0
+/// if the body has any other request.
 #[napi]
 pub fn scan_calls(body: &[u8], mut out: Uint32ArraySlice) -> u32 {
-    // SAFETY: JavaScript does not run during the call, and the host's array for the result holds no body.
+    // SAFETY: JavaScript does not run during the call, and the host never passes an `out` that overlaps `body`.
     json_call::scan(body, unsafe { out.as_mut() }).unwrap_or(0) as u32
 }
 
@@ -67,6 +76,7 @@ pub fn write_hex_string(data: &[u8], mut out: Uint8ArraySlice) {
     }
 }
 
+/// Copies `bytes` to the start of `out`, and returns their length. Returns 0 if `out` is too short.
 fn write(bytes: &[u8], out: &mut Uint8ArraySlice) -> u32 {
     // SAFETY: JavaScript does not run during the call, and the input, which may alias `out`, is no longer read.
     let Some(target) = unsafe { out.as_mut() }.get_mut(..bytes.len()) else { return 0 };

@@ -2,7 +2,7 @@
 use napi_derive::napi;
 use std::{ffi::c_int, fs::File, os::fd::AsRawFd};
 
-// malloc.h and fcntl.h
+// Constants from malloc.h and fcntl.h.
 const M_TRIM_THRESHOLD: c_int = -1;
 const M_MMAP_THRESHOLD: c_int = -3;
 const F_DUPFD_CLOEXEC: c_int = 1030;
@@ -28,7 +28,7 @@ pub fn limit_arena_blocks(bytes_max: i32) {
 /// Releases the free pages of all malloc arenas to the operating system.
 #[napi]
 pub fn trim_arenas() {
-    // SAFETY: it locks one arena at a time, and touches only free pages.
+    // SAFETY: malloc_trim(3) locks one arena at a time, and touches only free pages.
     unsafe { malloc_trim(0) };
 }
 
@@ -37,6 +37,8 @@ pub fn trim_arenas() {
 #[napi]
 pub fn reserve_descriptors(count: i32) {
     let Ok(file) = File::open("/") else { return };
+
+    // Grow the table by duplicating a descriptor to its last entry, and closing the duplicate again.
     // SAFETY: the duplicate gets an unused descriptor, which no other code refers to.
     unsafe {
         let copy = fcntl(file.as_raw_fd(), F_DUPFD_CLOEXEC, count.saturating_sub(1));

@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-// sys/socket.h
+// Constants from sys/socket.h.
 const MSG_DONTWAIT: c_int = 0x40;
 const MSG_NOSIGNAL: c_int = 0x4000;
 
@@ -25,6 +25,8 @@ extern "C" {
 pub fn send_all(bytes: &[u8], mut writes: Int32ArraySlice, threads: u32) {
     // SAFETY: JavaScript does not run during a call, and AtomicI32 has the layout of i32.
     let writes = unsafe { &*(writes.as_mut() as *mut [i32] as *const [AtomicI32]) };
+
+    // Each thread takes the next write from a shared counter until none is left.
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some([descriptor, from, to]) = writes.chunks_exact(3).nth(next.fetch_add(1, Relaxed)) {
@@ -34,6 +36,7 @@ pub fn send_all(bytes: &[u8], mut writes: Int32ArraySlice, threads: u32) {
             from.fetch_add(sent.max(0) as i32, Relaxed);
         }
     };
+
     thread::scope(|scope| {
         for _ in 1..threads {
             // If a thread cannot be spawned, the others take over its share.

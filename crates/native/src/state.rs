@@ -4,7 +4,7 @@ use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
 use std::{ffi::c_void, mem::transmute};
 
-/// The layout of the buffer of a read: address 20 ‖ slot 32 ‖ value.
+/// Offsets in the buffer of a read, whose layout is: address 20 ‖ slot 32 ‖ value.
 const SLOT_AT: usize = 20;
 const VALUE_AT: usize = 52;
 
@@ -20,21 +20,25 @@ pub fn state_add_layer(keys: &[u8], values: &[u8], clears_storage: bool) -> bool
     with_reader(|reader| reader.add_layer(keys, values, clears_storage)).is_some()
 }
 
+/// Drops the diff layers up to and including block `merged_to`.
 #[napi]
 pub fn state_drop_layers(merged_to: u32) {
     with_reader(|reader| Some(reader.drop_layers(merged_to)));
 }
 
-/// Selects the state after a block, or none if `id` is 0. The host must select another one, or none, before it ends a
-/// transaction that `addresses` names.
+/// Selects the state after block `number`, or no state if `id` is 0. Before the host ends an LMDB transaction that `addresses`
+/// refers to, it must select another state, or none.
 #[napi]
 pub fn state_select(id: u32, number: u32, has_partial_state: bool, addresses: &[f64]) {
     let selection = (id != 0).then(|| Selection { id, number, tables: tables_at(addresses, has_partial_state) });
     with_reader(|reader| Some(reader.select(selection)));
 }
 
-/// `addresses` has the function that reads rows, transaction, and number of five tables. The transaction of one that
-/// must not be read is 0.
+/// Builds the tables from `addresses`, which has three numbers for each: the address of the function that reads rows, the
+/// address of the transaction, and the table's number. The transaction is 0 if the table must not be read.
+///
+/// The five tables are, in order: accounts, storage, markers of cleared storage, and the synced state's index and packs.
+/// Returns `None` if one of the first two cannot be read.
 fn tables_at(addresses: &[f64], has_partial_state: bool) -> Option<Tables> {
     let table = |index: usize| {
         let &[read_row, transaction, number] = addresses.get(3 * index..)?.first_chunk()?;
@@ -54,6 +58,7 @@ fn tables_at(addresses: &[f64], has_partial_state: bool) -> Option<Tables> {
 pub fn state_read(id: u32, is_slot: bool, mut buffer: Uint8ArraySlice) -> bool {
     // SAFETY: JavaScript does not run during the call, and no other argument refers to the buffer.
     let buffer = unsafe { buffer.as_mut() };
+
     let found = with_reader(|reader| {
         let (key, value) = buffer.split_at_mut_checked(VALUE_AT)?;
         if is_slot {
@@ -66,7 +71,7 @@ pub fn state_read(id: u32, is_slot: bool, mut buffer: Uint8ArraySlice) -> bool {
     found.is_some()
 }
 
-/// Caches the value in `buffer`, which the host has read in place of the last `state_read`.
+/// Caches the value in `buffer`, which the host has read itself after the last `state_read` returned false.
 #[napi]
 pub fn state_remember(id: u32, is_slot: bool, buffer: &[u8]) {
     with_reader(|reader| {

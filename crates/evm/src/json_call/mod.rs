@@ -1,8 +1,8 @@
 //! Runs an `eth_call` from the text of its request, so that the host decodes neither its JSON nor its hex
-//! (docs/internals/fast-calls.md). `src/ethereum/revm/json-call.ts` is the other side.
+//! (docs/internals/fast-calls.md). Its counterpart in the host is `src/ethereum/revm/json-call.ts`.
 //!
-//! Only a strict subset of valid requests is taken, and nothing is rejected here. Any other request is *declined*, and
-//! takes the host's general path, which alone has geth's error messages.
+//! Only a strict subset of valid requests is accepted, and no error is ever produced here. Any other request is *declined*: it
+//! takes the host's general path, which is the only one that has geth's error messages.
 mod request;
 mod text;
 
@@ -19,36 +19,38 @@ use revm::{
 };
 use text::{decode_address, decode_bytes, decode_quantity, Text};
 
-/// The numbers that `scan` writes for each call.
+/// How many numbers `scan` writes for each call: one flag, and five ranges.
 const CALL_NUMBERS: usize = 11;
 
-/// The call runs without its fees, as a portable one does. The host checks them.
+/// A flag of `call_json`: run the call without its fees, as a portable call does. The host checks the fees itself.
 const IGNORES_FEES: u32 = 1;
-/// The block has no base fee, so a call cannot have the fees of EIP-1559.
+/// A flag of `call_json`: the block has no base fee, so a call cannot have the fees of EIP-1559.
 const LEGACY_FEES: u32 = 2;
 
-/// No fork asks for more gas than this for a transaction and its input (EIP-7976). The host checks a call with less.
+/// An upper bound on the gas that any fork requires for a transaction and for each byte of its input (EIP-7976). A call with a
+/// lower gas limit is declined, so that the host checks it exactly.
 const FLOOR_GAS: u64 = 21_000;
 const FLOOR_GAS_PER_BYTE: u64 = 64;
 
-/// Finds the calls of a body, which is one request or a batch, without decoding their hex. Returns their number, or
-/// `None` if there is any other request, or if `out` is too short. A body that it takes is valid JSON.
+/// Finds the calls in a body, which is one request or a batch, without decoding their hex. Returns their number, or `None` if
+/// any request is declined or if `out` is too short. A body that is accepted is valid JSON.
 ///
 /// For each call, `out` gets whether it has fees, and the start and end of five parts: the request, its id, its block,
 /// its call object, and the hex digits of its input. An absent part is empty.
 pub fn scan(body: &[u8], out: &mut [u32]) -> Option<usize> {
-    let mut places = out.chunks_exact_mut(CALL_NUMBERS);
+    let mut entries = out.chunks_exact_mut(CALL_NUMBERS);
     let mut count = 0;
     let mut scan_request = |text: &mut Text| {
         let request = Request::parse(text)?;
-        let place = places.next()?;
+        let entry = entries.next()?;
 
-        place[0] = request.call.has_fees().into();
+        entry[0] = request.call.has_fees().into();
         let parts = [request.text, request.id, request.block, request.call.text, request.call.input_digits()];
-        for (range, part) in place[1..].chunks_exact_mut(2).zip(parts) {
+        for (range, part) in entry[1..].chunks_exact_mut(2).zip(parts) {
             let start = if part.is_empty() { 0 } else { part.as_ptr().addr() - body.as_ptr().addr() };
             range.copy_from_slice(&[start.try_into().ok()?, (start + part.len()).try_into().ok()?]);
         }
+
         count += 1;
         Some(())
     };
@@ -59,6 +61,8 @@ pub fn scan(body: &[u8], out: &mut [u32]) -> Option<usize> {
     } else {
         scan_request(text)?;
     }
+
+    // Accept the body only if nothing but whitespace follows.
     text.peek().is_none().then_some(count)
 }
 
@@ -73,7 +77,8 @@ pub(crate) fn call_json(length: usize, gas_max: u64, flags: u32, id: u32) -> usi
     start_call(transaction, FeeMode::Gas, TraceOptions { kinds: 0, steps_bytes_max: 0.0 }, id)
 }
 
-/// Follows `messageFrom` and `transactionFrom` in `src/ethereum/evm/message.ts`. revm checks the sender's funds.
+/// Builds the transaction of a call, or returns `None` to decline it. Follows `messageFrom` and `transactionFrom` in
+/// `src/ethereum/evm/message.ts`, except that the check of the sender's funds is left to revm.
 fn to_transaction(call: &CallObject, gas_max: u64, flags: u32) -> Option<TxEnv> {
     let environment = instance().environment.get().as_ref()?;
     let chain_id = environment.cfg.chain_id;
@@ -110,7 +115,7 @@ fn to_transaction(call: &CallObject, gas_max: u64, flags: u32) -> Option<TxEnv> 
     })
 }
 
-/// Some libraries send both `input` and its older name, `data`.
+/// Decodes the call's input. Some libraries send it as both `input` and its older name, `data`, which must then be equal.
 fn decode_input(call: &CallObject) -> Option<Bytes> {
     if call.input.zip(call.data).is_some_and(|(input, data)| input != data) {
         return None;
@@ -135,7 +140,7 @@ fn decode_fees(call: &CallObject, base_fee: Option<u64>) -> Option<(u128, u128)>
     (tip <= fee_cap && covers_base_fee).then_some((fee_cap, tip))
 }
 
-/// Decodes a field that may be absent. Returns `None` if it is invalid.
+/// Decodes a field that may be absent. Returns `Some(None)` if it is absent, and `None` if it is invalid.
 fn optional<T>(field: Option<&[u8]>, decode: fn(&[u8]) -> Option<T>) -> Option<Option<T>> {
     field.map_or(Some(None), |text| decode(text).map(Some))
 }

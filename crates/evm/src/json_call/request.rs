@@ -4,16 +4,16 @@ use super::text::Text;
 const ID_BYTES_MAX: usize = 128;
 const BLOCK_BYTES_MAX: usize = 256;
 
-/// Each part is JSON text.
+/// A recognised request. Its slices hold JSON text.
 pub struct Request<'a> {
     pub text: &'a [u8],
     pub id: &'a [u8],
-    /// Empty for `latest`. The host decodes any other block, once for each head.
+    /// The block parameter, which is empty for `latest`. The host decodes any other block, once for each head.
     pub block: &'a [u8],
     pub call: CallObject<'a>,
 }
 
-/// Each field is the content of a string.
+/// The first parameter of an `eth_call`. `text` is its whole JSON, and each optional field is the content of a string.
 #[derive(Default)]
 pub struct CallObject<'a> {
     pub text: &'a [u8],
@@ -28,13 +28,17 @@ pub struct CallObject<'a> {
     pub max_tip: Option<&'a [u8]>,
     pub nonce: Option<&'a [u8]>,
     pub chain_id: Option<&'a [u8]>,
-    /// Only an empty list is taken.
+    /// True if the call has an access list. Only an empty list is accepted.
     pub has_access_list: bool,
 }
 
 impl<'a> Request<'a> {
+    /// Parses one request. Returns `None` if it is not an `eth_call` of the accepted form.
     pub fn parse(text: &mut Text<'a>) -> Option<Self> {
-        let (mut version, mut method, mut id, mut params) = (None, None, None, None);
+        let mut version = None;
+        let mut method = None;
+        let mut id = None;
+        let mut params = None;
         let (whole, ()) = text.spanned(|text| {
             text.object(|name, text| match name {
                 b"jsonrpc" => set_once(&mut version, text.token(b"\"2.0\"")?),
@@ -45,6 +49,7 @@ impl<'a> Request<'a> {
             })
         })?;
 
+        // All four members are required.
         version.and(method)?;
         let (call, block) = params?;
         Some(Self { text: whole, id: id.filter(|id| id.len() <= ID_BYTES_MAX)?, block, call })
@@ -56,6 +61,7 @@ impl<'a> CallObject<'a> {
         let mut call = Self::default();
         let (whole, ()) = text.spanned(|text| text.object(|name, text| call.parse_field(name, text)))?;
 
+        // Decline a contract creation, which has no recipient.
         call.to?;
         Some(Self { text: whole, ..call })
     }
@@ -82,7 +88,7 @@ impl<'a> CallObject<'a> {
             _ => return None,
         };
 
-        // A null counts as absent. After a value of the same field, it would remove that.
+        // Treat a null as an absent field. Decline it if the field already has a value, which the null would remove.
         if field.is_none() && text.token(b"null").is_some() {
             return Some(());
         }
@@ -94,12 +100,13 @@ impl<'a> CallObject<'a> {
         [self.gas_price, self.max_fee].iter().flatten().any(|fee| *fee != b"0x0")
     }
 
-    /// Returns the input after its prefix. It is empty if the call has the input under both names.
+    /// Returns the hex digits of the input, without `0x`. They are empty if the call has both `input` and `data`.
     pub fn input_digits(&self) -> &'a [u8] {
         self.input.xor(self.data).and_then(|hex| hex.get(2..)).unwrap_or_default()
     }
 }
 
+/// Parses the call object and the optional block. The block's text is empty if it is absent or `latest`.
 fn parse_params<'a>(text: &mut Text<'a>) -> Option<(CallObject<'a>, &'a [u8])> {
     text.token(b"[")?;
     let call = CallObject::parse(text)?;
@@ -110,16 +117,18 @@ fn parse_params<'a>(text: &mut Text<'a>) -> Option<(CallObject<'a>, &'a [u8])> {
     (block.len() <= BLOCK_BYTES_MAX).then_some((call, block))
 }
 
-/// Takes a string, or an object of EIP-1898.
+/// Consumes a block parameter, which is a string or an object of EIP-1898.
 fn parse_block(text: &mut Text) -> Option<()> {
     let parse_string = |text: &mut Text| text.string().map(drop);
     if text.peek()? == b'"' {
         return parse_string(text);
     }
+
     text.object(|_, text| text.token(b"true").or_else(|| text.token(b"false")).or_else(|| parse_string(text)))
 }
 
-/// Takes a string or a whole number. The response has its text unchanged.
+/// Consumes a request's id, which must be a string or a whole number without leading zeros. The response repeats its text
+/// unchanged.
 fn parse_id(text: &mut Text) -> Option<()> {
     if text.peek()? == b'"' {
         return text.string().map(drop);
@@ -127,7 +136,7 @@ fn parse_id(text: &mut Text) -> Option<()> {
     matches!(text.digits(), [_] | [b'1'..=b'9', ..]).then_some(())
 }
 
-/// Declines a member that occurs twice.
-fn set_once<T>(place: &mut Option<T>, value: T) -> Option<()> {
-    place.replace(value).is_none().then_some(())
+/// Stores the value of an object's member. Returns `None` if the member has occurred before.
+fn set_once<T>(member: &mut Option<T>, value: T) -> Option<()> {
+    member.replace(value).is_none().then_some(())
 }

@@ -1,7 +1,8 @@
-//! A cursor over a subset of JSON (RFC 8259), and geth's hex encodings. `None` means only that the text is not in that subset.
+//! A cursor over a subset of JSON (RFC 8259), and decoders for geth's hex encodings. A result of `None` means that the text is
+//! outside that subset, not necessarily that it is invalid.
 use revm::primitives::{hex, Address, Bytes, U256};
 
-/// The text that has not been read.
+/// A cursor, which holds the text that has not been read yet.
 pub struct Text<'a>(pub &'a [u8]);
 
 impl<'a> Text<'a> {
@@ -13,14 +14,14 @@ impl<'a> Text<'a> {
         self.0.first().copied()
     }
 
-    /// Takes exactly these bytes, or nothing.
+    /// Skips whitespace, and consumes `token` if it comes next. Returns `None` if it does not.
     pub fn token(&mut self, token: &[u8]) -> Option<()> {
         self.peek()?;
         self.0 = self.0.strip_prefix(token)?;
         Some(())
     }
 
-    /// Runs `parse`, and returns the text that it has taken together with its result.
+    /// Runs `parse`, and returns the text that it has consumed together with its result.
     pub fn spanned<T>(&mut self, parse: impl FnOnce(&mut Self) -> Option<T>) -> Option<(&'a [u8], T)> {
         self.peek()?;
         let before = self.0;
@@ -28,7 +29,7 @@ impl<'a> Text<'a> {
         Some((&before[..before.len() - self.0.len()], value))
     }
 
-    /// Takes a string of printable ASCII without escapes, and returns its content.
+    /// Consumes a string of printable ASCII without escapes, and returns its content.
     pub fn string(&mut self) -> Option<&'a [u8]> {
         self.token(b"\"")?;
         let (content, rest) = self.0.split_at(count_plain(self.0));
@@ -36,13 +37,14 @@ impl<'a> Text<'a> {
         Some(content)
     }
 
+    /// Consumes any decimal digits, and returns them.
     pub fn digits(&mut self) -> &'a [u8] {
         let (digits, rest) = self.0.split_at(self.0.iter().take_while(|byte| byte.is_ascii_digit()).count());
         self.0 = rest;
         digits
     }
 
-    /// Takes an object with at least one member. `member` gets each name, and must take its value.
+    /// Consumes an object with at least one member. `member` is called with each name, and must consume its value.
     pub fn object(&mut self, mut member: impl FnMut(&[u8], &mut Self) -> Option<()>) -> Option<()> {
         self.token(b"{")?;
         loop {
@@ -55,7 +57,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Takes an array with at least one element.
+    /// Consumes an array with at least one element. `element` must consume each of them.
     pub fn list(&mut self, mut element: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         self.token(b"[")?;
         loop {
@@ -67,7 +69,7 @@ impl<'a> Text<'a> {
     }
 }
 
-/// Counts the leading bytes that stand for themselves in a string.
+/// Counts the leading bytes that are printable ASCII and need no escape in a JSON string.
 fn count_plain(bytes: &[u8]) -> usize {
     const BLOCK: usize = 32;
     let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
@@ -88,7 +90,11 @@ pub fn decode_bytes(text: &[u8]) -> Option<Bytes> {
 
 /// Decodes a number, which has at least one digit and no leading zero.
 pub fn decode_quantity<T: TryFrom<U256>>(text: &[u8]) -> Option<T> {
-    let digits = text.strip_prefix(b"0x").filter(|digits| matches!(digits, [_] | [b'1'..=b'f', _, ..]) && digits.len() <= 64)?;
+    let digits = text.strip_prefix(b"0x")?;
+    let is_canonical = matches!(digits, [_] | [b'1'..=b'f', _, ..]);
+    if !is_canonical || digits.len() > 64 {
+        return None;
+    }
 
     let mut number = U256::ZERO;
     for digit in digits {
@@ -97,7 +103,7 @@ pub fn decode_quantity<T: TryFrom<U256>>(text: &[u8]) -> Option<T> {
     number.try_into().ok()
 }
 
-/// The decoder of hex skips an optional prefix, which geth requires.
+/// Returns the text if it begins with `0x`. geth requires that prefix, whereas the `hex` crate treats it as optional.
 fn with_prefix(text: &[u8]) -> Option<&[u8]> {
     text.starts_with(b"0x").then_some(text)
 }

@@ -1,6 +1,6 @@
 //! Polygon PoS (Bor) rules. Every value transfer and every fee emits a log from the native token contract 0x…1010, and
 //! these logs are part of the receipts root. Also has the gas prices of PIP-88 and the context of system calls.
-use crate::{execute::Evm, instructions::Ctx};
+use crate::{execute::Evm, instructions::Ctx, precompiles::*};
 use revm::{
     context_interface::{
         cfg::gas_params::{GasId, GasParams},
@@ -21,6 +21,10 @@ const TOKEN: Address = address!("0000000000000000000000000000000000001010");
 const LOG_TRANSFER: B256 = b256!("e6497e3ee548a3372136af2fcb0696db31fc6cf20260707645068bd3fe97f3c4");
 const LOG_FEE_TRANSFER: B256 = b256!("4dfe1bbbcf077ddc3e01291eea2d5c70c2b422b415d95645b9adcfd678cb1d63");
 
+/// The gas limit of a system call.
+const SYSTEM_CALL_GAS: u64 = 1 << 25;
+
+/// A transfer of the native token.
 pub struct Transfer {
     from: Address,
     to: Address,
@@ -46,13 +50,18 @@ impl Transfer {
     /// set if the frame has already ended because it has no code to run.
     #[inline(never)]
     pub fn log<DB: Database>(&self, context: &mut Ctx<DB>, result: Option<&FrameResult>) {
-        if !result.is_none_or(|result| matches!(result, FrameResult::Call(call) if call.result.is_ok())) {
+        let has_failed = result.is_some_and(|result| !matches!(result, FrameResult::Call(call) if call.result.is_ok()));
+        if has_failed {
             return;
         }
+
+        // The transfer has already happened, so derive the earlier balances from the present ones.
         let state = &context.journaled_state.state;
-        let [from, to] =
-            [self.from, self.to].map(|address| state.get(&address).map_or(U256::ZERO, |account| account.info.balance));
+        let balance_of = |address: Address| state.get(&address).map_or(U256::ZERO, |account| account.info.balance);
+        let from = balance_of(self.from);
+        let to = balance_of(self.to);
         let moved = if self.from == self.to { U256::ZERO } else { self.wei };
+
         self.emit(context, LOG_TRANSFER, [self.wei, from + moved, to - moved, from, to]);
     }
 
@@ -72,21 +81,26 @@ pub fn log_fee<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) {
     if wei.is_zero() {
         return;
     }
+
     let fee = Transfer { from: context.tx.caller, to: context.block.beneficiary, wei };
     let state = &context.journaled_state.state;
-    let [from, to] =
-        [fee.from, fee.to].map(|address| state.get(&address).map_or(U256::ZERO, |account| account.original_info().balance));
+    let original_balance_of =
+        |address: Address| state.get(&address).map_or(U256::ZERO, |account| account.original_info().balance);
+    let from = original_balance_of(fee.from);
+    let to = original_balance_of(fee.to);
+
     fee.emit(context, LOG_FEE_TRANSFER, [wei, from, to, from - wei, to + wei]);
 }
 
-/// Applies the storage prices of PIP-88. revm's table holds each of them less the cost of a warm access, where it charges
-/// that separately.
+/// Applies the storage prices of PIP-88. Where revm charges the cost of a warm access separately, that cost is subtracted from
+/// the price.
 pub fn reprice_storage(prices: &mut GasParams) {
     const COLD_SLOAD: u64 = 5_460;
     const COLD_SSTORE: u64 = 2_940;
     const RESET: u64 = 5_000 - COLD_SSTORE;
     const WARM: u64 = 100;
     const ACCESS_LIST_KEY: u64 = 1_900;
+
     prices.override_gas([
         (GasId::cold_storage_additional_cost(), COLD_SLOAD - WARM),
         (GasId::cold_storage_cost(), COLD_SSTORE),
@@ -98,24 +112,34 @@ pub fn reprice_storage(prices: &mut GasParams) {
 
 /// Returns the price of a precompile under PIP-88, which is never below Ethereum's, or `None` if it has not changed.
 pub fn precompile_gas(number: u16, input: &[u8]) -> Option<u64> {
+    // The number of points or pairs in the input, each of which has `bytes` bytes.
     let pairs = |bytes: usize| (input.len() / bytes) as u64;
+
     Some(match number {
-        0x06 => 540,
-        0x07 => 12_600,
-        0x08 => 67_500 + 51_000 * pairs(192),
-        // An input of another length is free, and fails.
-        0x09 => {
-            input.first_chunk().filter(|_| input.len() == 213).map_or(0, |rounds| 22 * u64::from(u32::from_be_bytes(*rounds)))
-        }
-        0x0b => 1_050,
-        0x0c => msm_required_gas(input.len() / 160, &DISCOUNT_TABLE_G1_MSM, 73_200),
-        0x0d => 1_620,
-        0x0e => msm_required_gas(input.len() / 288, &DISCOUNT_TABLE_G2_MSM, 144_000),
-        0x0f => 109_330 + 94_540 * pairs(384),
-        0x10 => 15_400,
-        0x11 => 66_640,
+        BN254_ADD => 540,
+        BN254_MUL => 12_600,
+        BN254_PAIRING => 67_500 + 51_000 * pairs(192),
+        BLAKE2F => blake2f_gas(input),
+        BLS12_G1_ADD => 1_050,
+        BLS12_G1_MSM => msm_required_gas(input.len() / 160, &DISCOUNT_TABLE_G1_MSM, 73_200),
+        BLS12_G2_ADD => 1_620,
+        BLS12_G2_MSM => msm_required_gas(input.len() / 288, &DISCOUNT_TABLE_G2_MSM, 144_000),
+        BLS12_PAIRING => 109_330 + 94_540 * pairs(384),
+        BLS12_MAP_FP_TO_G1 => 15_400,
+        BLS12_MAP_FP2_TO_G2 => 66_640,
         _ => return None,
     })
+}
+
+/// Returns the price of BLAKE2F under PIP-88. It is 0 for an input of the wrong length, which the precompile rejects.
+fn blake2f_gas(input: &[u8]) -> u64 {
+    const INPUT_BYTES: usize = 213;
+    const ROUND_GAS: u64 = 22;
+
+    match input.first_chunk() {
+        Some(rounds) if input.len() == INPUT_BYTES => ROUND_GAS * u64::from(u32::from_be_bytes(*rounds)),
+        _ => 0,
+    }
 }
 
 /// The access list and transient storage that carry over to system calls. Before Austin, Bor resets both only at the
@@ -132,6 +156,8 @@ impl CarriedState {
     pub fn capture<DB: Database>(context: &Ctx<DB>) -> Self {
         let journal = &context.journaled_state.inner;
         let id = journal.transaction_id;
+
+        // Collect everything that is warm: the access list, the coinbase, and all that this transaction has loaded.
         let mut warm = journal.warm_addresses.access_list().clone();
         if let Some(coinbase) = journal.warm_addresses.coinbase() {
             warm.entry(coinbase).or_default();
@@ -140,11 +166,13 @@ impl CarriedState {
             let slots = account.storage.iter().filter(|(_, slot)| !slot.is_cold_transaction_id(id));
             warm.entry(*address).or_default().extend(slots.map(|(key, _)| *key));
         }
+
         Self { warm, transient: journal.transient_storage.clone() }
     }
 }
 
-/// Restores the carried state. In a system call, COINBASE returns the header's coinbase field, which is zero.
+/// Restores the carried state before system calls. Also zeroes the beneficiary, because in a system call COINBASE returns the
+/// header's coinbase field, which is zero.
 pub fn begin_system_calls<DB: Database>(context: &mut Ctx<DB>) {
     let CarriedState { warm, transient } = core::mem::take(&mut context.chain.carried_state);
     context.journaled_state.warm_access_list(warm);
@@ -161,15 +189,16 @@ pub fn finalise<DB: Database>(context: &mut Ctx<DB>) {
 
 /// Sets the gas limit and the origin. A system call is not a transaction, so ORIGIN returns zero.
 pub fn prepare_system_call<DB: Database>(evm: &mut Evm<DB>) {
-    evm.ctx.tx.gas_limit = 1 << 25;
+    evm.ctx.tx.gas_limit = SYSTEM_CALL_GAS;
     evm.ctx.tx.caller = Address::ZERO;
     if evm.ctx.chain.rules.resets_system_calls {
         reset_access(evm);
     }
 }
 
-/// Clears transient storage and the access list, as at the start of a transaction (Austin). Slots keep their original
-/// values. Unlike Bor, revm forgets that a cold account is new, which only matters to a SELFDESTRUCT in a later call.
+/// Clears transient storage and the access list, as Bor does before each system call from Austin on. Slots keep their original
+/// values. Unlike Bor, revm then forgets that an earlier call has created an account, which matters only if a later call runs
+/// SELFDESTRUCT there.
 fn reset_access<DB: Database>(evm: &mut Evm<DB>) {
     let journal = &mut evm.ctx.journaled_state;
     for account in journal.inner.state.values_mut() {
@@ -177,7 +206,8 @@ fn reset_access<DB: Database>(evm: &mut Evm<DB>) {
         account.storage.values_mut().for_each(|slot| slot.mark_cold());
     }
     journal.inner.transient_storage.clear();
-    // The recipient is warmed by the call itself.
+
+    // Warm the system address, the coinbase (zero) and the precompiles. The call itself warms its recipient.
     journal.warm_access_list([SYSTEM_ADDRESS, Address::ZERO].into_iter().map(|address| (address, HashSet::default())).collect());
     journal.warm_precompiles(PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles));
 }

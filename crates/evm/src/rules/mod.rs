@@ -43,10 +43,10 @@ pub enum RuleSet {
 #[derive(Clone, Default, PartialEq)]
 pub struct ChainRules {
     pub set: RuleSet,
-    /// `None` if the base fee is burnt.
+    /// The account that receives the base fee, or `None` if it is burnt.
     pub base_fee_recipient: Option<Address>,
     pub precompiles: Vec<PrecompileRule>,
-    /// Each of Bor's system calls begins with the access list and transient storage of a new transaction.
+    /// True if each of Bor's system calls begins with the access list and transient storage of a new transaction.
     pub resets_system_calls: bool,
     /// The opcodes that may run, if executions are guarded (guard.rs).
     pub confirmed: Option<Opcodes>,
@@ -63,6 +63,7 @@ pub enum FeeMode {
     System,
 }
 
+/// The chain-specific part of revm's context: the rules, and our own state of the current execution.
 #[derive(Default)]
 pub struct Chain {
     pub rules: ChainRules,
@@ -70,8 +71,9 @@ pub struct Chain {
     /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
     /// stack still holds a frame from an earlier execution.
     pub has_frame: bool,
-    /// A block session may prove a block, so it runs without superblocks.
+    /// True if the EVM runs a block session. Sessions do not use superblocks, because their results may prove a block.
     pub is_block_session: bool,
+    /// What the guard of portable calls has recorded.
     pub usage: Usage,
     carried_state: bor::CarriedState,
 }
@@ -91,13 +93,14 @@ pub fn handler<DB>() -> ChainHandler<DB> {
     ChainHandler(PhantomData)
 }
 
-/// What a suspended transaction needs, apart from its EVM, to settle its gas when its last frame has ended.
+/// The gas accounting of a suspended transaction, which is needed to settle its gas once its last frame has ended.
 pub struct Progress {
     initial: InitialAndFloorGas,
     gas: GasTracker,
     refund: i64,
 }
 
+/// The result of starting or resuming a transaction.
 pub enum Run {
     Finished(ExecutionResult),
     Suspended(Progress),
@@ -118,6 +121,8 @@ fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Optio
         Some(progress) => (progress, None),
         None => prepare(evm)?,
     };
+
+    // Run the frames. A new transaction without a first frame has already run out of gas.
     let mut result = if is_resumed || first.is_some() {
         let Some(mut result) = run_frames::<TRACED, DB>(evm, first)? else { return Ok(Run::Suspended(progress)) };
         handler.last_frame_result(evm, &mut result, &mut progress.gas)?;
@@ -126,32 +131,38 @@ fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Optio
         evm.inspector.set_unstarted_gas(progress.gas.remaining(), progress.gas.reservoir());
         handler.runtime_oog_result(evm, &progress.initial, &mut progress.gas)?
     };
+
+    // Settle the gas and pay the fees. On Polygon this emits a log, which the tracer must receive too.
     let logs = evm.ctx.journaled_state.logs().len();
     let gas = handler.post_execution(evm, &mut result, progress.initial, progress.refund)?;
     if TRACED && evm.ctx.chain.rules.set == RuleSet::Bor {
         trace_logs(evm, logs, LATE_LOG);
     }
+
     handler.execution_result(evm, result, gas).map(Run::Finished)
 }
 
-/// Reports the journal's logs from index `first` on to the tracer, which sees only those of instructions by itself.
+/// Passes the journal's logs from index `first` on to the tracer, which otherwise sees only the logs of LOG instructions.
 fn trace_logs<DB: Database>(evm: &mut Evm<DB>, first: usize, event: u8) {
     for log in &evm.ctx.journaled_state.logs()[first..] {
         evm.inspector.put_log(event, log);
     }
 }
 
-/// Validates the transaction and charges what precedes its code. There is no first frame if that used up the gas (EIP-2780).
+/// Validates the transaction, charges the gas that is due before its code runs, and returns its first frame. The frame is
+/// `None` if those charges have used up the gas (EIP-2780).
 fn prepare<DB: Database>(evm: &mut Evm<DB>) -> Result<(Progress, Option<FrameInit>), HandlerError<DB>> {
     let mut handler = handler();
     let initial = handler.validate(evm)?;
     let mut gas = handler.tx_gas(evm, &initial);
     let Some(before) = handler.pre_execution(evm, &mut gas)? else { return Ok((Progress { initial, gas, refund: 0 }, None)) };
+
     let first = handler.first_frame_input(evm, &mut gas)?;
     match first {
         Some(_) => evm.ctx.journaled_state.checkpoint_commit(),
         None => execution::runtime_oog_unwind(&mut evm.ctx, before.checkpoint)?,
     }
+
     Ok((Progress { initial, gas, refund: before.eip7702_refund as i64 }, first))
 }
 
@@ -163,6 +174,7 @@ pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, las
     if evm.ctx.chain.rules.set == RuleSet::Bor {
         bor::begin_system_calls(&mut evm.ctx);
     }
+
     let result = match first.into_iter().try_for_each(|call| run_without_commit(evm, call)) {
         Ok(()) => {
             set_call(evm, last);
@@ -170,10 +182,12 @@ pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, las
         }
         Err(error) => handler().catch_error(evm, error),
     };
+
     evm.ctx.block.beneficiary = beneficiary;
     result
 }
 
+/// The recipient and the input of a system call.
 pub type SystemCall = (Address, Bytes);
 
 fn set_call<DB: Database>(evm: &mut Evm<DB>, (address, data): SystemCall) {
@@ -183,14 +197,18 @@ fn set_call<DB: Database>(evm: &mut Evm<DB>, (address, data): SystemCall) {
     }
 }
 
+/// Runs a system call, and leaves its changes in the journal for the next one.
 fn run_without_commit<DB: Database>(evm: &mut Evm<DB>, call: SystemCall) -> Result<(), HandlerError<DB>> {
     set_call(evm, call);
     let mut gas = handler().tx_gas(evm, &InitialAndFloorGas::new(0, 0));
     let checkpoint = evm.ctx.journaled_state.checkpoint();
     let result = handler().execution(evm, checkpoint, &mut gas)?;
-    if evm.ctx.chain.rules.set == RuleSet::Bor && !result.is_some_and(|result| result.instruction_result().is_ok()) {
+
+    let has_succeeded = result.is_some_and(|result| result.instruction_result().is_ok());
+    if evm.ctx.chain.rules.set == RuleSet::Bor && !has_succeeded {
         bor::finalise(&mut evm.ctx);
     }
+
     evm.ctx.local.clear();
     evm.frame_stack.clear();
     take_error(&mut evm.ctx.error)
@@ -208,7 +226,8 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         }
     }
 
-    /// Exempts deposits from the gas cap (EIP-7825). revm applies it here too: code could not spend the gas above it.
+    /// Splits the gas limit into regular gas and reservoir, as revm does, but exempts deposits from the gas cap (EIP-7825).
+    /// With the cap, a deposit's code could not spend the gas above it.
     fn tx_gas(&self, evm: &mut Evm<DB>, initial: &InitialAndFloorGas) -> GasTracker {
         let Context { tx, cfg, chain, .. } = &evm.ctx;
         let cap = if matches!(chain.fee_mode, FeeMode::Deposit(_)) { u64::MAX } else { cfg.tx_gas_limit_cap() };
@@ -227,7 +246,9 @@ impl<DB: Database> Handler for ChainHandler<DB> {
             FeeMode::Gas | FeeMode::System => (),
         }
         pre_execution::validate_against_state_and_deduct_caller::<_, HandlerError<DB>>(&mut evm.ctx)?;
-        // Only a call with an override can start at the highest nonce. It wraps around in geth, and stays in revm.
+
+        // Wrap the sender's nonce around from its maximum to 0, as geth does, whereas revm leaves it unchanged. Only a call
+        // with a state override can start at that nonce.
         if let Some(sender) = evm.ctx.journaled_state.inner.state.get_mut(&evm.ctx.tx.caller) {
             if sender.info.nonce == u64::MAX && evm.ctx.tx.kind.is_call() && sender.original_info().nonce == u64::MAX {
                 sender.info.nonce = 0;
@@ -239,12 +260,15 @@ impl<DB: Database> Handler for ChainHandler<DB> {
     fn apply_eip7702_auth_list(&self, evm: &mut Evm<DB>, gas: &mut GasTracker) -> Result<Option<u64>, HandlerError<DB>> {
         if evm.ctx.cfg.spec.is_enabled_in(SpecId::AMSTERDAM) {
             hide_empty_authorities(&mut evm.ctx)?;
+
+            // If the gas runs out during the authorizations, give the tracer the remaining gas that geth would report.
             if evm.inspector.has_frames() {
                 if let Some(left) = gas_at_unpaid_authorization(&mut evm.ctx, *gas)? {
                     evm.inspector.set_unstarted_gas(left.remaining(), left.reservoir());
                 }
             }
         }
+
         let refund = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(&mut evm.ctx, gas)?;
         evm.inspector.set_initial_refund(refund.unwrap_or(0));
         Ok(refund)
@@ -259,6 +283,7 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         if matches!(context.chain.fee_mode, FeeMode::Deposit(_)) {
             return Ok(());
         }
+
         post_execution::reward_beneficiary(context, result.gas())?;
         if context.chain.rules.set != RuleSet::Ethereum {
             pay_other_fees(context, result.gas().used())?;
@@ -270,6 +295,7 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         evm.ctx.local.clear();
         evm.ctx.journaled_state.discard_tx();
         evm.frame_stack.clear();
+
         match (evm.ctx.chain.fee_mode, &error) {
             (FeeMode::Deposit(deposit), EVMError::Transaction(_)) => op_stack::fail_deposit(&mut evm.ctx, deposit.mint),
             _ => Err(error),
@@ -277,40 +303,56 @@ impl<DB: Database> Handler for ChainHandler<DB> {
     }
 }
 
-/// Returns the gas before the first authorization that cannot be paid, if there is one, and changes no state. geth charges
-/// for an authorization at once and revm in steps, so this searches for the longest list that revm can pay.
+/// Returns the gas that is left before the first authorization that cannot be paid for, or `None` if all can. Changes no state.
+/// geth charges for an authorization at once and revm in steps, so this runs a binary search for the longest prefix of the list
+/// that revm can pay for.
 #[inline(never)]
 fn gas_at_unpaid_authorization<DB: Database>(
     context: &mut Ctx<DB>,
     gas: GasTracker,
 ) -> Result<Option<GasTracker>, HandlerError<DB>> {
     let all = context.tx.authorization_list.len();
-    let (mut paid, mut unpaid, mut count, mut left) = (0, all + 1, all, gas);
+
+    // `paid` is the length of the longest prefix known to succeed, after which `left` remains. `unpaid` is the length of
+    // the shortest prefix known to fail.
+    let mut paid = 0;
+    let mut unpaid = all + 1;
+    let mut left = gas;
+    let mut count = all;
     while count > paid {
+        // Apply the first `count` authorizations, and undo their changes.
         let rest = context.tx.authorization_list.split_off(count);
-        let (checkpoint, mut trial) = (context.journaled_state.checkpoint(), gas);
+        let checkpoint = context.journaled_state.checkpoint();
+        let mut trial = gas;
         let outcome = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(context, &mut trial);
         context.journaled_state.checkpoint_revert(checkpoint);
         context.tx.authorization_list.extend(rest);
-        match outcome? {
-            Some(_) => (paid, left) = (count, trial),
-            None => unpaid = count,
+
+        if outcome?.is_some() {
+            paid = count;
+            left = trial;
+        } else {
+            unpaid = count;
         }
         count = (paid + unpaid) / 2;
     }
+
     Ok((paid < all).then_some(left))
 }
 
-/// Marks empty authorities as absent, because geth charges for a new account in both cases (EIP-2780), and revm only for
-/// an absent one.
+/// Marks empty authorities as absent, so that revm charges for creating their accounts. geth charges that for both empty and
+/// absent authorities (EIP-2780), but revm only for absent ones.
 #[inline(never)]
 fn hide_empty_authorities<DB: Database>(context: &mut Ctx<DB>) -> Result<(), DB::Error> {
     let Context { tx, cfg, journaled_state: journal, .. } = context;
     for authorization in &tx.authorization_list {
+        // Skip authorizations that cannot be valid for an empty account on this chain.
         let chain_id = authorization.chain_id();
-        if authorization.nonce() != 0 || !(chain_id.is_zero() || chain_id == U256::from(cfg.chain_id)) {
+        let is_for_this_chain = chain_id.is_zero() || chain_id == U256::from(cfg.chain_id);
+        if authorization.nonce() != 0 || !is_for_this_chain {
             continue;
         }
+
         let Some(authority) = authorization.authority() else { continue };
         if journal.database.basic(authority)?.is_some_and(|info| info.is_empty()) {
             journal.load_account(authority)?;
@@ -320,16 +362,20 @@ fn hide_empty_authorities<DB: Database>(context: &mut Ctx<DB>) -> Result<(), DB:
     Ok(())
 }
 
+/// Settles the fees that Ethereum does not have: the base fee's recipient, the OP Stack's surcharge and Bor's fee log.
 #[inline(never)]
 fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
-    // A call with a zero gas price must not load the recipient's account. A transaction touches it even with a fee of 0.
+    // Credit the base fee, except in a call with a zero gas price, which must not load the recipient's account. A transaction
+    // touches that account even if the fee is 0.
     let is_free_call = context.cfg.disable_base_fee && context.tx.gas_price == 0;
     if let Some(recipient) = context.chain.rules.base_fee_recipient.filter(|_| !is_free_call) {
         context.journaled_state.balance_incr(recipient, U256::from(context.block.basefee) * U256::from(gas_used))?;
     }
+
     if let FeeMode::GasAndSurcharge(surcharge) = context.chain.fee_mode {
         surcharge.settle(context, gas_used)?;
     }
+
     if context.chain.rules.set == RuleSet::Bor {
         bor::log_fee(context, gas_used);
     }
@@ -343,11 +389,15 @@ fn run_frames<const TRACED: bool, DB: Database>(
     mut first: Option<FrameInit>,
 ) -> Result<Option<FrameResult>, HandlerError<DB>> {
     let is_bor = evm.ctx.chain.rules.set == RuleSet::Bor;
-    if let Some(first) = first.as_mut().filter(|_| is_bor && matches!(evm.ctx.chain.fee_mode, FeeMode::System)) {
+    let is_bor_system_call = is_bor && matches!(evm.ctx.chain.fee_mode, FeeMode::System);
+    if let Some(first) = first.as_mut().filter(|_| is_bor_system_call) {
         bor::call_as_system(&mut first.frame_input);
     }
+
     let result = frame_loop::<TRACED, DB>(evm, first);
-    if is_bor && !matches!(result, Ok(None)) {
+
+    let is_suspended = matches!(result, Ok(None));
+    if is_bor && !is_suspended {
         evm.ctx.chain.carried_state = bor::CarriedState::capture(&evm.ctx);
     }
     result
@@ -365,10 +415,12 @@ fn frame_loop<const TRACED: bool, DB: Database>(
         }
         evm.ctx.chain.has_frame = true;
     }
+
     while !is_suspending() {
         enter_frame(evm.frame_stack.get().interpreter.gas.remaining());
-        let finished = match if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
-            // The interpreter was left only to suspend (instructions.rs).
+        let next = if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? };
+        let finished = match next {
+            // An empty frame is not a real call: it only leaves the interpreter in order to suspend (instructions.rs).
             ItemOrResult::Item(FrameInit { frame_input: FrameInput::Empty, .. }) => {
                 evm.frame_stack.get().interpreter.memory.free_child_context();
                 None
@@ -380,6 +432,8 @@ fn frame_loop<const TRACED: bool, DB: Database>(
                 Some(result)
             }
         };
+
+        // Pass the result of a finished frame to its parent. The outermost frame has none, and ends the loop.
         let Some(finished) = finished else { continue };
         if let Some(outermost) = evm.frame_return_result(finished)? {
             return Ok(Some(outermost));
@@ -397,15 +451,18 @@ fn init_frame<const TRACED: bool, DB: Database>(
     if evm.ctx.chain.rules.confirmed.is_some() {
         guard::enter(evm, &init.frame_input).map_err(|reason| refuse(evm, reason))?;
     }
+
     let transfer =
         if evm.ctx.chain.rules.set == RuleSet::Bor { bor::Transfer::from_frame(&init.frame_input, &evm.ctx) } else { None };
-    let finished = match if TRACED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? } {
+    let initialised = if TRACED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? };
+    let finished = match initialised {
         ItemOrResult::Item(_) => None,
         ItemOrResult::Result(result) => Some(result),
     };
     if let Some(result) = &finished {
         guard_exit(evm, result)?;
     }
+
     if let Some(transfer) = transfer {
         let logs = evm.ctx.journaled_state.logs().len();
         transfer.log(&mut evm.ctx, finished.as_ref());
@@ -413,9 +470,11 @@ fn init_frame<const TRACED: bool, DB: Database>(
             trace_logs(evm, logs, if finished.is_some() { LATE_LOG } else { LOG });
         }
     }
+
     Ok(finished)
 }
 
+/// Reports the end of a frame to the guard, if the execution is guarded.
 #[inline(always)]
 fn guard_exit<DB: Database>(evm: &mut Evm<DB>, result: &FrameResult) -> Result<(), HandlerError<DB>> {
     if evm.ctx.chain.rules.confirmed.is_none() {
@@ -424,6 +483,7 @@ fn guard_exit<DB: Database>(evm: &mut Evm<DB>, result: &FrameResult) -> Result<(
     evm.ctx.chain.usage.exit(result).map_err(|reason| refuse(evm, reason))
 }
 
+/// Records why the guard has refused the execution, and returns the error that ends it.
 #[cold]
 fn refuse<DB: Database>(evm: &mut Evm<DB>, reason: &'static str) -> HandlerError<DB> {
     evm.ctx.chain.usage.refusal = Some(reason);

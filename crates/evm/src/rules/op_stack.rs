@@ -12,12 +12,12 @@ use revm::{
 const L1_FEE_VAULT: Address = address!("420000000000000000000000000000000000001a");
 const OPERATOR_FEE_VAULT: Address = address!("420000000000000000000000000000000000001b");
 
-/// A transaction that has paid on L1.
+/// The extra fields of a deposit, which is a transaction whose gas has been paid for on L1.
 #[derive(Clone, Copy)]
 pub struct Deposit {
-    /// In wei.
+    /// The amount that is credited to the sender, in wei.
     pub mint: U256,
-    /// It breaks a rule that the host checks, and fails without running.
+    /// True if the deposit breaks a rule that the host checks. It then fails without running.
     pub is_invalid: bool,
 }
 
@@ -48,7 +48,9 @@ impl Surcharge {
     pub fn settle<DB: Database>(&self, context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
         let journal = &mut context.journaled_state;
         journal.balance_incr(L1_FEE_VAULT, self.l1_fee)?;
-        // Isthmus introduced the operator fee. Witnesses of earlier blocks do not include its vault.
+
+        // Skip the operator fee before Isthmus (which has Prague's EVM), because the witnesses of earlier blocks do not include
+        // its vault.
         if context.cfg.spec.is_enabled_in(SpecId::PRAGUE) {
             let fee = self.operator_fee(gas_used);
             journal.balance_incr(context.tx.caller, self.operator_fee(context.tx.gas_limit) - fee)?;
@@ -61,17 +63,20 @@ impl Surcharge {
 /// Validates a deposit and credits its mint. A deposit has no gas price or nonce to check, and its sender may have code.
 #[inline(never)]
 pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, Deposit { mint, is_invalid }: Deposit) -> Result<(), HandlerError<DB>> {
-    let (tx, cfg) = (&context.tx, &context.cfg);
+    let tx = &context.tx;
+    let cfg = &context.cfg;
     if is_invalid {
         return Err(InvalidTransaction::Str("invalid deposit".into()).into());
     }
     if tx.kind.is_create() && cfg.spec.is_enabled_in(SpecId::SHANGHAI) && tx.data.len() > cfg.max_initcode_size() {
         return Err(InvalidTransaction::CreateInitCodeSizeLimit.into());
     }
+
     let mut sender = context.journaled_state.load_account_mut(tx.caller)?.data;
     sender.incr_balance(mint);
     checked_debit(*sender.balance(), tx.value)?;
-    // A create frame increments the nonce itself.
+
+    // Increment the nonce only for a call, because a create frame increments it itself.
     if tx.kind.is_call() {
         sender.bump_nonce();
     }
@@ -86,10 +91,12 @@ pub fn fail_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> TxResult
     sender.incr_balance(mint);
     sender.bump_nonce();
     context.journaled_state.commit_tx();
+
     let gas = ResultGas::default().with_total_gas_spent(context.tx.gas_limit);
     Ok(ExecutionResult::Halt { reason: HaltReason::OutOfFunds, gas, logs: Vec::new() })
 }
 
+/// Returns the balance minus `wei`, or the error for insufficient funds.
 fn checked_debit(balance: U256, wei: U256) -> Result<U256, InvalidTransaction> {
     balance.checked_sub(wei).ok_or_else(|| InvalidTransaction::LackOfFundForMaxFee { fee: wei.into(), balance: balance.into() })
 }

@@ -1,22 +1,29 @@
 //! A set-associative cache of accounts or slots by plain key, so that a hit needs no keccak.
 //!
-//! An entry holds a value together with the range of blocks in which the key is known to have it. A read at another
-//! block extends the range if the diff layers cover the blocks between, and none of them changes the key. Entries are
-//! therefore never invalidated, a new block costs the cache nothing, and states can be read in any order.
+//! An entry holds a value together with the range of blocks in which the key is known to have it. A read at another block
+//! extends the range if the diff layers cover the blocks in between, and none of them changes the key. Entries are therefore
+//! never invalidated, a new block needs no update of the cache, and states can be read in any order.
 use super::{
     layers::{fingerprint, Layers},
     HashedKey, PlainKey, Word,
 };
 
+/// The number of entries in a set.
 const WAYS: usize = 8;
-/// A way has the index of its entry in its upper bits, then a tag from the key's hash, and a bit that each hit sets.
-/// It is 0 while it is unused.
+
+// A way is a u32 that holds, from its highest bits down: the index of its entry, a tag from the key's hash, and the
+// `REFERENCED` bit, which each hit sets. An unused way is 0.
 const INDEX_SHIFT: u32 = 14;
 const TAG_MASK: u32 = (1 << INDEX_SHIFT) - 2;
 const REFERENCED: u32 = 1;
 const ENTRIES_MAX: usize = 1 << (32 - INDEX_SHIFT);
-/// A key's value at a block this near replaces its entry. Others, such as `latest` and `finalized`, have one each.
+
+/// A new value replaces the key's existing entry if their blocks are at most this far apart. Blocks that are further
+/// apart, such as `latest` and `finalized`, get separate entries.
 const NEAR_BLOCKS: u32 = 16;
+
+/// 2^64 divided by the golden ratio, the usual factor for multiplicative hashing.
+const HASH_FACTOR: u128 = 0x9e37_79b9_7f4a_7c15;
 
 struct Entry<T> {
     address: [u8; 20],
@@ -30,7 +37,8 @@ struct Entry<T> {
 
 pub struct Cache<T> {
     sets: Vec<[u32; WAYS]>,
-    /// Its capacity is reserved at once, so that a read never allocates. Memory is used only as it fills.
+    /// The entries of all sets. The full capacity is reserved up front, so that a read never allocates, but the operating
+    /// system commits the memory only as it fills.
     entries: Vec<Entry<T>>,
 }
 
@@ -40,10 +48,10 @@ impl<T: Copy> Cache<T> {
         Self { sets: vec![[0; WAYS]; sets], entries: Vec::with_capacity(sets * WAYS) }
     }
 
-    /// Returns the key's value after block `number`, if that follows from an entry.
+    /// Returns the key's value after block `number`, or `None` if no entry is known to be valid at that block.
     #[inline(always)]
     pub fn get(&mut self, key: &PlainKey, number: u32, layers: &Layers) -> Option<T> {
-        let (set, tag) = self.place(key);
+        let (set, tag) = self.locate(key);
         for way in self.sets.get_mut(set)? {
             if *way & TAG_MASK != tag {
                 continue;
@@ -60,9 +68,10 @@ impl<T: Copy> Cache<T> {
 
     /// Records the key's value after block `number`.
     pub fn put(&mut self, key: &PlainKey, hashed: &HashedKey, number: u32, value: T) {
-        let (set, tag) = self.place(key);
+        let (set, tag) = self.locate(key);
         let Some(ways) = self.sets.get_mut(set) else { return };
 
+        // Replace the key's entry for a nearby block if there is one, and otherwise choose a way to evict.
         let is_outdated = |way: &u32| {
             let entry = || &self.entries[index_of(*way)];
             *way & TAG_MASK == tag && entry().is_of(key) && entry().last_block.abs_diff(number) <= NEAR_BLOCKS
@@ -79,14 +88,15 @@ impl<T: Copy> Cache<T> {
         ways[at] = (index as u32) << INDEX_SHIFT | tag;
     }
 
-    /// Returns a key's set, and its tag, which is never 0. Keys that are chosen to collide only evict each other.
+    /// Returns the index of a key's set, and its tag, which is never 0. The hash need not resist attacks, because keys that are
+    /// crafted to collide only evict entries of their own set.
     #[inline(always)]
-    fn place(&self, key: &PlainKey) -> (usize, u32) {
+    fn locate(&self, key: &PlainKey) -> (usize, u32) {
         let word = |bytes: &[u8], at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("the word is in range"));
         let address = word(&key.address, 0) ^ word(&key.address, 12).rotate_left(31);
         let slot = word(&key.slot, 0).rotate_left(17) ^ word(&key.slot, 24).swap_bytes();
 
-        let product = u128::from(address ^ slot) * 0x9e37_79b9_7f4a_7c15;
+        let product = u128::from(address ^ slot) * HASH_FACTOR;
         let hash = product as u64 ^ (product >> 64) as u64;
         let set = ((hash >> 32) * self.sets.len() as u64) >> 32;
         (set as usize, (hash as u32 & TAG_MASK).max(2))
@@ -99,7 +109,8 @@ impl<T> Entry<T> {
         self.slot == key.slot && self.address == key.address
     }
 
-    /// Extends the range to a block, unless the key may have another value there. Returns whether it is in the range.
+    /// Extends the entry's range to block `number`, if the layers prove that the key is unchanged. Returns true if the block is
+    /// then in the range.
     #[inline(always)]
     fn extend_to(&mut self, number: u32, is_slot: bool, layers: &Layers) -> bool {
         if number > self.last_block && layers.is_unchanged(self.fingerprint, is_slot, self.last_block, number) {
@@ -117,7 +128,8 @@ fn index_of(way: u32) -> usize {
     (way >> INDEX_SHIFT) as usize
 }
 
-/// Picks an unused way, or else one without a hit, as CLOCK does. Keys that are read once thus do not evict a pool's.
+/// Picks the way to fill: an unused one, or else one without a recent hit, as the CLOCK algorithm does. Keys that are read only
+/// once thus do not evict frequently read ones, such as the slots of a liquidity pool.
 fn choose_victim(ways: &mut [u32; WAYS], tag: u32) -> usize {
     if let Some(unused) = ways.iter().position(|way| *way == 0) {
         return unused;
@@ -128,6 +140,7 @@ fn choose_victim(ways: &mut [u32; WAYS], tag: u32) -> usize {
         return at;
     }
 
+    // Every way has had a hit, so clear the bits and evict the first.
     ways.iter_mut().for_each(|way| *way &= !REFERENCED);
     first
 }

@@ -1,5 +1,6 @@
-//! A copy of the store's diff layers, with one index over all of them. It leads from a key's fingerprint to its newest
-//! change, and each change links to the one before it. Keys that share a fingerprint share that list.
+//! A copy of the store's diff layers (the state changes of recent blocks), with one index over all of them. The index maps a
+//! key's fingerprint to its newest change, and each change links to the previous one. Keys with the same fingerprint share that
+//! list.
 use super::HashedKey;
 use revm::primitives::HashMap;
 use std::{collections::VecDeque, iter::successors};
@@ -15,8 +16,9 @@ struct Link {
 }
 
 struct Change {
-    /// The offset in its layer of: key length 1 ‖ value length 1 ‖ key ‖ value.
+    /// The offset in `Layer::bytes` of the change, which is encoded as: key length 1 ‖ value length 1 ‖ key ‖ value.
     at: u32,
+    /// The previous change with the same fingerprint.
     earlier: Option<Link>,
 }
 
@@ -30,17 +32,19 @@ impl Layer {
     /// Returns the key and the new value of a change.
     fn read(&self, change: &Change) -> (&[u8], &[u8]) {
         let bytes = &self.bytes[change.at as usize..];
-        let (key_length, value_length) = (usize::from(bytes[0]), usize::from(bytes[1]));
+        let key_length = usize::from(bytes[0]);
+        let value_length = usize::from(bytes[1]);
         bytes[2..][..key_length + value_length].split_at(key_length)
     }
 }
 
-/// What the layers say about a key at a block.
+/// The result of looking up a key in the layers at a block.
 pub enum Found<'a> {
     /// The value that the newest change up to that block has set, in its stored encoding.
     Value(&'a [u8]),
-    /// Only later blocks change it, so the tables may already have one of their values.
+    /// Only later blocks change the key. The tables cannot be used, because they may already hold one of the later values.
     Later,
+    /// No layer changes the key.
     Unchanged,
 }
 
@@ -48,8 +52,10 @@ pub struct Layers {
     /// The block before the first layer.
     merged_to: u32,
     layers: VecDeque<Layer>,
+    /// The newest change for each fingerprint.
     newest: HashMap<u32, Link>,
-    /// The newest block that has cleared an account's storage, or 0. Its layer does not list the slots of the base state.
+    /// The newest block that has cleared an account's storage, or 0. Such a block may change slots that its layer does not
+    /// list, namely those of the base state.
     cleared_at: u32,
 }
 
@@ -67,10 +73,11 @@ impl Layers {
 
         let mut layer = Layer::default();
         while let Some((&tag, rest)) = keys.split_first() {
-            let key;
-            (key, keys) = rest.split_at_checked(if tag == SLOT { 64 } else { 32 })?;
+            let key_bytes = if tag == SLOT { 64 } else { 32 };
+            let (key, later_keys) = rest.split_at_checked(key_bytes)?;
+            keys = later_keys;
 
-            // Each key has its new value, its previous value and its preimage.
+            // Keep the key's new value, and skip its previous value and its preimage.
             let value = take_sized(&mut values)?;
             take_sized(&mut values)?;
             take_sized(&mut values)?;
@@ -88,7 +95,7 @@ impl Layers {
         Some(())
     }
 
-    /// Drops the layers up to a block, which may be beyond the last.
+    /// Drops the layers up to and including block `merged_to`, which may be newer than the last layer.
     pub fn drop_up_to(&mut self, merged_to: u32) {
         let count = merged_to.saturating_sub(self.merged_to) as usize;
         self.layers.drain(..count.min(self.layers.len()));
@@ -140,7 +147,7 @@ impl Layers {
     }
 }
 
-/// Returns 32 bits that depend on both hashes of a key.
+/// Returns the fingerprint of a hashed key: 32 bits that, for a slot, depend on both the address's and the slot's hash.
 pub fn fingerprint(hashed_key: &[u8]) -> u32 {
     let word = |bytes: Option<&[u8; 4]>| u32::from_le_bytes(*bytes.expect("a hashed key has at least 32 bytes"));
     word(hashed_key.first_chunk()) ^ word(hashed_key.last_chunk())

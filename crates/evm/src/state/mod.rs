@@ -1,9 +1,9 @@
-//! Reads accounts and slots of a store without calling the host (docs/internals/fast-calls.md). `src/store/native-reader.ts` is
-//! the other side, and `src/store/flat-state.ts` defines what a read returns.
+//! Reads accounts and slots of a store without calling the host (docs/internals/fast-calls.md). Its counterpart in the host is
+//! `src/store/native-reader.ts`, and `src/store/flat-state.ts` defines what a read returns.
 //!
-//! A read checks the cache, then the diff layers, and then the tables. It *declines* whatever else a key needs: history,
-//! cleared storage, snapshot chunks, fetched keys, and any page that is cold or damaged. The host then reads the key in
-//! its own way, which may guess the value or report the damage, and it passes only a real value back to the cache.
+//! A read checks the cache, then the diff layers, and then the tables. It is *declined* if the key needs anything else
+//! (history, cleared storage, snapshot chunks or fetched keys), or a page that is not in memory or is damaged. The host then
+//! reads the key itself. It may guess the value or report the damage, but passes only a real value back to the cache.
 //!
 //! Each thread has one reader. It follows one chain of one store, and the host resets it after a reorg or a repair.
 mod cache;
@@ -14,14 +14,20 @@ mod tables;
 use crate::short_keccak::short_keccak;
 use cache::Cache;
 use layers::Layers;
-use std::cell::RefCell;
+use std::{cell::RefCell, ops::Range};
 pub use tables::{ReadRow, SyncedState, Table, Tables};
 
-/// nonce 8 ‖ balance 32 ‖ code hash 32 ‖ exists 1
+/// An encoded account: nonce 8 ‖ balance 32 ‖ code hash 32 ‖ exists 1.
 pub type Account = [u8; 73];
 pub type Word = [u8; 32];
 
-/// An account, or one of its slots.
+// The positions of the fields in an `Account`.
+const NONCE: Range<usize> = 0..8;
+const BALANCE: Range<usize> = 8..40;
+pub(crate) const CODE_HASH: Range<usize> = 40..72;
+pub(crate) const EXISTS_AT: usize = 72;
+
+/// The unhashed key of an account, or of one of its slots.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct PlainKey {
     address: [u8; 20],
@@ -45,24 +51,27 @@ impl HashedKey {
 
 /// The state after one block, in one read transaction of the store.
 pub struct Selection {
-    /// Chosen by the host, and never 0.
+    /// The id that the host has chosen for this selection, which is never 0.
     pub id: u32,
     pub number: u32,
-    /// Present if the tables hold the value of each key that no layer changes.
+    /// The store's tables, if they are valid at this block for every key that no layer changes.
     pub tables: Option<Tables>,
 }
 
+/// The ratio between the capacities of the slot cache and the account cache.
 const SLOTS_PER_ACCOUNT: usize = 8;
+/// The size of `Reader::address_hashes`, which is indexed by one byte.
 const ADDRESS_HASHES: usize = 256;
 
 pub struct Reader {
     accounts: Cache<Account>,
     slots: Cache<Word>,
     layers: Layers,
-    /// A direct-mapped cache, because most slots belong to a few contracts.
+    /// A direct-mapped cache of the hashes of addresses. It is effective because most slots belong to a few contracts.
     address_hashes: Vec<Option<([u8; 20], Word)>>,
     selection: Option<Selection>,
-    /// The last key that was declined. The host is about to read it, and asks this reader first.
+    /// The last key that was declined. The host reads it next, and begins by asking this reader again, which can then decline
+    /// at once.
     declined: Option<(PlainKey, HashedKey)>,
 }
 
@@ -72,6 +81,7 @@ thread_local! {
 
 /// Replaces this thread's reader with an empty one, whose first layer will be that of the block after `merged_to`.
 pub fn reset(slots_max: usize, merged_to: u32) {
+    // Free the old reader before the new one is allocated.
     READER.set(None);
     READER.set(Some(Box::new(Reader {
         accounts: Cache::new(slots_max / SLOTS_PER_ACCOUNT),
@@ -103,7 +113,7 @@ impl Reader {
         self.layers.drop_up_to(merged_to);
     }
 
-    /// Sets the state that reads are of. Its block must not be newer than the newest layer.
+    /// Selects the state that later reads use. Its block must not be newer than the newest layer.
     pub fn select(&mut self, selection: Option<Selection>) {
         self.selection = selection;
         self.declined = None;
@@ -137,7 +147,7 @@ impl Reader {
         Some(value)
     }
 
-    /// Caches the account that the host has read in place of the last declined read.
+    /// Caches an account that the host has read itself, under the key of the last declined read.
     pub fn remember_account(&mut self, id: u32, account: Account) -> Option<()> {
         let number = self.number_of(id)?;
         let (key, hashed) = self.declined.take().filter(|(key, _)| !key.is_slot)?;
@@ -153,12 +163,13 @@ impl Reader {
         Some(())
     }
 
+    /// Returns the block number of the current selection, or `None` if it does not have this id.
     #[inline(always)]
     fn number_of(&self, id: u32) -> Option<u32> {
         self.selection.as_ref().filter(|selection| selection.id == id).map(|selection| selection.number)
     }
 
-    /// Reads a key that is not cached.
+    /// Reads a key that is not cached, and returns its value and its hash. Returns `None` to decline it.
     fn load<T>(&mut self, key: &PlainKey, decode: fn(&[u8]) -> Option<T>) -> Option<(T, HashedKey)> {
         if self.declined.is_some_and(|(declined, _)| declined == *key) {
             return None;
@@ -170,7 +181,7 @@ impl Reader {
         Some((value?, hashed))
     }
 
-    /// Returns a key's value in its stored encoding, which is empty if the key is absent.
+    /// Returns a key's value in its stored encoding, which is empty if the key is absent. Returns `None` to decline it.
     fn row(&self, key: &HashedKey) -> Option<&[u8]> {
         let Selection { number, tables, .. } = self.selection.as_ref()?;
         match self.layers.find(key, *number) {

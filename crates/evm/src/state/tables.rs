@@ -3,6 +3,7 @@
 use super::{rows, HashedKey};
 use std::{ffi::c_void, ptr::null, slice};
 
+/// LMDB's `MDB_NOTFOUND`.
 const NOT_FOUND: i32 = -30_798;
 
 /// LMDB's `MDB_val`.
@@ -36,7 +37,7 @@ impl Table {
         Self { read_row, transaction, number }
     }
 
-    /// Returns the row, or `Some(None)` if there is none. Returns `None` if a page is cold or damaged.
+    /// Returns the row, or `Some(None)` if there is none. Returns `None` if a page is not in memory or is damaged.
     fn read(&self, key: &[u8], search: Search) -> Option<Option<&[u8]>> {
         let mut key = Value { length: key.len(), bytes: key.as_ptr() };
         let mut row = Value { length: 0, bytes: null() };
@@ -53,16 +54,18 @@ impl Table {
     }
 }
 
-/// A synced state that is complete and trusted (`src/store/base-state/synced-state.ts`).
+/// The tables of a synced state that is complete and trusted (`src/store/base-state/synced-state.ts`). It holds the keys that
+/// have no row in the state tables, sorted into *packs*, with an index that finds a key's pack.
 pub struct SyncedState {
     pub index: Table,
     pub packs: Table,
 }
 
+/// The tables from which one selection reads.
 pub struct Tables {
     pub accounts: Table,
     pub storage: Table,
-    /// If false, a key without a row is absent.
+    /// True if a key without a row may exist in the base state. If false, such a key is absent.
     pub has_partial_state: bool,
     /// The markers of cleared storage, if there are any.
     pub cleared: Option<Table>,
@@ -81,11 +84,13 @@ impl Tables {
             return Some(&[]);
         }
 
-        // The slots of an account that has been cleared depend on when the base state was read.
+        // Decline a slot if its account's storage has been cleared, or if the marker cannot be read. Whether the base state's
+        // value is still valid then depends on when the base state was read.
         let cleared = self.cleared.as_ref().filter(|_| key.is_slot);
         if cleared.is_some_and(|markers| markers.read(&key.bytes[..32], Search::Exact) != Some(None)) {
             return None;
         }
+
         self.synced.as_ref()?.get(key.as_slice())
     }
 }

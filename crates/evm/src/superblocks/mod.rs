@@ -8,12 +8,13 @@
 //! * translate.rs turns bytecode into a path, and registers.rs turns the path into a superblock.
 //! * superblock.rs runs a superblock, which consists of the operations in operation.rs.
 //!
-//! **An operation never fails.** A superblock is entered only if the gas and the stack suffice for its whole path. It
-//! computes only simple instructions itself (`Opcodes::new` in guard.rs lists them), and only if they succeed. For any other,
-//! it restores the interpreter's stack, gas and program counter, and lets the instruction table run it. Halts, forks, the
-//! guard and suspension are therefore those of the plain interpreter.
+//! **An operation never fails.** A superblock is entered only if the gas and the stack suffice for its whole path. It computes
+//! only simple instructions itself (`Opcodes::new` in guard.rs lists them), and only if they succeed. For any other
+//! instruction, it restores the interpreter's stack, gas and program counter, and lets the instruction table run it. Halts,
+//! forks, the guard and suspension therefore behave exactly as in the plain interpreter.
 //!
-//! Block sessions and traced runs use no superblocks. `src/ethereum/evm/superblocks.test.ts` compares runs with and without.
+//! Block sessions and traced runs use no superblocks. `src/ethereum/evm/superblocks.test.ts` compares runs with and without
+//! superblocks.
 mod operation;
 mod program;
 mod registers;
@@ -37,11 +38,11 @@ use std::rc::Rc;
 /// Which code runs as superblocks, in the order of `SUPERBLOCK_MODES` in `test/support/superblocks.ts`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The code that calls run often.
+    /// Only the code that calls run often.
     Hot,
-    /// For tests: all code at first sight, also in block sessions.
+    /// All code, from its first execution on, and also in block sessions. For tests.
     Always,
-    /// For tests: none.
+    /// No code. For tests.
     Never,
 }
 
@@ -55,7 +56,7 @@ impl From<u32> for Mode {
     }
 }
 
-/// The running frame, with all that its instructions need.
+/// The running frame, with the instruction table and the context that its instructions need.
 pub struct Frame<'a, DB: Database> {
     pub interpreter: &'a mut Interpreter,
     pub table: &'a EthInstructions<EthInterpreter, Ctx<DB>>,
@@ -95,7 +96,8 @@ pub fn program_of<DB: Database>(interpreter: &Interpreter, context: &Ctx<DB>) ->
 
 /// Runs a frame until it makes a call, ends or is suspended. Returns what its last instruction returned.
 pub fn run<DB: Database>(program: &mut Program, mut frame: Frame<'_, DB>) -> InstructionResult {
-    // Keep the table's instructions from continuing in the fast path, because a superblock expects exactly one to run.
+    // Disable the fast path, so that each step through the instruction table runs exactly one instruction, as a superblock
+    // expects.
     let was_enabled = replace(instance().fast_path_enabled.get(), false);
 
     let stop = loop {

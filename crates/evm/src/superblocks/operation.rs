@@ -14,7 +14,8 @@ pub const LOAD: u8 = 0x21;
 pub const STEP: u8 = 0x22;
 /// Leaves the superblock.
 pub const EXIT: u8 = 0x23;
-/// Each of these tests its operands, and leaves the superblock if the result equals `Operation::exits_if`.
+/// The three tests check whether an operand is zero, less than another, or equal to another. Each leaves the superblock if the
+/// result equals `Operation::exits_if`.
 pub const TEST_ZERO: u8 = 0x24;
 pub const TEST_LESS: u8 = 0x25;
 pub const TEST_EQUAL: u8 = 0x26;
@@ -25,17 +26,20 @@ pub type Register = u16;
 /// A position on the interpreter's stack, relative to its height at the superblock's entry. The top word is then at -1.
 pub type Slot = i16;
 
-/// Each kind uses only some of the fields.
+/// One step of a superblock. Each kind of operation uses only some of the fields.
 #[derive(Default)]
 pub struct Operation {
     pub kind: u8,
+    /// For a test, the result at which it leaves the superblock.
     pub exits_if: bool,
     pub result: Register,
-    /// In the order in which the instruction pops them.
+    /// The registers of the operands, in the order in which the instruction pops them.
     pub operands: [Register; 3],
-    /// For a `LOAD`, the depth of its word at the superblock's entry, which is 1 for the top. Otherwise an index into the exits.
+    /// For a `LOAD`, the depth of its word at the superblock's entry, which is 1 for the top. For any other kind, the index of
+    /// its exit in `Superblock::exits`.
     pub index: u16,
-    /// The writes of its exit. They are not found through the exit, so that both cache misses can overlap.
+    /// The range of `Superblock::writes` that its exit applies. It is stored here and not in the exit, so that the processor
+    /// can load the exit and its writes in parallel.
     pub writes: Range<u16>,
 }
 
@@ -46,7 +50,8 @@ impl Operation {
         operands[0]
     }
 
-    /// Computes an arithmetic or bitwise instruction. The translator has replaced GT and SGT, and EXP has dynamic gas.
+    /// Computes an arithmetic or bitwise instruction. GT and SGT never occur, because the translator turns them into LT and
+    /// SLT. Nor does EXP, because its gas is dynamic.
     #[inline(always)]
     pub fn compute(&self, registers: &mut [U256]) {
         match self.kind {
@@ -76,6 +81,7 @@ impl Operation {
         }
     }
 
+    /// Calls `function` with the first `N` operands, and stores its result.
     #[inline(always)]
     fn apply<const N: usize>(&self, registers: &mut [U256], function: impl FnOnce([U256; N]) -> U256) {
         let mut operands = [U256::ZERO; N];
@@ -96,7 +102,8 @@ impl Operation {
     }
 }
 
-/// Copies a word limb by limb. The compiler would use vector loads, which stall if the limbs have just been stored singly.
+/// Copies a word limb by limb. For a plain copy the compiler would use vector loads, which stall if the limbs have just been
+/// stored one at a time.
 #[inline(always)]
 pub fn read_limbs(word: &U256) -> U256 {
     // SAFETY: the pointer comes from a reference, so it is aligned and valid for a read.

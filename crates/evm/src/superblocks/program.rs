@@ -1,8 +1,8 @@
 //! The superblocks of one contract in one fork, and the limits on translating more.
 //!
-//! Translation consumes the fuel of the running call, so its timeout and its time slices apply. A program must also have
-//! earned that fuel before, as gas that the fast path has spent on its code. Hostile code therefore gets no more than one
-//! unit of translation for each unit of gas, and code that rarely runs gets none.
+//! Translation consumes the fuel of the running call, so the call's timeout and time slices apply to it. It also consumes the
+//! program's *credit*, which grows with the gas that the fast path spends on the program's code. Hostile code therefore gets at
+//! most one unit of translation work for each unit of gas, and code that rarely runs is never translated.
 use super::{
     registers::Registers,
     superblock::Superblock,
@@ -21,21 +21,23 @@ use revm::{
     Database,
 };
 
-/// An instruction becomes the entry of a superblock once `Program::advance` has begun at it this often.
+/// How often `Program::advance` must begin at an instruction before that instruction becomes the entry of a superblock.
 const HOT_VISITS: u8 = 8;
-/// A program of this size gets no more superblocks, so that one contract cannot fill the code cache.
+/// The size at which a program gets no more superblocks, so that one contract cannot fill the code cache.
 const BYTES_MAX: usize = 1 << 20;
 
 pub struct Program {
     code: Bytecode,
-    /// Both are keyed by the position in the code.
+    /// The superblocks, by the position of their entry in the code.
     superblocks: HashMap<usize, Superblock>,
+    /// How often `advance` has begun at each position that had no superblock.
     visits: HashMap<usize, u8>,
     registers: Registers,
     /// The fuel that translation may still consume.
     credit: u64,
-    /// What the superblocks have allocated, and what has been reserved in the code cache for the whole program.
+    /// The heap memory of the superblocks.
     superblock_bytes: usize,
+    /// The memory that has been reserved in the code cache for the whole program.
     reserved_bytes: usize,
 }
 
@@ -65,13 +67,14 @@ impl Program {
             return Ok(());
         }
 
+        // Interpret the code instead, and earn credit for the gas that the fast path spends.
         let gas = frame.interpreter.gas.remaining();
         run_fast_path(frame.interpreter, consume_fuel(gas));
         self.credit = self.credit.saturating_add(gas - frame.interpreter.gas.remaining());
         frame.step()
     }
 
-    /// Counts a visit of an instruction without a superblock. Returns true if it gets one now.
+    /// Counts a visit of an instruction that has no superblock. Returns true if one should be translated now.
     #[inline(always)]
     fn visit(&mut self, pc: usize) -> bool {
         if self.reserved_bytes >= BYTES_MAX {
@@ -104,7 +107,8 @@ impl Program {
         self.reserve_growth();
     }
 
-    /// Counts new memory against the code cache's limit. If that clears the cache, the program lives until its frame stops.
+    /// Counts the program's new memory against the code cache's limit. If that clears the cache, the running frame keeps the
+    /// program alive until the frame stops.
     fn reserve_growth(&mut self) {
         let tables = table_bytes(&self.superblocks) + table_bytes(&self.visits) + table_bytes(&self.registers.constants);
         let bytes = self.superblock_bytes + self.registers.list_bytes() + tables;
@@ -114,7 +118,7 @@ impl Program {
     }
 }
 
-/// A hash table keeps an eighth of its buckets free, and has a control byte for each.
+/// Estimates the memory of a hash table, which keeps an eighth of its buckets free and has a control byte for each bucket.
 fn table_bytes<K, V>(table: &HashMap<K, V>) -> usize {
     table.capacity() * 8 / 7 * (size_of::<(K, V)>() + 1)
 }

@@ -1,7 +1,7 @@
 //! Turns a path into a superblock, by removing the nodes that nothing needs and allocating registers for the others.
 //!
-//! One pass from the last node to the first does both. A result gets its register at its last use, and frees it at the node
-//! that computes it.
+//! One pass from the last node to the first does both. Because the pass runs backwards, it assigns a register to a result at
+//! the result's last use, and frees the register at the node that computes the result.
 use super::{
     operation::{Operation, Register},
     superblock::{Exit, Superblock},
@@ -16,15 +16,16 @@ pub struct Registers {
     pub words: Vec<U256>,
     /// The registers that hold constants, and are never written.
     pub constants: HashMap<U256, Register>,
-    /// The others.
+    /// The registers that hold intermediate results.
     temporaries: Vec<Register>,
 }
 
 impl Registers {
-    /// Builds the superblock of a path, and adds the registers that it lacks.
+    /// Builds the superblock of a path, and adds registers to the program as needed.
     pub fn allocate(&mut self, path: &Path) -> Superblock {
         let free = self.temporaries.iter().rev().copied().collect();
         let mut allocator = Allocator { registers: self, results: vec![None; path.nodes.len()], free };
+        // The register that receives the results which no node needs.
         let discarded = allocator.temporary();
 
         let mut operations = Vec::new();
@@ -32,12 +33,13 @@ impl Registers {
         let mut writes = Vec::new();
 
         for (index, node) in path.nodes.iter().enumerate().rev() {
+            // Drop a node that has no effect, and whose result is unused.
             let result = allocator.results[index];
             if result.is_none() && node.exit.is_none() {
                 continue;
             }
 
-            // An operand may share the register of the result, because an operation writes that last.
+            // Free the result's register now. An operand may reuse it, because an operation writes its result last.
             allocator.free.extend(result);
 
             let mut operation = Operation {
@@ -73,11 +75,13 @@ impl Registers {
         }
     }
 
+    /// Returns the memory of the two vectors, which excludes the table of constants.
     pub fn list_bytes(&self) -> usize {
         self.words.capacity() * size_of::<U256>() + self.temporaries.capacity() * size_of::<Register>()
     }
 }
 
+/// The state of register allocation for one path.
 struct Allocator<'a> {
     registers: &'a mut Registers,
     /// For each node, the register of its result, if a later node needs it.
@@ -86,6 +90,7 @@ struct Allocator<'a> {
 }
 
 impl Allocator<'_> {
+    /// Returns the register that holds a value, and assigns one if it has none yet.
     fn register_of(&mut self, value: Value) -> Register {
         match value {
             Value::Constant(word) => {
@@ -100,6 +105,7 @@ impl Allocator<'_> {
         }
     }
 
+    /// Takes a free register, or adds a new one.
     fn temporary(&mut self) -> Register {
         self.free.pop().unwrap_or_else(|| {
             let register = add_register(&mut self.registers.words, U256::ZERO);
@@ -123,6 +129,7 @@ fn exit_of(snapshot: &Snapshot, path: &Path) -> Exit {
     }
 }
 
+/// Converts a number to a smaller integer type.
 fn narrow<T: TryFrom<N>, N>(number: N) -> T {
     T::try_from(number).ok().expect("the limits on paths and programs keep this number small")
 }

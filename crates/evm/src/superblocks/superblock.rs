@@ -16,28 +16,30 @@ use revm::{
 };
 
 const KECCAK_WORD_GAS: u64 = 6;
-/// An MSTORE that expands the memory by more is left to the instruction table.
+/// The largest memory expansion that a superblock performs itself. A larger one is left to the instruction table.
 const EXPANSION_BYTES_MAX: usize = 1_024;
-/// What an allocator may add to each allocation.
+/// The estimated overhead of one heap allocation.
 const ALLOCATION_BYTES: usize = 24;
 
 pub struct Superblock {
-    /// The static gas of the instructions that it computes itself.
+    /// The static gas of the instructions that the superblock computes itself.
     pub gas: u32,
-    /// The path reaches this many words of the stack, and adds at most that many.
+    /// How many of the words that are on the stack at the entry the path accesses.
     pub stack_depth: u16,
+    /// The most words by which the path grows the stack.
     pub stack_growth: u16,
     pub operations: Box<[Operation]>,
     pub exits: Box<[Exit]>,
-    /// For all exits, the words that the interpreter's stack may lack there.
+    /// The stack writes of all exits. Each copies a register to a slot of the interpreter's stack that may be out of date.
     pub writes: Box<[(Slot, Register)]>,
 }
 
 /// The interpreter's state before one instruction of the path.
 pub struct Exit {
     pub pc: u32,
-    /// The part of `Superblock::gas` that is for this instruction and the later ones, and the part for this one alone.
+    /// The part of `Superblock::gas` that belongs to this instruction and the later ones.
     pub unspent_gas: u32,
+    /// The part of `Superblock::gas` that belongs to this instruction alone.
     pub own_gas: u16,
     /// The first free slot of the stack.
     pub height: Slot,
@@ -52,7 +54,8 @@ impl Superblock {
         fits_stack && interpreter.gas.remaining() >= self.gas.into()
     }
 
-    /// Runs the superblock, which must fit, up to one of its exits. An error is that of an instruction from the table.
+    /// Runs the superblock up to one of its exits. The caller must have checked `fits`. An error always comes from an
+    /// instruction that the instruction table has run.
     #[inline(always)]
     pub fn run<DB: Database>(&self, registers: &mut [U256], frame: &mut Frame<'_, DB>) -> Result<(), InstructionResult> {
         let base = frame.interpreter.stack.len();
@@ -64,6 +67,7 @@ impl Superblock {
                 continue;
             }
 
+            // Restore the interpreter's state, either to leave the superblock or to let the table run one instruction.
             let exit = &self.exits[usize::from(operation.index)];
             let writes = &self.writes[operation.writes.start.into()..operation.writes.end.into()];
             exit.restore(frame.interpreter, base, gas);
@@ -76,13 +80,15 @@ impl Superblock {
             }
             frame.step()?;
 
-            // The interpreter's state is exact now, so just stop if the gas or the fuel does not suffice for the rest.
+            // Leave the superblock if the gas or the fuel does not suffice for the rest of the path. That needs no further
+            // work, because the interpreter's state is exact here.
             let remaining = frame.interpreter.gas.remaining();
             let later_gas = u64::from(exit.unspent_gas) - u64::from(exit.own_gas);
             if remaining < later_gas || consume_fuel(remaining) == 0 {
                 break;
             }
 
+            // Charge the rest of the path again, and continue with the instruction's result.
             gas = remaining - later_gas;
             if let Some(top) = frame.interpreter.stack.data().last() {
                 operation.set_result(registers, read_limbs(top));
@@ -97,7 +103,7 @@ impl Superblock {
 }
 
 impl Exit {
-    /// Restores all but the words of the stack.
+    /// Restores the interpreter's stack height, gas and program counter. The caller writes the words of the stack.
     #[inline(always)]
     fn restore(&self, interpreter: &mut Interpreter, base: usize, gas: u64) {
         interpreter.stack.data_mut().resize(index_of(self.height, base), U256::ZERO);
@@ -106,6 +112,7 @@ impl Exit {
     }
 }
 
+/// Returns the index of a slot in the interpreter's stack, whose height at the superblock's entry was `base`.
 #[inline(always)]
 fn index_of(slot: Slot, base: usize) -> usize {
     base.wrapping_add_signed(slot.into())
@@ -115,13 +122,14 @@ fn index_of(slot: Slot, base: usize) -> usize {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Continue,
-    /// Take its exit.
+    /// Leave the superblock through the operation's exit.
     Exit,
-    /// It has changed nothing, and the table must run its instruction.
+    /// Let the instruction table run the instruction. The operation has changed nothing.
     Step,
 }
 
-/// Executes one operation. `gas` is what the frame has beyond the static gas of the path.
+/// Executes one operation. `base` is the stack height at the superblock's entry, and `gas` is the frame's gas that is left
+/// after the static gas of the whole path.
 #[inline(always)]
 fn execute<DB: Database>(
     operation: &Operation,
@@ -160,6 +168,7 @@ fn execute<DB: Database>(
                 };
                 *gas = left;
             }
+
             interpreter.memory.context_memory_mut()[offset..][..32]
                 .copy_from_slice(&operation.operand(1, registers).to_be_bytes::<32>());
         }
@@ -174,10 +183,10 @@ fn execute<DB: Database>(
     Next::Continue
 }
 
-/// Reads a word that lies entirely within the call's data.
+/// Reads a word of the calldata. Returns `None` unless the word lies entirely within it.
 #[inline(always)]
 fn input_word(interpreter: &Interpreter, offset: &U256) -> Option<U256> {
-    // The range of an empty input may lie outside the memory.
+    // Check for empty calldata first, because its range may lie outside the memory.
     let input = &interpreter.input.input;
     if input.is_empty() {
         return None;
@@ -188,14 +197,14 @@ fn input_word(interpreter: &Interpreter, offset: &U256) -> Option<U256> {
 }
 
 /// Expands the memory to include the word at `offset`, and returns what is left of `gas`. Returns `None`, with the memory
-/// unchanged, if that is much or would fail.
+/// unchanged, if the expansion is large or would fail.
 #[inline(never)]
 fn expand_memory(interpreter: &mut Interpreter, prices: &GasParams, offset: usize, gas: u64) -> Option<u64> {
     if offset > interpreter.memory.len() + EXPANSION_BYTES_MAX {
         return None;
     }
 
-    // Check the gas first, because revm records the new size before it does.
+    // Check the gas here, because revm records the new memory size before its own check.
     let cost = prices.memory_cost((offset + 32).div_ceil(32)) - interpreter.gas.memory().expansion_cost;
     if gas < cost {
         return None;
@@ -206,7 +215,8 @@ fn expand_memory(interpreter: &mut Interpreter, prices: &GasParams, offset: usiz
     Some(interpreter.gas.remaining())
 }
 
-/// Hashes a short range within the memory, if `gas` covers its words.
+/// Hashes a range of memory, and deducts the dynamic cost from `gas`. Returns `None` if the range is too long for
+/// `short_keccak`, extends beyond the memory, or costs more than `gas`.
 #[inline(always)]
 fn hash_memory(interpreter: &Interpreter, offset: usize, length: usize, gas: &mut u64) -> Option<U256> {
     if length >= RATE_BYTES {

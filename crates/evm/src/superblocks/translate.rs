@@ -11,20 +11,22 @@ use revm::{
     primitives::U256,
 };
 
-/// A path ends once its translation has consumed this much fuel, which bounds its time and its size.
+/// The fuel at which the translation of a path ends, which bounds its time and the path's size.
 pub const TRANSLATION_FUEL: u64 = 20_000;
-/// From here on, a path ends at the next JUMPDEST, where other paths may end too.
+/// The fuel after which a path ends at the next JUMPDEST. Other paths are likely to end there too, and can then share the
+/// superblock that follows.
 const LONG_PATH_FUEL: u64 = 15_000;
-/// The fuel for each path, for each of its instructions, and for each word that an exit writes.
+/// The fuel that translation consumes for each path, for each of its instructions, and for each word that an exit writes.
 const PATH_FUEL: u64 = 100;
 const INSTRUCTION_FUEL: u64 = 20;
 const WRITE_FUEL: u64 = 2;
 
-// These bound the work for one instruction.
+// Limits on the simulated stack and on two searches, which bound the work of translating one instruction.
 const STACK_WORDS_MAX: usize = 96;
 const REUSED_NODES_MAX: usize = 64;
 const LOOKAHEAD_INSTRUCTIONS_MAX: usize = 48;
 
+/// A value on the simulated stack.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Value {
     Constant(U256),
@@ -40,28 +42,30 @@ pub struct Node {
     pub operands: Vec<Value>,
     /// For a `LOAD`, the depth of its word.
     pub depth: usize,
-    /// A node without one has no effect but its result.
+    /// The state to restore if the node leaves the superblock or uses the instruction table. A node without an exit has no
+    /// effect other than its result.
     pub exit: Option<Snapshot>,
 }
 
 /// The simulated state before an instruction, which becomes an `Exit`.
 pub struct Snapshot {
     pub pc: usize,
-    /// The part of `Path::gas` that is for the earlier instructions, and the part for this one.
+    /// The part of `Path::gas` that belongs to the earlier instructions.
     pub spent_gas: u64,
+    /// The part of `Path::gas` that belongs to this instruction.
     pub own_gas: u16,
     pub height: Slot,
     pub writes: Vec<(Slot, Value)>,
 }
 
-/// Apart from `fuel`, the fields correspond to those of `Superblock`.
+/// A superblock before its registers are allocated. Apart from `fuel`, the fields correspond to those of `Superblock`.
 #[derive(Default)]
 pub struct Path {
     pub nodes: Vec<Node>,
     pub gas: u64,
     pub stack_depth: usize,
     pub stack_growth: usize,
-    /// What the translation has consumed.
+    /// The fuel that the translation has consumed.
     pub fuel: u64,
 }
 
@@ -102,9 +106,9 @@ struct Translator<'a> {
     cfg: &'a CfgEnv,
     costs: &'a GasTable,
     pc: usize,
-    /// The top of the stack, from the deepest word that the path has reached.
+    /// The simulated part of the stack, from the deepest word that the path has accessed up to the top.
     stack: Vec<Word>,
-    /// Each JUMPDEST so far, with the sum of the return addresses that were on the stack.
+    /// Each JUMPDEST that the path has passed, with the sum of the return addresses that were on the stack there.
     visited: Vec<(usize, usize)>,
     path: Path,
 }
@@ -132,7 +136,7 @@ impl Translator<'_> {
             JUMPDEST => (),
             POP => drop(self.pop(1)),
             PUSH0..=PUSH32 => self.push(Value::Constant(U256::from_be_slice(&self.code[self.pc + 1..next]))),
-            // An immediate may decide how the stack is used (EIP-8024).
+            // End the path at any other instruction with an immediate, which may determine its use of the stack (EIP-8024).
             _ if info.immediate_size() > 0 => return self.end_with(STEP),
             DUP1..=DUP16 => self.push(self.peek(inputs - 1)),
             SWAP1..=SWAP16 => self.swap(inputs - 1),
@@ -141,7 +145,7 @@ impl Translator<'_> {
                 let result = self.simplify(opcode, &operands);
                 self.push(result);
             }
-            // These do not change within a path, because it ends at any call.
+            // Treat these as pure. Their values do not change within a path, because a path ends at any call.
             CALLVALUE | CALLDATASIZE | RETURNDATASIZE => {
                 let result = self.add_pure(opcode, &[]);
                 self.push(result);
@@ -167,22 +171,25 @@ impl Translator<'_> {
             return false;
         }
 
-        // Follow a function that is called from several places each time. It then has other return addresses.
+        // Detect a loop by a JUMPDEST that is reached again with the same return addresses. A function that is called from
+        // several places has different return addresses each time, so the path follows each of those calls.
         let return_addresses = self.stack.iter().filter_map(|word| self.target_of(word.value));
-        let place = (self.pc, return_addresses.sum());
-        let is_loop = self.visited.contains(&place);
-        self.visited.push(place);
+        let visit = (self.pc, return_addresses.sum());
+        let is_loop = self.visited.contains(&visit);
+        self.visited.push(visit);
 
         is_loop || self.path.fuel >= LONG_PATH_FUEL
     }
 
-    /// Ends the path before the instruction at `pc` with an `EXIT`, or after it with a `STEP`.
+    /// Ends the path, either before the instruction at `pc` (kind `EXIT`) or after it (kind `STEP`). Returns `None`, for
+    /// `instruction` to return.
     fn end_with(&mut self, kind: u8) -> Option<usize> {
         let exit = Some(self.snapshot(self.pc, 0));
         self.add(Node { kind, exit, ..Node::default() });
         None
     }
 
+    /// Translates a JUMP, and returns its target. Ends the path if the target is not a valid constant.
     fn jump(&mut self) -> Option<usize> {
         let Some(target) = self.target_of(self.peek(0)) else { return self.end_with(STEP) };
 
@@ -191,6 +198,8 @@ impl Translator<'_> {
         Some(target)
     }
 
+    /// Translates a JUMPI, and returns the position at which the path continues. Unless the condition is constant, the path
+    /// jumps only if the code that follows looks like an error path, and the other side becomes an exit.
     fn conditional_jump(&mut self) -> Option<usize> {
         let Some(target) = self.target_of(self.peek(0)) else { return self.end_with(STEP) };
         let next = self.pc + 1;
@@ -233,7 +242,8 @@ impl Translator<'_> {
         false
     }
 
-    /// Adds an exit to `pc`, which is taken if `value` meets the condition. Includes the comparison that produced the value.
+    /// Adds an exit to `pc`, which is taken if `value` meets the condition. If the value is the result of ISZERO, LT or EQ, the
+    /// test performs that comparison itself.
     fn add_test(&mut self, value: Value, condition: Condition, pc: usize) {
         let producer = match value {
             Value::Node(index) => Some(&self.path.nodes[index]),
@@ -251,9 +261,10 @@ impl Translator<'_> {
         self.add(Node { kind, exits_if, operands, exit, ..Node::default() });
     }
 
-    /// Returns the result of an arithmetic or bitwise instruction, with the cheapest node that computes it, or with none.
+    /// Returns the result of an arithmetic or bitwise instruction. Folds constants and trivial operations, and otherwise adds
+    /// the cheapest node that computes the result.
     fn simplify(&mut self, opcode: u8, operands: &[Value]) -> Value {
-        // A missing operand counts as a constant.
+        // Treat missing operands as the constant 0, so that one pattern folds instructions with any number of operands.
         let constants = [0, 1, 2].map(|index| operands.get(index).map_or(Some(U256::ZERO), |value| value.constant()));
         let log2 = |word: U256| Value::Constant(U256::from(word.trailing_zeros()));
 
@@ -270,7 +281,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Computes an EXP of two constants, with which old versions of Solidity build masks. Returns false for any other.
+    /// Folds an EXP of two constants, which old versions of Solidity use to build masks. Returns false, and changes nothing, if
+    /// an operand is not constant.
     fn fold_power(&mut self) -> bool {
         let (Value::Constant(base), Value::Constant(exponent)) = (self.peek(0), self.peek(1)) else { return false };
 
@@ -283,7 +295,8 @@ impl Translator<'_> {
         true
     }
 
-    /// Adds an access to the memory or the call's data. It needs an exit, because the table runs it in unusual cases.
+    /// Adds an access to the memory or the calldata. The node needs an exit, because the instruction table runs it in unusual
+    /// cases, such as an access out of bounds.
     fn access(&mut self, opcode: u8, inputs: usize, has_result: bool) {
         let exit = Some(self.snapshot(self.pc, self.costs[usize::from(opcode)]));
         let operands = self.pop(inputs);
@@ -294,7 +307,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Adds an instruction that the table always runs, and charges for. The interpreter's stack is complete afterwards.
+    /// Adds an instruction that the instruction table always runs and charges for. Afterwards, the interpreter's stack holds
+    /// every word of the simulated stack.
     fn step(&mut self, inputs: usize, has_result: bool) {
         let exit = Some(self.snapshot(self.pc, 0));
         self.pop(inputs);
@@ -309,7 +323,7 @@ impl Translator<'_> {
         }
     }
 
-    /// Adds a node without effects, unless a recent one computes the same.
+    /// Adds a node without effects, and returns its result. Reuses a recent node if that computes the same value.
     fn add_pure(&mut self, kind: u8, operands: &[Value]) -> Value {
         let mut recent = self.path.nodes.iter().enumerate().rev().take(REUSED_NODES_MAX);
         match recent.find(|(_, node)| node.kind == kind && node.operands == operands) {
@@ -327,6 +341,7 @@ impl Translator<'_> {
         self.path.gas += u64::from(self.costs[usize::from(opcode)]);
     }
 
+    /// Captures the simulated state for an exit to `pc`, with the stack words that the interpreter does not have yet.
     fn snapshot(&mut self, pc: usize, own_gas: u16) -> Snapshot {
         let bottom = -(self.path.stack_depth as Slot);
         let unwritten = (bottom..).zip(&self.stack).filter(|(_, word)| !word.is_written);
@@ -336,7 +351,8 @@ impl Translator<'_> {
         Snapshot { pc, spent_gas: self.path.gas, own_gas, height: bottom + self.stack.len() as Slot, writes }
     }
 
-    /// Extends the simulated stack downwards to `words`. Each word is loaded at once, before any exit can overwrite its slot.
+    /// Extends the simulated stack downwards until it has `words` words. Each new word is loaded immediately, before any exit
+    /// can overwrite its slot.
     fn reach(&mut self, words: usize) {
         while self.stack.len() < words {
             self.path.stack_depth += 1;

@@ -8,7 +8,7 @@ type Result<T> = std::result::Result<T, PrecompileHalt>;
 
 /// The parameter from which the curve is generated.
 const X: u64 = 4_965_661_367_192_848_881;
-/// (9 + i)^((p - 1) / 3) and (9 + i)^((p - 1) / 2), each with its real part first.
+/// The factors of the endomorphism ψ: (9 + i)^((p - 1) / 3) and (9 + i)^((p - 1) / 2), each with its real part first.
 const PSI_FACTORS: [[&str; 2]; 2] = [
     [
         "21575463638280843010398324269430826099269044274347216827212613867836435027261",
@@ -33,17 +33,27 @@ pub fn add(a: &[u8], b: &[u8]) -> Result<[u8; 64]> {
 
 pub fn multiply(point: &[u8], scalar: &[u8]) -> Result<[u8; 64]> {
     let point = CURVE.as_ref().ok_or_else(failed)?.decode_g1(point)?;
-    let (mut factor, mut product) = (Fr::zero(), G1::zero());
-    factor.set_little_endian_mod(&reversed(scalar)).then_some(()).ok_or_else(failed)?;
+
+    let mut factor = Fr::zero();
+    if !factor.set_little_endian_mod(&reversed(scalar)) {
+        return Err(failed());
+    }
+
+    let mut product = G1::zero();
     G1::mul(&mut product, &point, &factor);
     Ok(encode(&product))
 }
 
+/// Returns true if the product of the pairings of all pairs is 1.
 pub fn check_pairing(pairs: &[(&[u8], &[u8])]) -> Result<bool> {
     let curve = CURVE.as_ref().ok_or_else(failed)?;
-    let (mut g1, mut g2) = (Vec::new(), Vec::new());
+
+    // Skip pairs with a point at infinity, whose pairing is 1.
+    let mut g1 = Vec::new();
+    let mut g2 = Vec::new();
     for (a, b) in pairs {
-        let (a, b) = (curve.decode_g1(a)?, curve.decode_g2(b)?);
+        let a = curve.decode_g1(a)?;
+        let b = curve.decode_g2(b)?;
         if !a.is_zero() && !b.is_zero() {
             g1.push(a);
             g2.push(b);
@@ -52,19 +62,27 @@ pub fn check_pairing(pairs: &[(&[u8], &[u8])]) -> Result<bool> {
     if g1.is_empty() {
         return Ok(true);
     }
-    let (mut product, mut result) = (GT::zero(), GT::zero());
+
+    let mut product = GT::zero();
+    let mut result = GT::zero();
     // SAFETY: mcl is initialised, and both vectors have the same length.
     unsafe { mclBn_millerLoopVec(&mut product, g1.as_ptr(), g2.as_ptr(), g1.len()) };
     final_exp(&mut result, &product);
     Ok(result.is_one())
 }
 
-/// mcl keeps the curve in global variables, which are written here once and only read afterwards.
+/// The curve's constants, or `None` if mcl cannot be initialised. The first use also sets mcl's global variables, which are
+/// only read afterwards.
 static CURVE: LazyLock<Option<Curve>> = LazyLock::new(|| {
-    // What mcl calls BN254 is a different curve.
-    mcl_rust::init(CurveType::SNARK).then_some(())?;
-    // SAFETY: no other thread uses mcl yet. `is_in_g2` replaces this check, which multiplies by the whole order.
+    // mcl calls Ethereum's curve SNARK. The curve that it calls BN254 is a different one.
+    if !mcl_rust::init(CurveType::SNARK) {
+        return None;
+    }
+
+    // Disable mcl's subgroup check for G2, which multiplies by the whole group order. `is_in_g2` is a faster replacement.
+    // SAFETY: no other thread uses mcl yet.
     unsafe { mclBn_verifyOrderG2(0) };
+
     let [x, y] = PSI_FACTORS.map(|[real, imaginary]| Some(Fp2 { d: [Fp::from_str(real, 10)?, Fp::from_str(imaginary, 10)?] }));
     Some(Curve { one: Fp::from_int(1), psi_x: x?, psi_y: y? })
 });
@@ -90,13 +108,15 @@ impl Curve {
         if point.x.is_zero() && point.y.is_zero() {
             return Ok(G2::zero());
         }
+
         (point.is_valid() && self.is_in_g2(&point)).then_some(point).ok_or(PrecompileHalt::Bn254AffineGFailedToCreate)
     }
 
-    /// A point P of the twist is in G2 if and only if [X + 1]P + ψ([X]P) + ψ²([X]P) = ψ³([2X]P). See Dai, Lin, Zhao
-    /// and Zhou, "Fast subgroup membership testings for G1, G2 and GT on pairing-friendly curves" (ePrint 2022/348).
+    /// Returns true if a point P of the twist is in G2, which holds if and only if [X + 1]P + ψ([X]P) + ψ²([X]P) = ψ³([2X]P).
+    /// See Dai, Lin, Zhao and Zhou, "Fast subgroup membership testings for G1, G2 and GT on pairing-friendly curves" (ePrint
+    /// 2022/348).
     fn is_in_g2(&self, point: &G2) -> bool {
-        // `G2::mul` is correct only for points of G2.
+        // Compute [X]P by doubling and adding, because `G2::mul` is correct only for points that are known to be in G2.
         let mut multiple = point.clone();
         for bit in (0..X.ilog2()).rev() {
             multiple = doubled(&multiple);
@@ -104,6 +124,8 @@ impl Curve {
                 multiple += point;
             }
         }
+
+        // Sum the left side of the equation, and compare it with the right side.
         let once = self.psi(&multiple);
         let twice = self.psi(&once);
         for term in [point, &once, &twice] {
@@ -125,17 +147,18 @@ fn doubled(point: &G2) -> G2 {
     result
 }
 
-/// Rejects numbers that are not below the field's modulus.
+/// Decodes an element of the base field. Rejects a number that is not below the field's modulus.
 fn decode_fp(word: &[u8]) -> Result<Fp> {
     let mut element = Fp::zero();
     element.deserialize(&reversed(word)).then_some(element).ok_or(PrecompileHalt::Bn254FieldPointNotAMember)
 }
 
-/// The encoding has the imaginary part first.
+/// Decodes an element of the quadratic extension field, whose encoding has the imaginary part first.
 fn decode_fp2(words: &[u8]) -> Result<Fp2> {
     Ok(Fp2 { d: [decode_fp(&words[32..])?, decode_fp(&words[..32])?] })
 }
 
+/// Encodes a point as its affine coordinates, or as zeros if it is the point at infinity.
 fn encode(point: &G1) -> [u8; 64] {
     let mut bytes = [0; 64];
     if !point.is_zero() {

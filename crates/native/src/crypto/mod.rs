@@ -24,7 +24,7 @@ fn install() {
 struct Backends;
 
 impl Crypto for Backends {
-    /// Unlike revm's default, AWS-LC also has assembly for processors without the SHA extensions.
+    /// Hashes with AWS-LC, which, unlike revm's default, also has assembly for processors without the SHA extensions.
     fn sha256(&self, input: &[u8]) -> [u8; 32] {
         let mut hash = [0; 32];
         // SAFETY: the function reads the input and writes 32 bytes.
@@ -66,12 +66,14 @@ impl Crypto for Backends {
     }
 }
 
-/// blst multiplies faster if the scalar is below the group's order. revm rejects points outside the group.
+/// Reduces a scalar modulo the group's order, below which blst multiplies faster. The product stays the same, because revm
+/// rejects points outside the group.
 fn with_reduced_scalar<Point>((point, scalar): (Point, [u8; 32])) -> (Point, [u8; 32]) {
     (point, (U256::from_be_bytes(scalar) % BLS12_381_ORDER).to_be_bytes())
 }
 
-/// No caller sees this error, because the WebAssembly module then runs the precompile.
+/// Returns the error for a failure of a native backend. No caller sees it, because the WebAssembly module then runs the
+/// precompile instead.
 fn failed() -> PrecompileHalt {
     PrecompileHalt::other("the native backend failed")
 }
