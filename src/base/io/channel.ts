@@ -18,7 +18,7 @@ type Transfers<T extends Methods<T>> = {
   readonly [Name in keyof T]?: (result: ResultOf<T[Name]>) => readonly ArrayBuffer[]
 }
 
-/** A request without an id gets no reply. */
+/** A call of a method. The caller expects a reply only if it sets `id`. */
 type Request = {
   readonly method: string
   readonly argument: unknown
@@ -33,10 +33,14 @@ export type ChannelMailbox = Mailbox<ChannelMessage, ChannelMessage>
 export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = NoMethods> {
   readonly #mailbox: ChannelMailbox
   readonly #transfers: Transfers<Own>
-  readonly #pending = new Map<number, PromiseWithResolvers<never>>()
   readonly #handlers: Partial<Own> = {}
+
+  /** The calls that await their reply, by id. */
+  readonly #pending = new Map<number, PromiseWithResolvers<never>>()
   #lastId = 0
+
   #isListening = false
+  /** The reason with which the channel was closed. Undefined while it is open. */
   #closedBy: unknown
 
   constructor(mailbox: ChannelMailbox, transfers: Transfers<Own> = {}) {
@@ -68,9 +72,11 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   ): Promise<ResultOf<Remote[Name]>> {
     if (this.#closedBy !== undefined) return Promise.reject(this.#closedBy)
     this.#listen()
+
     const id = ++this.#lastId
     const reply = Promise.withResolvers<never>()
     this.#pending.set(id, reply)
+
     this.#mailbox.post({ method, argument, id, handle })
     return reply.promise
   }
@@ -87,22 +93,33 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
     this.#pending.clear()
   }
 
-  /** A mailbox may deliver its queued messages at once, which in the constructor would find no handlers. */
+  /**
+   * Subscribes to the mailbox on first use. The constructor cannot do this, because a mailbox may deliver its
+   * queued messages at once, before any handler has been added.
+   */
   #listen(): void {
     if (this.#isListening) return
     this.#isListening = true
-    this.#mailbox.onMessage((message) =>
-      'method' in message ? this.#handle(message) : this.#settle(message),
-    )
+    this.#mailbox.onMessage((message) => {
+      if ('method' in message) this.#handle(message)
+      else this.#settle(message)
+    })
   }
 
+  /** Runs the handler of an incoming call, and sends its result or error if the caller expects a reply. */
   #handle({ method, argument, id, handle }: Request): void {
     if (this.#closedBy !== undefined) return
+
     const handler = this.#handlers[method as keyof Own] as (argument: unknown, handle: unknown) => unknown
-    if (id === undefined) return void handler(argument, handle)
+    if (id === undefined) {
+      handler(argument, handle)
+      return
+    }
+
     const fail = (error: unknown): void => this.#mailbox.post({ id, error: serialize(error) })
     const succeed = (result: unknown): void =>
       this.#mailbox.post({ id, result }, this.#transfers[method as keyof Own]?.(result as never))
+
     try {
       const result = handler(argument, handle)
       if (result instanceof Promise) result.then(succeed).catch(fail)
@@ -112,16 +129,20 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
     }
   }
 
+  /** Resolves or rejects the open call to which a reply belongs. */
   #settle({ id, result, error }: Reply): void {
     const reply = this.#pending.get(id)
     this.#pending.delete(id)
+
     if (error === undefined) reply?.resolve(result as never)
     else if (error.code !== undefined) reply?.reject(new Fault(error.code, error.message, error.detail))
     else reply?.reject(Object.assign(new Error(error.message), { stack: error.stack }))
   }
 }
 
-/** Resolves to undefined instead of rejecting if the channel was closed without a reason of its own. */
+/**
+ * Awaits a call, and resolves to undefined if it rejects with `scope/closed`, the default reason of `close`.
+ */
 export async function unlessClosed<T>(call: Promise<T>): Promise<T | undefined> {
   try {
     return await call
@@ -131,7 +152,10 @@ export async function unlessClosed<T>(call: Promise<T>): Promise<T | undefined> 
   }
 }
 
-/** Makes a bug in a handler fail its own thread, whose state may be damaged, instead of the caller's. */
+/**
+ * Wraps a handler's result so that only a Fault is returned to the caller. Any other error is a bug: it
+ * becomes an unhandled rejection and crashes the handler's own thread, whose state may be damaged.
+ */
 export function crashOnBug<T>(result: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     void result.then(resolve, (error: unknown) => {
@@ -141,7 +165,10 @@ export function crashOnBug<T>(result: Promise<T>): Promise<T> {
   })
 }
 
-/** A structured clone of a Fault would lose its code and detail. */
+/**
+ * Converts an error to a plain object for a reply, because a structured clone of a Fault would lose its code
+ * and detail.
+ */
 function serialize(error: unknown) {
   if (error instanceof Fault) return { code: error.code, message: error.message, detail: error.detail }
   return { message: messageOf(error), stack: error instanceof Error ? error.stack : undefined }

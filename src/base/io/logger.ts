@@ -15,7 +15,10 @@ export interface Logger {
   readonly recordJob?: ((job: BackgroundJob, outcome: JobOutcome) => void) | undefined
 }
 
-/** Work whose failure no caller notices at once, and which has no health condition. */
+/**
+ * The background jobs whose repeated failures `drover status` reports. No caller would notice such a failure
+ * at once, and no health condition covers it.
+ */
 export const BACKGROUND_JOBS = [
   'snapshot',
   'retain',
@@ -63,6 +66,7 @@ export function createProblemLog(
       isActive = true
       if (lines.job) log.recordJob?.(lines.job, 'failed')
     },
+
     resolved() {
       if (isActive) log.info(lines.resolved)
       isActive = false

@@ -42,16 +42,18 @@ export const memoryLimits = {
 
 const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
 const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
+
 /** How often memory usage is sampled near a limit, or while requests arrive. */
 export const MEMORY_POLL_INTERVAL_MS = 100
-/** More than a process can allocate and fill. */
+/** An upper bound on how fast a process can allocate and fill memory. */
 const GROWTH_BYTES_PER_MS = 2 * 1024 * 1024
+/** The guard samples early once callers have announced this many bytes since the last sample. */
 const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
 const RECOVERY_FACTOR = 1.5
-/** Garbage collection delays requests, so it is rate-limited. */
+/** The minimum interval between garbage collections, which delay requests. */
 const RECLAIM_EVERY_MS = 1_000
-/** Under heavy load shortages come and go, so their log lines are rate-limited. */
+/** The minimum time from one log line to the next warning, because shortages come and go under heavy load. */
 const LOG_EVERY_MS = 10_000
 
 export interface MemoryGuard {
@@ -64,10 +66,13 @@ export interface MemoryGuard {
   isShort(wantedBytes?: number): boolean
 }
 
-/** Reports whether this many more bytes fit below each memory limit and its reserve. It is too slow for small amounts. */
+/**
+ * Returns true if this many more bytes fit below each memory limit and its reserve. It samples the memory on
+ * each call, so use it only before large allocations.
+ */
 export type RoomCheck = (bytes: number) => boolean
 
-/** Creates a check that samples the memory on each call, and collects garbage before it says no. */
+/** Creates a `RoomCheck`. If the bytes do not fit, it collects garbage and checks once more. */
 export function createRoomCheck(memory: Memory): RoomCheck {
   return (bytes) => {
     if (freeBytes(memory.read()) >= bytes) return true
@@ -85,12 +90,14 @@ export function startMemoryGuard(
     readonly meter: Meter
     /** Drops data that can be recomputed. */
     readonly shrink?: () => void
+    /** Called when a shortage begins or ends. */
     readonly changed?: (short: boolean) => void
   },
   scope: Scope,
 ): MemoryGuard {
   const { memory, clock, log } = deps
   const metrics = declareMetrics(deps.meter)
+
   let short = false
   let sampledMs = 0
   let unsampledBytes = 0
@@ -99,6 +106,19 @@ export function startMemoryGuard(
   let loggedMs = Number.NEGATIVE_INFINITY
   /** True if a shortage has been logged but its end has not. */
   let isShortageLogged = false
+
+  /** Logs the start of a shortage unless a line was logged recently, and its end only if the start was logged. */
+  const logChange = ({ source, usedBytes, limitBytes }: MemoryUse, nowMs: number): void => {
+    if (short && nowMs - loggedMs < LOG_EVERY_MS) return
+    if (!short && !isShortageLogged) return
+
+    isShortageLogged = short
+    loggedMs = nowMs
+    const fields = { source, usedBytes, limitBytes }
+    if (short) log.warn('memory is low: delaying new requests', fields)
+    else log.info('memory has recovered', fields)
+  }
+
   const sample = (): void => {
     sampledMs = clock.nowMs()
     unsampledBytes = 0
@@ -108,26 +128,25 @@ export function startMemoryGuard(
       metrics.used.set(usedBytes, { source })
       metrics.limit.set(limitBytes, { source })
     }
+
     const tight = tightest(uses)
     const wasShort = short
     short = tight !== undefined && isShort(tight, wasShort)
+
     const nowMs = clock.nowMs()
-    if (short && tight !== undefined && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
+    if (short && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
       deps.shrink?.()
       memory.reclaim()
       reclaimedMs = clock.nowMs()
     }
+
     if (short === wasShort) return
     metrics.pressure.set(short ? 1 : 0)
     if (short) metrics.pressureEvents.add(1)
     deps.changed?.(short)
-    if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !isShortageLogged)) return
-    isShortageLogged = short
-    loggedMs = nowMs
-    const fields = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
-    if (short) log.warn('memory is low: delaying new requests', fields)
-    else log.info('memory has recovered', fields)
+    if (tight !== undefined) logChange(tight, nowMs)
   }
+
   metrics.pressure.set(0)
   sample()
   scope.spawn('memory guard', async (signal) => {
@@ -136,10 +155,11 @@ export function startMemoryGuard(
       sample()
     }
   })
+
   return {
     isShort(wantedBytes = 0) {
       unsampledBytes += wantedBytes
-      // A busy thread runs its timers late, and keeps allocating meanwhile.
+      // Sample here if the timer is overdue, because a busy thread runs its timers late and keeps allocating.
       if (clock.nowMs() - sampledMs > MEMORY_POLL_INTERVAL_MS || unsampledBytes > READ_EVERY_BYTES) sample()
       return short
     },
@@ -152,6 +172,7 @@ export function sampleIntervalMs(uses: readonly MemoryUse[]): number {
   return [1_000, 500].find((ms) => ms <= leftMs) ?? MEMORY_POLL_INTERVAL_MS
 }
 
+/** Returns the bytes that are kept free below a limit. */
 function reserveOf({ limitBytes }: MemoryUse): number {
   return Math.min(limitBytes * RESERVE_SHARE, RESERVE_BYTES_MAX)
 }
@@ -164,11 +185,14 @@ export function freeBytes(uses: readonly MemoryUse[]): number {
   return Math.min(...uses.map((use) => use.limitBytes - use.usedBytes - reserveOf(use)))
 }
 
+/** Returns true if less than the reserve is free, or during a shortage, less than it takes to recover. */
 function isShort(use: MemoryUse, wasShort: boolean): boolean {
   return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? RECOVERY_FACTOR : 1)
 }
 
-/** The limit with the least free memory relative to its reserve. */
+/**
+ * Returns the limit with the least free memory relative to its reserve, or undefined if there is no limit.
+ */
 function tightest(uses: readonly MemoryUse[]): MemoryUse | undefined {
   const reserves = (use: MemoryUse): number => (use.limitBytes - use.usedBytes) / reserveOf(use)
   return uses.reduce<MemoryUse | undefined>(

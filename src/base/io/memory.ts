@@ -1,5 +1,6 @@
 /**
- * Memory use and limits as the kernel and V8 count them. Either one kills a process that exceeds its limit.
+ * The sources of memory limits. Use is measured as the kernel and V8 count it, because either one kills a
+ * process that exceeds its limit.
  */
 export const MEMORY_SOURCES = ['cgroup v2', 'cgroup v1', 'system', 'option', 'heap', 'process'] as const
 

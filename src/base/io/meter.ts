@@ -36,6 +36,7 @@ export interface CollectingMeter {
   collectedCounter(name: string, help: string, labels: LabelSets, collect: Collect): void
 }
 
+/** Returns the labels and the current value of each series of a collected counter. */
 export type Collect = () => readonly (readonly [Labels, number])[]
 
 /** Produces the body of `GET /metrics`. */

@@ -6,10 +6,15 @@ import type { Clock, Timer } from './clock.ts'
 
 /** A timer that fires this late shows that the process was not running. */
 const PAUSE_MS_MIN = 50
-/** Enough for a peer that resumes at the same moment to send a heartbeat. */
+/**
+ * The grace period after a pause: long enough for a peer that resumes at the same moment to send a heartbeat.
+ */
 const GRACE_MS = 150
 
-/** Runs `callback` after `delayMs`. If the process was paused at that moment, peers get a grace period, once. */
+/**
+ * Runs `callback` after `delayMs`. If the timer fires late because the process was paused, waits for one more
+ * grace period first, so that messages from peers can arrive.
+ */
 export function afterGrace(clock: Clock, delayMs: number, callback: () => void): Timer {
   const dueMs = clock.nowMs() + delayMs
   let timer = clock.after(delayMs, () => {
@@ -19,12 +24,16 @@ export function afterGrace(clock: Clock, delayMs: number, callback: () => void):
   return { cancel: () => timer.cancel() }
 }
 
-/** No step of a call takes this long, unless its thread was not running. */
+/**
+ * The longest plausible step of a call. A longer gap between two clock readings means that the thread was
+ * paused.
+ */
 const STEP_MS_MAX = 1_000
 
 /**
- * Creates a clock for one piece of work that reads it often. It leaves out the longest gap between two readings if
- * that was a pause. Only one gap is left out, so work with slow steps still reaches its deadline.
+ * Creates a clock for the deadline of one piece of work that reads it often. The clock leaves out the longest
+ * gap between two readings if that gap was a pause. Only one gap is left out, so work with slow steps still
+ * reaches its deadline.
  */
 export function createRunningClock(clock: Pick<Clock, 'nowMs'>): () => number {
   let lastMs = clock.nowMs()

@@ -8,9 +8,13 @@
  */
 import type { Clock, Timer } from './clock.ts'
 
-/** Timers and the wall clock count whole milliseconds, so a tick may come just before its multiple. */
+/**
+ * The tolerance of a tick. Timers and the wall clock count whole milliseconds, so a tick may come just before
+ * its multiple.
+ */
 const SLACK_MS = 2
 
+/** One timer, and the tasks that share it. */
 interface Tick {
   readonly dueMs: number
   readonly timer: Timer
@@ -27,6 +31,7 @@ export function onTick(clock: Clock, intervalMs: number, callback: () => void): 
   const tick = findOrAdd(ticks, clock, untilTickMs(clock.wallMs(), intervalMs))
   const task = { callback }
   tick.tasks.add(task)
+
   return {
     cancel() {
       tick.tasks.delete(task)
@@ -35,7 +40,10 @@ export function onTick(clock: Clock, intervalMs: number, callback: () => void): 
   }
 }
 
-/** Returns the time until the next tick. */
+/**
+ * Returns the time until the next multiple of `intervalMs`, but at least half an interval. A multiple that is
+ * within the slack counts as passed.
+ */
 export function untilTickMs(wallMs: number, intervalMs: number): number {
   return Math.max(intervalMs + SLACK_MS - ((wallMs + SLACK_MS) % intervalMs), intervalMs / 2)
 }
@@ -58,13 +66,16 @@ export class Ticker {
   wait(intervalMs: number, signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted()
-      const wake = (this.#wake = (): void => {
+
+      const wake = (): void => {
         this.#wake = undefined
         timer.cancel()
         signal.removeEventListener('abort', wake)
         if (signal.aborted) reject(signal.reason)
         else resolve()
-      })
+      }
+
+      this.#wake = wake
       const timer = onTick(this.#clock, intervalMs, wake)
       signal.addEventListener('abort', wake)
     })
@@ -76,9 +87,11 @@ export class Ticker {
   }
 }
 
+/** Returns the pending tick that is due in `delayMs`, give or take the slack, or starts a new one. */
 function findOrAdd(ticks: Set<Tick>, clock: Clock, delayMs: number): Tick {
   const dueMs = clock.nowMs() + delayMs
   for (const tick of ticks) if (Math.abs(tick.dueMs - dueMs) < SLACK_MS) return tick
+
   const timer = clock.after(delayMs, () => {
     ticks.delete(tick)
     for (const { callback } of tick.tasks) callback()

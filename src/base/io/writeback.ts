@@ -7,7 +7,10 @@ import { waitForTick } from './ticks.ts'
 import type { Memory } from './memory.ts'
 import { freeBytes, sampleIntervalMs } from './memory-guard.ts'
 
-/** Room for the pages that a few large blocks change during a flush. */
+/**
+ * Flushing starts when less than this is free, which leaves space for the pages that a few large blocks
+ * change meanwhile.
+ */
 const HEADROOM_BYTES = 64 * 1024 * 1024
 const INTERVAL_MS_MIN = 200
 
@@ -19,7 +22,8 @@ export async function flushUnderPressure(
 ): Promise<void> {
   for (let intervalMs = INTERVAL_MS_MIN; ; ) {
     await waitForTick(clock, intervalMs, signal)
-    // No other limit counts the pages of files.
+
+    // Check only the cgroup limits, because no other limit counts the pages of files.
     const cgroups = memory.read().filter(({ source }) => source.startsWith('cgroup'))
     intervalMs = Math.max(INTERVAL_MS_MIN, sampleIntervalMs(cgroups))
     if (freeBytes(cgroups) < HEADROOM_BYTES) await flush()

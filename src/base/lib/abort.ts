@@ -13,6 +13,7 @@ export function anySignal(...signals: readonly AbortSignal[]): AbortSignal {
     for (const signal of signals) signal.removeEventListener('abort', abort)
     controller.abort(signals.find(({ aborted }) => aborted)?.reason)
   }
+
   for (const signal of signals) signal.addEventListener('abort', abort)
   if (signals.some(({ aborted }) => aborted)) abort()
   return controller.signal
@@ -27,6 +28,7 @@ export async function orAborted<T>(work: Promise<T>, signal: AbortSignal): Promi
   const onAbort = (): void => resolve(undefined)
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
+
   try {
     return await Promise.race([work, promise])
   } finally {

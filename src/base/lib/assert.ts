@@ -29,7 +29,7 @@ export const lastRead: { store: { reportMismatch(invariant: string): void } | un
  * Asserts that rows which have just been read are well formed, or agree with other rows. If they do
  * not, their store counts as damaged and is rebuilt, so never use it for a condition that an argument can break.
  *
- * @throws Fault store/damaged, or AssertionFailed if no store on disk counts as damaged
+ * @throws Fault store/damaged, or AssertionFailed if there is no store on disk, or the store is not the cause
  */
 export function assertStored(condition: boolean, invariant: string): asserts condition {
   if (condition) return

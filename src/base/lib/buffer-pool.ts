@@ -2,8 +2,9 @@
  * A pool of buffers for responses, because large short-lived arrays cost more to garbage-collect than to fill. It has
  * one free list for each power of two.
  *
- * A buffer has one holder at a time. It is zeroed when it is released, so that its next holder finds none of the last
- * one's bytes, and a response that was released too early is invalid JSON, which every test notices.
+ * A buffer has one user at a time, and is zeroed when it is released. The next user therefore sees none of
+ * the previous one's bytes, and a response that was released too early is invalid JSON, which every test
+ * notices.
  */
 import { assert } from './assert.ts'
 
@@ -48,7 +49,8 @@ export function createBufferPool(keptBytesMax: number): BufferPool {
     },
 
     release(array) {
-      // Two responses in one buffer would leak one caller's data to another.
+      // Reject a second release, because two responses would then share a buffer and leak one caller's data
+      // to another.
       const wasLent = lent.delete(array)
       assert(wasLent, 'an array is released only once, and as it was taken')
       array.fill(0)
@@ -59,7 +61,10 @@ export function createBufferPool(keptBytesMax: number): BufferPool {
       keptBytes += array.buffer.byteLength
 
       // Drop from the list with the most bytes, so that a burst of one size does not keep the others out for good.
-      while (keptBytes > keptBytesMax) pop(freeLists.reduce((a, b) => (bytesOf(b) > bytesOf(a) ? b : a)))
+      while (keptBytes > keptBytesMax) {
+        const largestList = freeLists.reduce((a, b) => (bytesOf(b) > bytesOf(a) ? b : a))
+        pop(largestList)
+      }
     },
   }
 }

@@ -23,16 +23,19 @@ export function concatStreams(texts: readonly (ByteParts | ByteStream)[]): ByteS
   const cancel = (): void => {
     for (const text of left) if ('next' in text) text.cancel()
   }
+
   return {
     cancel,
     async next() {
       for (let text = left[0]; text !== undefined; text = left[0]) {
         if (!('next' in text)) return left.shift() as ByteParts
+
         try {
           const parts = await text.next()
           if (parts !== undefined) return parts
           left.shift()
         } catch (error) {
+          // Cancel the later streams, but not the one that has failed.
           left.shift()
           cancel()
           throw error
@@ -59,10 +62,11 @@ export async function readThrough(
     bytes = joinParts([bytes, ...(parts ?? [])])
     const text = String.fromCharCode(...bytes.subarray(0, bytesMax))
     const end = text.includes(marker) ? text.indexOf(marker) + marker.length : 0
-    if (end > 0 || parts === undefined || bytes.length >= bytesMax)
-      return {
-        start: text.slice(0, end),
-        rest: concatStreams([[bytes.subarray(end)], ...(parts ? [stream] : [])]),
-      }
+
+    const hasEnded = parts === undefined
+    if (end === 0 && !hasEnded && bytes.length < bytesMax) continue
+
+    const unread = [bytes.subarray(end)]
+    return { start: text.slice(0, end), rest: concatStreams(hasEnded ? [unread] : [unread, stream]) }
   }
 }

@@ -9,26 +9,35 @@ export type Hex = `0x${string}`
 const DIGITS = '0123456789abcdef'
 /** Character codes of the digits. */
 const CODES = Uint8Array.from(DIGITS, (digit) => digit.charCodeAt(0))
+/** The character codes of the prefix `0x`. */
+const CODE_OF_0 = 48
+const CODE_OF_X = 120
 
+/** The value of each ASCII character as a hex digit, or -1 if it is none. */
 const VALUES = new Int8Array(128).fill(-1)
 for (let i = 0; i < 16; i++) {
   VALUES[DIGITS.charCodeAt(i)] = i
   VALUES[DIGITS.toUpperCase().charCodeAt(i)] = i
 }
 
-/** Longer input is converted with TextDecoder, because String.fromCharCode is slow with many arguments. */
+/**
+ * The longest input that is converted with `String.fromCharCode`, which is slow with many arguments. Longer
+ * input uses TextDecoder.
+ */
 const SHORT_HEX_BYTES_MAX = 64
 /** One reusable array of character codes for each input length. */
 const SHORT_CODES: number[][] = []
 for (let length = 0; length <= SHORT_HEX_BYTES_MAX; length++)
-  SHORT_CODES.push([48, 120, ...new Array<number>(2 * length).fill(0)])
+  SHORT_CODES.push([CODE_OF_0, CODE_OF_X, ...new Array<number>(2 * length).fill(0)])
+/** The same for `toOddHex`, whose output has one digit less. */
 const ODD_CODES = SHORT_CODES.map((codes) => codes.slice(0, -1))
 
 /** Encodes `bytes[from..to)` as 0x-prefixed hex, two digits per byte. */
 export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
   if (to - from > SHORT_HEX_BYTES_MAX) return longHex(bytes, from, to)
-  // Avoid concatenation: V8 must flatten such a string when it is first compared or looked up, as every hash
-  // is.
+
+  // Build the string from character codes. V8 would have to flatten a concatenated string when it is first
+  // compared or looked up, which happens to every hash.
   const codes = SHORT_CODES[to - from] as number[]
   for (let i = from, at = 2; i < to; i++) {
     const byte = bytes[i] as number
@@ -40,37 +49,43 @@ export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
 
 /** Encodes 1 to 64 bytes like {@link toHex}, but omits the first digit. */
 export function toOddHex(bytes: Uint8Array, from: number, to: number): Hex {
+  // Start one character early, so that the first digit lands on the `x` of the prefix, which is then restored.
   const codes = ODD_CODES[to - from] as number[]
   for (let i = from, at = 1; i < to; i++) {
     const byte = bytes[i] as number
     codes[at++] = CODES[byte >> 4] as number
     codes[at++] = CODES[byte & 15] as number
   }
-  codes[1] = 120
+  codes[1] = CODE_OF_X
   return String.fromCharCode.apply(null, codes) as Hex
 }
 
-/** Long hex is converted two digits at a time. This buffer holds the ASCII text of up to 32 KiB. */
+/**
+ * A scratch buffer for long hex, which is converted one pair of ASCII digits at a time. It fits the hex of 32
+ * KiB.
+ */
 const pairs = new Uint16Array(32_768)
 const pairBytes = new Uint8Array(pairs.buffer)
+/** The two lower-case digits of each byte, as one element of `pairs`. */
 const PAIR_OF_BYTE = new Uint16Array(256)
-/** -1 for two characters that are not both hex digits. */
+/** The byte for each element of `pairs`, or -1 for two characters that are not both hex digits. */
 const BYTE_OF_PAIR = new Int16Array(65_536).fill(-1)
 for (const high of `ABCDEF${DIGITS}`)
   for (const low of `ABCDEF${DIGITS}`) {
     pairBytes.set([high.charCodeAt(0), low.charCodeAt(0)])
     const byte = Number.parseInt(high + low, 16)
     BYTE_OF_PAIR[pairs[0] as number] = byte
-    PAIR_OF_BYTE[byte] = pairs[0] as number // lower case comes last
+    PAIR_OF_BYTE[byte] = pairs[0] as number // the lower-case digits come last, so they win
   }
 
 function longHex(bytes: Uint8Array, from: number, to: number): Hex {
   const count = 1 + to - from
   const out = count <= pairs.length ? pairs : new Uint16Array(count)
   for (let i = from, at = 1; i < to; i++, at++) out[at] = PAIR_OF_BYTE[bytes[i] as number] as number
+
   const ascii = new Uint8Array(out.buffer, 0, 2 * count)
-  ascii[0] = 48
-  ascii[1] = 120
+  ascii[0] = CODE_OF_0
+  ascii[1] = CODE_OF_X
   return decoder.decode(ascii) as Hex
 }
 
@@ -84,17 +99,23 @@ export function tryFromHex(text: string, allocate?: (length: number) => Uint8Arr
   const length = text.length / 2 - 1
   const out = allocate?.(length) ?? new Uint8Array(length)
   if (length > SHORT_HEX_BYTES_MAX) return decodeLongHex(text, out) ? out : undefined
+
   for (let i = 0; i < length; i++) {
     const high = VALUES[text.charCodeAt(2 + 2 * i)] ?? -1
     const low = VALUES[text.charCodeAt(3 + 2 * i)] ?? -1
     if ((high | low) < 0) return undefined
     out[i] = (high << 4) | low
   }
+
   return out
 }
 
-/** Copies the text into a buffer first, which is several times faster than calling `charCodeAt`. */
+/**
+ * Decodes 0x-prefixed hex into `out`, and returns false if it has an invalid digit. It copies the text into a
+ * buffer first, which is several times faster than calling `charCodeAt`.
+ */
 function decodeLongHex(text: string, out: Uint8Array): boolean {
+  // The bitwise OR of all bytes, which turns negative at the first invalid pair.
   let signs = 0
   for (let at = 0; 2 + 2 * at < text.length; ) {
     const digits = text.slice(2 + 2 * at, 2 + 2 * at + pairBytes.length)
@@ -183,12 +204,14 @@ export function bigintFrom(bytes: Uint8Array): bigint {
   let from = 0
   while (from < bytes.length && bytes[from] === 0) from++
   if (bytes.length - from > 2 * SAFE_BYTES) return BigInt(toHex(bytes, from))
+
+  // Convert a short integer as two numbers of up to 48 bits, which avoids parsing hex.
   const middle = Math.max(from, bytes.length - SAFE_BYTES)
   const low = BigInt(numberFrom(bytes, middle, bytes.length))
   return middle === from ? low : (BigInt(numberFrom(bytes, from, middle)) << 48n) | low
 }
 
-/** Any integer of this many bytes is exact as a number. */
+/** The length up to which every integer is exact as a number. */
 const SAFE_BYTES = 6
 
 function numberFrom(bytes: Uint8Array, from: number, to: number): number {
@@ -200,16 +223,21 @@ function numberFrom(bytes: Uint8Array, from: number, to: number): number {
 /** Encodes an unsigned integer as exactly `length` big-endian bytes. The value must fit. */
 export function bigintTo(value: bigint, length: number): Uint8Array {
   assert(value >= 0n, 'only unsigned integers are encoded')
+
   const out = new Uint8Array(length)
+
+  // Write 64 bits at a time, from the least significant end. Bytes that do not fit must be zero.
   for (let left = value, at = length - 1; left !== 0n; left >>= 64n) {
     limb.setBigUint64(0, left, true)
-    for (let i = 0; i < 8; i++, at--)
+    for (let i = 0; i < 8; i++, at--) {
       if (at >= 0) out[at] = limb.getUint8(i)
       else if (limb.getUint8(i) !== 0) assert(false, `${value} fits in ${length} bytes`)
+    }
   }
   return out
 }
 
+/** A scratch buffer that splits 64 bits of a bigint into bytes. */
 const limb = new DataView(new ArrayBuffer(8))
 
 /**
@@ -239,10 +267,17 @@ export function tryAsciiInto(text: string, out: Uint8Array): boolean {
 export function shortLivedUtf8(text: string): Uint8Array {
   const out = shortLived(text.length)
   if (text.length > HEAP_BYTES_MAX) return tryAsciiInto(text, out) ? out : utf8(text)
-  // The encoder would move so short an array off V8's heap.
-  let all = 0
-  for (let i = 0; i < text.length; i++) all |= out[i] = text.charCodeAt(i)
-  return all < 128 ? out : utf8(text)
+
+  // Copy a short string by hand, because the encoder would move its array off V8's heap.
+  let allBits = 0
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i)
+    out[i] = code
+    allBits |= code
+  }
+
+  const isAscii = allBits < 128
+  return isAscii ? out : utf8(text)
 }
 
 /**
@@ -280,12 +315,15 @@ export function release({ buffer, byteLength }: Uint8Array): void {
   ;(buffer as ArrayBuffer).transfer(0)
 }
 
-/** Slabs of short arrays are smaller than this. */
+/**
+ * The length from which `releaseIfLong` frees an array. It exceeds the slabs that short arrays share, so no
+ * slab is freed.
+ */
 const LONG_BYTES_MIN = 256 * 1024
 
 /**
- * Frees the whole buffer of an array of 256 KiB or more. The caller must own the buffer. In a bulk transfer,
- * V8 would otherwise mark its whole heap after every 64 MB.
+ * Frees the whole buffer of an array of 256 KiB or more, and leaves a shorter array alone. The caller must
+ * own the buffer. In a bulk transfer, V8 would otherwise mark its whole heap after every 64 MB.
  */
 export function releaseIfLong({ buffer, length }: Uint8Array): void {
   if (length >= LONG_BYTES_MIN) release(new Uint8Array(buffer))
@@ -303,8 +341,13 @@ let slabLeft = 0
  */
 export function shortLived(length: number): Uint8Array {
   if (length <= HEAP_BYTES_MAX || length > SLAB_BYTES / 8) return new Uint8Array(length)
-  if (length > slabLeft) slab = new ArrayBuffer((slabLeft = SLAB_BYTES))
-  return new Uint8Array(slab, (slabLeft -= length), length)
+
+  if (length > slabLeft) {
+    slab = new ArrayBuffer(SLAB_BYTES)
+    slabLeft = SLAB_BYTES
+  }
+  slabLeft -= length
+  return new Uint8Array(slab, slabLeft, length)
 }
 
 /**

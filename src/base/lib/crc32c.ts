@@ -1,7 +1,11 @@
 /** CRC-32C in plain TypeScript, for small files and the simulation. Bulk data uses the native one in io/node/checksum. */
+
+/** The Castagnoli polynomial, with its bits reversed. */
+const POLYNOMIAL = 0x82f63b78
+
 const TABLE = Uint32Array.from({ length: 256 }, (_, n) => {
   let c = n
-  for (let k = 0; k < 8; k++) c = c & 1 ? (c >>> 1) ^ 0x82f63b78 : c >>> 1
+  for (let k = 0; k < 8; k++) c = c & 1 ? (c >>> 1) ^ POLYNOMIAL : c >>> 1
   return c
 })
 

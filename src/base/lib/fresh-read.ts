@@ -13,6 +13,7 @@ export function shareFreshRead<T>(read: () => Promise<T>, pause?: () => Promise<
     next = undefined
     return read()
   }
+
   return () => {
     if (next === undefined) {
       next = previous.then(start, start)

@@ -10,6 +10,7 @@ const ENTRY_BYTES = 256
 export class Generations<T> {
   readonly bytesMax: number
   readonly #bytesOf: (value: T) => number
+
   #young = new Map<string, T>()
   #old = new Map<string, T>()
   #youngBytes = 0
@@ -25,6 +26,7 @@ export class Generations<T> {
     return this.#youngBytes + this.#oldBytes
   }
 
+  /** Returns the value, or undefined. An entry that is only in the old generation is copied to the young one. */
   get(key: string): T | undefined {
     const young = this.#young.get(key)
     const value = young ?? this.#old.get(key)
@@ -32,10 +34,12 @@ export class Generations<T> {
     return value
   }
 
+  /** Stores a value, unless it is larger than a whole generation. */
   set(key: string, value: T): void {
-    // A string may take two bytes per character.
+    // Count two bytes for each character of the key, which is the most that a string takes.
     const bytes = ENTRY_BYTES + 2 * key.length + this.#bytesOf(value)
     if (bytes > this.bytesMax / 2) return
+
     if (this.#youngBytes + bytes > this.bytesMax / 2) this.#age()
     this.#young.set(key, value)
     this.#youngBytes += bytes
@@ -46,6 +50,7 @@ export class Generations<T> {
     this.#age()
   }
 
+  /** Drops the old generation, makes the young one old, and starts an empty young one. */
   #age(): void {
     this.#old = this.#young
     this.#oldBytes = this.#youngBytes

@@ -20,8 +20,11 @@ const CERTIFICATE_CODE = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$/
  */
 export function networkReason(error: unknown): string {
   if (error instanceof Fault || !(error instanceof Error)) return messageOf(error)
-  // Node tries every address of a host name, and then throws an AggregateError with an empty message.
+
+  // Describe the first attempt: Node tries every address of a host name, and then throws an AggregateError
+  // with an empty message.
   if (error instanceof AggregateError && error.errors.length > 0) return networkReason(error.errors[0])
+
   const code = 'code' in error ? String(error.code) : ''
   if (CERTIFICATE_CODE.test(code)) return `TLS certificate rejected: ${error.message} (${code})`
   const reason = REASONS.find(([pattern]) => pattern.test(code))?.[1]
@@ -34,7 +37,10 @@ export function dnsRemedy(message: string): string | undefined {
   return message.includes('ENOTFOUND') ? 'correct the address, or add the name to DNS' : undefined
 }
 
-/** Returns true if an error message says that DNS is silent or failing. An unknown name is no outage. */
+/**
+ * Returns true if an error message shows that the DNS server is failing or does not respond. An unknown name
+ * does not count.
+ */
 export function isDnsOutage(message: string | null): boolean {
   return message?.includes('EAI_AGAIN') === true
 }

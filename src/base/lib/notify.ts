@@ -12,6 +12,7 @@ export interface Notify {
 export function createNotify(): Notify {
   let isPending = false
   let wake: (() => void) | undefined
+
   return {
     notify() {
       isPending = true

@@ -42,7 +42,7 @@ export interface OptionSpec {
   readonly choices?: readonly string[]
   readonly min?: number
   readonly max?: number
-  /** Begins with a capital and has no final period. The help appends the default. */
+  /** The help text, which begins with a capital and has no final period. The default is appended to it. */
   readonly help: string
   /** The heading under which the help lists the option. */
   readonly group?: (typeof OPTION_GROUPS)[number]
@@ -50,20 +50,25 @@ export interface OptionSpec {
   readonly value?: string
   /** What happens when the limit is exceeded. Present only if the option is a limit. */
   readonly over?: string
-  /** For a limit that is learned unless it is set: its value if it cannot be learned. */
+  /**
+   * For a limit that Drover detects by itself unless the option is set: the value to use if detection fails.
+   */
   readonly fallback?: number
   /** The unit of a limit that is not a size, a duration or a number of requests. */
   readonly unit?: LimitUnit
   /** What to redact in all output: the whole value, or all parts of a URL except scheme, host and port. */
   readonly secret?: 'value' | 'url'
-  /** What the option connects to. It selects the accepted short forms, and the ports that count as a mistake. */
+  /**
+   * The kind of service at this address. It determines which short forms are accepted, and which well-known
+   * ports are reported as a mistake.
+   */
   readonly address?: AddressKind
 }
 
 export type AddressKind =
   // HOST:PORT or unix:PATH of a Drover port. `control-members` are ID=ADDRESS; `snapshots` may be peer:ADDRESS.
   | ('feed' | 'link' | 'gossip' | 'control' | 'control-members' | 'snapshots')
-  // The URL of a Drover process. `gateway-rpc` may be a WebSocket; `metrics` are NAME=URL.
+  // The URL of a Drover process. `gateway-rpc` may be a WebSocket.
   | ('master' | 'gateway' | 'gateway-rpc')
   // The URL of a node, a JSON-RPC provider or another service.
   | ('client' | 'json-rpc' | 'http-service')

@@ -1,7 +1,9 @@
 /**
- * A cooperative cancellation point. Every loop whose iteration count depends on a request calls it each time. It
- * returns if the loop may continue, and throws if the work has timed out or the caller has disconnected. `long`
- * announces a step that cannot be interrupted and may take long, which a thread that serves sockets refuses.
+ * A cooperative cancellation point. Every loop whose iteration count depends on a request calls it each time.
+ * It returns if the loop may continue, and throws if the work has timed out or the caller has disconnected.
+ *
+ * Pass `long` before a step that cannot be interrupted and may take long. A thread that serves sockets then
+ * offloads the work to another thread instead of running that step.
  */
 export type Pace = (next?: 'long') => void
 

@@ -20,6 +20,7 @@ export interface Prng {
 /** Creates an sfc32 generator. Equal seeds produce equal sequences on every platform. */
 export function createPrng(seed: number | string): Prng {
   const text = String(seed)
+
   // sfc32 (Chris Doty-Humphrey's PractRand): small, fast, 128 bits of state.
   let a = fnv(text)
   let b = fnv(text, 0x9747b28c)
@@ -34,6 +35,7 @@ export function createPrng(seed: number | string): Prng {
     return sum >>> 0
   }
   for (let i = 0; i < 12; i++) next() // warm up, so that similar seeds diverge
+
   const unit = (): number => next() / 0x1_0000_0000
   const between = (low: number, high: number): number => low + Math.floor(unit() * (high - low + 1))
   return {

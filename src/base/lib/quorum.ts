@@ -20,6 +20,7 @@ export function countVotes<Member, Claim>(
   const counts = new Map<Claim, number>()
   let missing = members.size
   let most = 0
+
   for (const [member, claim] of claims) {
     if (!members.has(member)) continue
     const count = (counts.get(claim) ?? 0) + 1
@@ -28,6 +29,7 @@ export function countVotes<Member, Claim>(
     most = Math.max(most, count)
     missing--
   }
+
   return { kind: 2 * (most + missing) > members.size ? 'open' : 'tied' }
 }
 

@@ -6,7 +6,7 @@
 export interface RestartTimes {
   readonly minMs: number
   readonly maxMs: number
-  /** A run that lasts this long has failed for a new reason. */
+  /** The running time after which a failure starts a new series, instead of continuing the previous one. */
   readonly stableMs: number
 }
 

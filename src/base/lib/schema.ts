@@ -8,7 +8,8 @@ export type Schema<T = unknown> = v.GenericSchema<unknown, T>
 
 /** Accepts an integer from `min` to `max`, both included. */
 export function integer(min = 0, max = Number.MAX_SAFE_INTEGER): Schema<number> {
-  const message = `must be an integer from ${min}${max === Number.MAX_SAFE_INTEGER ? ' on' : ` to ${max}`}`
+  const upperBound = max === Number.MAX_SAFE_INTEGER ? ' on' : ` to ${max}`
+  const message = `must be an integer from ${min}${upperBound}`
   return v.pipe(v.number(message), v.integer(message), v.minValue(min, message), v.maxValue(max, message))
 }
 
@@ -63,12 +64,15 @@ export function findProblem(schema: Schema, value: unknown): string | undefined 
   return issues && describe(issues[0])
 }
 
-/** An unknown field's name comes from the sender. */
+/** The length to which a message cuts the name of an unknown field, because that name is untrusted input. */
 const FIELD_CHARACTERS_MAX = 40
 
+/** Formats an issue as the path to the value, followed by what is wrong with it. */
 function describe({ path, expected, input, message }: v.BaseIssue<unknown>): string {
   const steps = path?.map(({ key }) => (typeof key === 'number' ? `[${key}]` : `.${String(key)}`)) ?? []
   if (path?.at(-1)?.origin !== 'key') return `${steps.join('')} ${message}`
+
+  // The issue is about a key of an object: a required key is missing, or no such key was expected.
   if (expected !== 'never') return `${steps.join('')} is missing`
   return `${steps.slice(0, -1).join('')} has the unknown field "${String(input).slice(0, FIELD_CHARACTERS_MAX)}"`
 }

@@ -39,8 +39,10 @@ export function openScope(name: string): Scope {
   const cleanups: (() => void | Promise<void>)[] = []
   let failure: { readonly error: unknown; readonly task: string | undefined } | undefined
   let closing: Promise<void> | undefined
+
   const outcome = Promise.withResolvers<void>()
-  outcome.promise.catch(() => {}) // `close` reports it too, so an unobserved `failed` must not be an unhandled rejection
+  // Keep an unobserved `failed` from being an unhandled rejection, because `close` reports the failure too.
+  outcome.promise.catch(() => {})
 
   const fail = (error: unknown, task?: string): void => {
     if (failure !== undefined) return
@@ -51,6 +53,7 @@ export function openScope(name: string): Scope {
 
   const closeOnce = async (): Promise<void> => {
     controller.abort(new Fault('scope/closed', `${name} is closed`))
+
     for (const cleanup of cleanups.reverse()) {
       try {
         await cleanup()
@@ -58,6 +61,7 @@ export function openScope(name: string): Scope {
         fail(error)
       }
     }
+
     while (tasks.size > 0) await Promise.all(tasks)
     if (failure !== undefined) throw failure.error
     outcome.resolve()
@@ -71,6 +75,7 @@ export function openScope(name: string): Scope {
       const task = Promise.resolve()
         .then(() => run(controller.signal))
         .catch((error: unknown) => {
+          // Ignore an error after the abort, because that is how most tasks end.
           if (!controller.signal.aborted) fail(error, taskName)
         })
         .finally(() => tasks.delete(task))

@@ -2,8 +2,8 @@
  * A weighted semaphore with a fair queue: the one concurrency limiter of the code base.
  *
  * Permits can stand for calls or for bytes. Waiters are served round-robin between callers and in order within
- * a caller, and a wait ends early on a signal or a deadline. A heavy waiter is not starved: once it has the
- * turn, lighter ones stay behind it until enough permits are free.
+ * a caller, and a wait ends early on a signal or a deadline. A heavy waiter is not starved: once it is next
+ * in line, lighter ones stay behind it until enough permits are free.
  *
  * To reserve capacity for one class of work, have all other work first acquire a second, smaller semaphore.
  */
@@ -31,7 +31,10 @@ export interface Claim {
   readonly deadline?: { readonly clock: DeadlineClock; readonly untilMs: number } | undefined
 }
 
-/** Only `acquired` holds permits. `full` means that the caller has used up its share of `waitingMax`. */
+/**
+ * The result of `acquire`. Only `acquired` grants the permits. `full` means that the caller has used up its
+ * share of `waitingMax`.
+ */
 export type AcquireOutcome = 'acquired' | 'aborted' | 'timeout' | 'full'
 
 /** The part of `Clock` (base/io/clock.ts) that a deadline needs. */
@@ -73,8 +76,10 @@ export class Semaphore {
   /** Returns true if `tryAcquire` would succeed. */
   isAvailable(caller?: CallerKey, weight = 1): boolean {
     if (!this.#fits(weight) || !this.#isWithinShare(caller, weight)) return false
+
+    // Do not overtake a waiter of the same caller, or any waiter that is within its share.
     const queue = this.#queue
-    return queue.size === 0 || (queue.sizeOf(caller) === 0 && queue.peek(this.#hasTurn) === undefined)
+    return queue.size === 0 || (queue.sizeOf(caller) === 0 && queue.peek(this.#isEligible) === undefined)
   }
 
   /** Takes permits if that needs no wait. It allocates nothing, so hot paths call it before `acquire`. */
@@ -89,6 +94,7 @@ export class Semaphore {
     const { caller, weight = 1, signal, deadline } = claim
     if (this.tryAcquire(caller, weight)) return Promise.resolve('acquired')
     if (signal?.aborted) return Promise.resolve('aborted')
+
     const { promise, resolve } = Promise.withResolvers<AcquireOutcome>()
     const settle = (outcome: AcquireOutcome): void => {
       timer?.cancel()
@@ -97,6 +103,8 @@ export class Semaphore {
     }
     const waiter = { caller, weight, settle }
     if (!this.#queue.add(caller, waiter)) return Promise.resolve('full')
+
+    // Leave the queue early on an abort or at the deadline.
     const leave = (outcome: AcquireOutcome): void => {
       this.#queue.delete(caller, waiter)
       settle(outcome)
@@ -115,7 +123,7 @@ export class Semaphore {
     this.#charge(caller, weight)
   }
 
-  /** Returns permits, and grants them to the waiters whose turn it is. */
+  /** Returns permits, and grants them to the next waiters. */
   release(caller?: CallerKey, weight = 1): void {
     this.#charge(caller, -weight)
     if (this.#queue.size > 0) this.#grant()
@@ -127,18 +135,20 @@ export class Semaphore {
     if (this.#queue.size > 0) this.#grant()
   }
 
+  /** Grants permits to the eligible waiters in order, and stops at the first one that does not fit. */
   #grant(): void {
     for (;;) {
-      const next = this.#queue.peek(this.#hasTurn)
+      const next = this.#queue.peek(this.#isEligible)
       if (next === undefined || !this.#fits(next.weight)) return
-      this.#queue.take(this.#hasTurn)
+
+      this.#queue.take(this.#isEligible)
       this.#charge(next.caller, next.weight)
       next.settle('acquired')
     }
   }
 
-  /** A waiter that is over its share is passed over. Any other keeps its turn until it fits. */
-  readonly #hasTurn = ({ caller, weight }: Waiter): boolean => this.#isWithinShare(caller, weight)
+  /** Returns true if a waiter is within its caller's share. The queue skips the other waiters. */
+  readonly #isEligible = ({ caller, weight }: Waiter): boolean => this.#isWithinShare(caller, weight)
 
   #fits(weight: number): boolean {
     return this.#held + weight <= this.#capacity || this.#held === 0
@@ -149,9 +159,11 @@ export class Semaphore {
     return held === undefined || isWithinShare(held, this.#capacity - this.#held - weight)
   }
 
+  /** Adds `weight` to the permits in use, in total and by this caller. A negative weight releases them. */
   #charge(caller: CallerKey, weight: number): void {
     this.#held += weight
     if (this.#heldBy === undefined) return
+
     const held = (this.#heldBy.get(caller) ?? 0) + weight
     if (held === 0) this.#heldBy.delete(caller)
     else this.#heldBy.set(caller, held)

@@ -5,10 +5,10 @@ export interface BucketRate {
   readonly burst: number
 }
 
-/** Starts full. Times are in milliseconds, on one monotonic clock. */
+/** A token bucket that starts full. Times are in milliseconds, on one monotonic clock. */
 export class TokenBucket {
   readonly #rate: BucketRate
-  /** Negative while tokens are reserved. */
+  /** The available tokens. The number is negative while tokens are reserved ahead of their refill. */
   #tokens: number
   #filledMs: number | undefined
 
@@ -17,14 +17,15 @@ export class TokenBucket {
     this.#tokens = rate.burst
   }
 
-  /** Adds tokens, up to the burst. A negative number takes them, even into debt. */
+  /** Adds tokens, up to the burst. A negative number removes tokens, even below zero. */
   earn(tokens: number): void {
     this.#tokens = Math.min(this.#rate.burst, this.#tokens + tokens)
   }
 
   /** Refills the bucket, and returns its tokens. */
   tokensAt(nowMs: number): number {
-    this.earn((this.#rate.perSecond * (nowMs - (this.#filledMs ?? nowMs))) / 1_000)
+    const elapsedMs = nowMs - (this.#filledMs ?? nowMs)
+    this.earn((this.#rate.perSecond * elapsedMs) / 1_000)
     this.#filledMs = nowMs
     return this.#tokens
   }
@@ -35,7 +36,8 @@ export class TokenBucket {
    * @returns undefined, without taking any, if that is longer than `waitMsMax`
    */
   reserve(tokens: number, nowMs: number, waitMsMax = 0): number | undefined {
-    const waitMs = Math.max(0, (1_000 * (tokens - this.tokensAt(nowMs))) / this.#rate.perSecond)
+    const missing = tokens - this.tokensAt(nowMs)
+    const waitMs = Math.max(0, (1_000 * missing) / this.#rate.perSecond)
     if (waitMs > waitMsMax) return undefined
     this.#tokens -= tokens
     return waitMs

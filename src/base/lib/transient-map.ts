@@ -5,7 +5,10 @@
  * previous table. Once that is the old generation, each discarded table keeps its entries alive until a full
  * collection. That took a quarter of a gateway's CPU time (Node 24.21).
  */
+
+/** The map is copied after this many deletes plus `DELETES_PER_ENTRY` for each entry, which amortizes the copy. */
 const DELETES_BETWEEN_MOVES_MIN = 128
+const DELETES_PER_ENTRY = 16
 
 /** Wraps a Map and periodically copies it, so that its table stays in V8's young generation. */
 export class TransientMap<K, V> {
@@ -30,7 +33,9 @@ export class TransientMap<K, V> {
 
   delete(key: K): void {
     this.#entries.delete(key)
-    if (++this.#deletes < DELETES_BETWEEN_MOVES_MIN + 16 * this.#entries.size) return
+    this.#deletes++
+    if (this.#deletes < DELETES_BETWEEN_MOVES_MIN + DELETES_PER_ENTRY * this.#entries.size) return
+
     this.#deletes = 0
     this.#entries = new Map(this.#entries)
   }

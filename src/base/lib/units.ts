@@ -24,10 +24,8 @@ export function parseDuration(text: string): number | undefined {
  * malformed.
  */
 export function parseBytes(text: string): number | undefined {
-  return scaled(
-    /^(\d+(?:\.\d+)?)(B|KB|MB|GB|KiB|MiB|GiB)$/.exec(/^\d+$/.test(text) ? `${text}B` : text),
-    BYTES,
-  )
+  const withUnit = /^\d+$/.test(text) ? `${text}B` : text
+  return scaled(/^(\d+(?:\.\d+)?)(B|KB|MB|GB|KiB|MiB|GiB)$/.exec(withUnit), BYTES)
 }
 
 /**
@@ -37,6 +35,7 @@ export function parseBytes(text: string): number | undefined {
 export function parseHorizon(text: string): Horizon | undefined {
   const bounds = text.split(',').map((part) => parseBound(part.trim()))
   if (bounds.length === 1) return bounds[0]
+
   const age = bounds.find((bound) => bound?.kind === 'blocks' || bound?.kind === 'time')
   const size = bounds.find((bound) => bound?.kind === 'bytes')
   return bounds.length === 2 && age && size ? { ...age, bytes: size.bytes } : undefined
@@ -45,12 +44,15 @@ export function parseHorizon(text: string): Horizon | undefined {
 function parseBound(text: string): Horizon | undefined {
   if (text === 'all') return { kind: 'all' }
   if (/^\d{1,15}$/.test(text)) return { kind: 'blocks', blocks: Number(text) }
+
   const milliseconds = parseDuration(text)
   if (milliseconds !== undefined) return { kind: 'time', seconds: Math.ceil(milliseconds / 1_000) }
+
   const bytes = parseBytes(text)
   return bytes === undefined ? undefined : { kind: 'bytes', bytes }
 }
 
+/** Multiplies a matched number by its matched unit, and rounds the result. Returns undefined without a match. */
 function scaled(match: RegExpExecArray | null, units: Record<string, number>): number | undefined {
   return match === null ? undefined : Math.round(Number(match[1]) * (units[match[2] as string] as number))
 }

@@ -9,9 +9,12 @@ export const REDACTED = '••••'
 export function redactUrl(url: string): string {
   const found = /^([a-z][a-z0-9+.-]*:\/\/)(?:[^/?#]*@)?([^/?#]*)(.*)$/i.exec(url)
   if (found === null) return url
+
   const [, scheme, host, rest = ''] = found
-  const credentials = url.slice(scheme?.length).split(/[/?#]/)[0]?.includes('@') ? `${REDACTED}@` : ''
-  return `${scheme}${credentials}${host}${rest === '' || rest === '/' ? rest : `/${REDACTED}`}`
+  const authority = url.slice(scheme?.length).split(/[/?#]/)[0]
+  const credentials = authority?.includes('@') ? `${REDACTED}@` : ''
+  const path = rest === '' || rest === '/' ? rest : `/${REDACTED}`
+  return `${scheme}${credentials}${host}${path}`
 }
 
 /** Builds the URL of a listener. An IPv6 address is enclosed in brackets (RFC 3986 §3.2.2). */

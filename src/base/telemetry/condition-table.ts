@@ -17,7 +17,10 @@ export interface Condition {
    * at a replica.
    */
   readonly ready: 'ready' | 'unready' | 'replicaUnready'
-  /** The log level of `message`. An `error` pages, and an `info` condition may last for ever. */
+  /**
+   * The log level of `message`. An `error` pages an operator, whereas an `info` condition may last
+   * indefinitely.
+   */
   readonly level: 'error' | 'warn' | 'info'
 }
 
@@ -524,7 +527,10 @@ export function toConditionCode(received: string): ConditionCode {
   return received as ConditionCode
 }
 
-/** The codes that have a bit. Only a replica's threads share conditions, so a gateway's need none. */
+/**
+ * The codes in the order of their bits. Gateway conditions are left out, because only a replica's threads
+ * share bit sets.
+ */
 const CODES = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !code.startsWith('gateway/'))
 
 /**
@@ -584,6 +590,7 @@ export function notReadyReason(
     const ready = conditionOf(code)?.ready
     return ready === 'unready' || (ready === 'replicaUnready' && role === 'replica')
   }
+
   if (!codes.some(isUnready)) return undefined
   const all = new Set([...codes.filter(isUnready), ...codes])
   return [...all].map(conditionText).join('\n')
@@ -596,11 +603,14 @@ export function notReadyReason(
 export function createPublicCondition() {
   const members = new Map<string, ConditionCode>()
   let shown: ConditionCode | undefined
+
   return {
     now: () => shown,
+    /** Records the active conditions of one replica. Omit `codes` to forget the replica. */
     update(member: string, codes: readonly ConditionCode[] = []): void {
       const own = PUBLIC_CONDITIONS.find((code) => codes.includes(code))
       if (own === members.get(member)) return
+
       if (own === undefined) members.delete(member)
       else members.set(member, own)
       shown = PUBLIC_CONDITIONS.find((code) => [...members.values()].includes(code))

@@ -39,17 +39,21 @@ export function createConditions<C extends ConditionCode>(
   const active = new Set<C>()
   const all = (): readonly C[] => codes.filter((code) => active.has(code))
   for (const code of codes) gauge.set(0, { code })
+
   return {
     set(code, isActive, fields) {
       if (active.has(code) === isActive) return
+
       const { message, resolved, remedy, level } = CONDITIONS[code]
       if (isActive) active.add(code)
       else active.delete(code)
       gauge.set(isActive ? 1 : 0, { code })
+
       if (isActive) log[level](message, { code, ...fields, remedy: fields?.['remedy'] ?? remedy })
       else log.info(resolved, { code, ...fields })
       changed?.(all())
     },
+
     expect(code, fields) {
       if (active.has(code)) return
 
@@ -58,11 +62,13 @@ export function createConditions<C extends ConditionCode>(
       log.info(CONDITIONS[code].message, { code, ...fields })
       changed?.(all())
     },
+
     withdraw(code) {
       if (!active.delete(code)) return
       gauge.set(0, { code })
       changed?.(all())
     },
+
     has: (code) => active.has(code),
     all,
   }

@@ -1,9 +1,9 @@
 /**
- * HTTP middleware that compresses responses with a content coding that the client accepts (RFC 9110 §8.4,
+ * HTTP middleware that compresses responses with a content coding that the caller accepts (RFC 9110 §8.4,
  * §12.5.3).
  *
  * A large buffered response is compressed before it is sent, so its length is known and its memory is freed
- * while the client reads. A streamed response is compressed as it is produced.
+ * while the caller reads. A streamed response is compressed as it is produced.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -42,41 +42,55 @@ export function compressResponses(
   }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly concurrencyMax: number },
 ): HttpHandler<HandlerResult> {
   let running = 0
-  // Responses for the same block share one headers object, and the server caches the rendered text by
-  // identity.
+
+  // Add `Vary` to a response's headers, and reuse the result while the original is the same object. Responses
+  // for the same block share one headers object, and the server caches the rendered text by its identity.
   let last: { readonly original: Headers; readonly withVary: Headers } | undefined
   const varying = (original: Headers): Headers => {
     if (last?.original !== original) last = { original, withVary: { ...original, vary: 'Accept-Encoding' } }
     return last.withVary
   }
+
   const finish = (response: HandlerResult, request: HttpRequest): HandlerResult | Promise<HandlerResult> => {
     if ('upgrade' in response || isShort(response.body, bytesMin)) return response
+
     const coded = compressed(response, request, { coder: running < concurrencyMax ? coder : PLAIN, varying })
     if (!(coded instanceof Promise)) return coded
+
     running++
     return coded.finally(() => running--)
   }
+
   return (request) => {
     const response = handler(request)
-    return response instanceof Promise
-      ? response.then((late) => finish(late, request))
-      : finish(response, request)
+    if (response instanceof Promise) return response.then((late) => finish(late, request))
+    return finish(response, request)
   }
 }
 
+/** Returns true if a body is too short to compress. A stream never is, because its length is unknown. */
 function isShort(body: HttpResponse['body'], bytesMin: number): boolean {
   if (typeof body === 'string' || body instanceof Uint8Array) return body.length < bytesMin
   if (isStream(body)) return false
+
   let length = 0
   for (const part of body) length += part.length
   return length < bytesMin
 }
 
+/** A coder without any coding, which leaves responses uncompressed. */
 const PLAIN: ContentCoder = { codings: [], encode: (_, source) => source }
 
-/** Other types are either compressed already or are event streams, which must not be buffered. */
+/**
+ * The content types to compress. Other types are compressed already, or are event streams, which must not be
+ * buffered.
+ */
 const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event-stream))/
 
+/**
+ * Compresses a response if its type is compressible and the request accepts one of the coder's codings. Returns a
+ * promise only when it compresses a buffered body.
+ */
 function compressed(
   response: HttpResponse,
   { method, headers: requestHeaders }: HttpRequest,
@@ -84,17 +98,19 @@ function compressed(
 ): HttpResponse | Promise<HttpResponse> {
   const { body } = response
   if (method === 'HEAD' || !COMPRESSIBLE.test(response.headers['content-type'] ?? '')) return response
+
   const headers = varying(response.headers)
   const accepted = requestHeaders['accept-encoding']
   const coding = accepted === undefined ? undefined : acceptedCoding(accepted, coder.codings)
   if (coding === undefined)
     return { status: response.status, headers, body, taken: response.taken, sent: response.sent }
+
   const coded = { ...response, headers: { ...headers, 'content-encoding': coding } }
-  return isStream(body)
-    ? { ...coded, body: coder.encode(coding, body) }
-    : compressBuffered({ ...coded, body }, (source) => coder.encode(coding, source))
+  if (isStream(body)) return { ...coded, body: coder.encode(coding, body) }
+  return compressBuffered({ ...coded, body }, (source) => coder.encode(coding, source))
 }
 
+/** Compresses a whole body, and then releases the original. */
 async function compressBuffered(
   { body, taken, ...response }: HttpResponse<BufferedBody>,
   encode: (source: ByteStream) => ByteStream,

@@ -29,6 +29,7 @@ export interface ExchangeRig {
 type Handler = HttpHandler<HttpResponse | HttpUpgrade>
 interface Running {
   readonly listener: HttpListener
+  /** The errors that the server has passed to `onBroken`. */
   readonly broken: unknown[]
   readonly rig: ExchangeRig
   request(request?: ExchangeRequest): Promise<HttpExchange>
@@ -36,6 +37,7 @@ interface Running {
 
 const UPGRADE_HEADERS = { connection: 'Upgrade', upgrade: 'echo' }
 
+/** Registers the contract tests. `create` sets up a fresh server and client for each. */
 export function httpExchangeContract(name: string, create: () => ExchangeRig): void {
   const scenario = (title: string, handler: Handler, run: (running: Running) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
@@ -46,6 +48,7 @@ export function httpExchangeContract(name: string, create: () => ExchangeRig): v
         { ...listenOptions, onBroken: (cause) => broken.push(cause) },
         handler,
       )
+
       try {
         await run({ listener, broken, rig, request: (request = {}) => rig.open(listener, request) })
       } finally {
@@ -54,6 +57,7 @@ export function httpExchangeContract(name: string, create: () => ExchangeRig): v
       }
     })
   }
+
   streams(scenario)
   upgraded(scenario)
 }
@@ -83,6 +87,7 @@ function streams(scenario: Scenario): void {
         const response = await request()
         await response.read()
         const made = await countAtStall(stream.made, rig)
+
         while (stream.made() < made + 10) assert.notEqual(await response.read(), undefined)
         response.disconnect()
         await rig.settle()
@@ -100,6 +105,7 @@ function streams(scenario: Scenario): void {
       async ({ request, listener, rig }) => {
         const response = await request({ method })
         assert.equal(response.status, 200)
+
         if (method === 'HEAD') assert.equal(await response.read(), undefined)
         else await listener.close({ graceMs: 0 })
         await rig.settle()
@@ -140,6 +146,7 @@ function upgraded(scenario: Scenario): void {
         client.send(utf8(text))
         assert.equal(fromUtf8((await client.read()) as Uint8Array), text)
       }
+
       client.send(utf8('end'))
       assert.equal(fromUtf8((await client.read()) as Uint8Array), 'bye')
       assert.equal(await client.read(), undefined)
@@ -236,10 +243,12 @@ function upgraded(scenario: Scenario): void {
   )
 }
 
+/** The byte that fills large bodies. */
 const X = 'x'.charCodeAt(0)
+/** How many times `countAtStall` waits for the traffic to settle before it fails. */
 const SETTLES_MAX = 10
 
-/** Returns the count at which a writer stalls. The socket buffers fill first, at their own pace. */
+/** Waits until a writer stalls because the socket buffers are full, and returns its count at that point. */
 async function countAtStall(count: () => number, rig: ExchangeRig): Promise<number> {
   for (let settles = 0; settles < SETTLES_MAX; settles++) {
     const before = count()
@@ -249,6 +258,7 @@ async function countAtStall(count: () => number, rig: ExchangeRig): Promise<numb
   assert.fail('the writer continues although the client reads nothing')
 }
 
+/** Creates a handler that upgrades if the request offers it, or if the `x-forced` header is set. */
 function upgradeTo(upgrade: HttpUpgrade['upgrade']): Handler {
   return (request) =>
     offersUpgrade(request, 'echo') || request.headers['x-forced'] === 'yes'
@@ -256,10 +266,15 @@ function upgradeTo(upgrade: HttpUpgrade['upgrade']): Handler {
       : plain('no offer', 400)
 }
 
+/** Echoes what it receives, except that it replies to `end` with `bye` and closes. */
 function echo(socket: UpgradedSocket): SocketOwner {
   return {
     onBytes(bytes) {
-      if (fromUtf8(bytes) !== 'end') return void socket.write([bytes])
+      if (fromUtf8(bytes) !== 'end') {
+        socket.write([bytes])
+        return
+      }
+
       socket.write(['bye'])
       socket.end()
     },
@@ -269,6 +284,7 @@ function echo(socket: UpgradedSocket): SocketOwner {
   }
 }
 
+/** Creates socket owners that append their shutdown events to `events`. */
 function recorder(events: string[]): (socket: UpgradedSocket) => SocketOwner {
   return () => ({
     onBytes() {},
@@ -286,12 +302,14 @@ function streamOf(parts: readonly (ByteParts | Error)[], how: 'at once' | 'later
     if (value instanceof Error) throw value
     return value
   }
+
   return {
     next: how === 'at once' ? next : async () => next(),
     cancel: () => assert.fail('a fully read stream must not be cancelled'),
   }
 }
 
+/** Creates an endless stream that counts the parts it has produced and how often it was cancelled. */
 function endless(): ByteStream & { made(): number; cancelled(): number } {
   let made = 0
   let cancelled = 0

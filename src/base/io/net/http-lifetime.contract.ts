@@ -11,6 +11,7 @@ import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpServer } fr
 
 const HOST = 'host: x\r\n'
 
+/** Registers the contract tests. `create` returns the server under test. */
 export function httpLifetimeContract(name: string, create: () => HttpServer): void {
   const listen = (
     handler: HttpHandler,
@@ -24,6 +25,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const inside = Promise.withResolvers<void>()
     const disconnected = Promise.withResolvers<void>()
     const heads = new Set<unknown>()
+
     const gate: HttpGate = {
       enter(head) {
         heads.add(head)
@@ -34,6 +36,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
         if (target === '/gone') disconnected.resolve()
       },
     }
+
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, async (request) => {
       const { target } = request
@@ -43,18 +46,21 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       await release.promise
       return plain('too late')
     })
+
     const here = `http://127.0.0.1:${server.port}`
     for (const length of [0, 10, 900_000]) {
       const rejected = await fetch(`${here}/no`, { method: 'POST', body: 'x'.repeat(length) })
       assert.deepEqual([rejected.status, await rejected.text()], [503, 'not now, 127.0.0.1'])
     }
     assert.equal(await (await fetch(`${here}/yes`, { method: 'POST', body: 'y' })).text(), 'in')
+
     const client = connectRaw(server.port)
     client.send(`GET /gone HTTP/1.1\r\n${HOST}\r\n`)
     await inside.promise
     client.close()
     await disconnected.promise
     release.resolve()
+
     await server.close({ graceMs: 100 })
     assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'left /gone'])
   })
@@ -69,12 +75,16 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
         entered.resolve()
         return new Promise(() => {})
       },
-      left: ({ target }) => void (target === '/gone' && left.resolve()),
+      left({ target }) {
+        if (target === '/gone') left.resolve()
+      },
     }
+
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, ({ body, waitedMs }) =>
       plain(`${body.length} after ${waitedMs}`),
     )
+
     const post = (target: string, length: number): string =>
       `POST ${target} HTTP/1.1\r\n${HOST}content-length: ${length}\r\n\r\n${'x'.repeat(length)}`
     const client = connectRaw(server.port)
@@ -84,6 +94,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       (await client.responses(4)).map(({ body }) => body),
       ['1 after 7', '500000 after 7', '0 after 7', 'too late'],
     )
+
     gone.send(post('/gone', 1))
     await entered.promise
     for (const one of [client, gone]) one.close()
@@ -92,14 +103,16 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   })
 
   test(`${name}: the gate can delay a chunked body as it grows`, async () => {
+    let waits = 0
     const gate: HttpGate = {
       enter: () => undefined,
       grown: () => (waits-- > 0 ? Promise.resolve(1) : undefined),
       left() {},
     }
-    let waits = 0
+
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, ({ body }) => plain(String(body.length)))
+
     const client = connectRaw(server.port)
     for (const [i, chunks] of [1, 50].entries()) {
       waits = 1
@@ -107,6 +120,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       client.send(`POST / HTTP/1.1\r\n${HOST}transfer-encoding: chunked\r\n\r\n${body}0\r\n\r\n`)
       assert.equal((await client.responses(i + 1))[i]?.body, String(chunks * 10_000))
     }
+
     client.close()
     await server.close({ graceMs: 0 })
   })
@@ -121,8 +135,10 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       },
       left: () => {},
     }
+
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, ({ body }) => plain(String(body.length)))
+
     const send = async (chunks: number): Promise<string> => {
       const client = connectRaw(server.port)
       client.send(`POST / HTTP/1.1\r\n${HOST}transfer-encoding: chunked\r\n\r\n`)
@@ -132,6 +148,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       client.close()
       return `${status} ${body}`
     }
+
     assert.equal(await send(9), '200 90000')
     assert.ok(requested.includes(90_000))
     assert.equal(await send(50), '503 too much')
@@ -152,6 +169,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
         },
       }
     })
+
     const here = `http://127.0.0.1:${server.port}`
     for (const target of TARGETS) {
       const got = new Uint8Array(await (await fetch(`${here}${target}`, methodOf(target))).arrayBuffer())
@@ -160,6 +178,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
         target,
       )
     }
+
     await all.promise
     assert.deepEqual(back, TARGETS)
     await server.close({ graceMs: 0 })
@@ -168,6 +187,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   test(`${name}: a body is released even if the client never reads it`, async () => {
     const back = Promise.withResolvers<void>()
     const server = await listen(() => ({ ...plain(new Uint8Array(30_000_000)), taken: back.resolve }))
+
     const client = connectRaw(server.port)
     client.socket.once('data', () => client.close())
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
@@ -182,15 +202,21 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const server = await listen(({ target }) => ({
       ...plain(new Uint8Array(target === '/small' ? 100 : 30_000_000)),
       taken: target === '/gone' ? back.resolve : () => {},
-      sent: () => sent.push(target) === 2 && all.resolve(),
+      sent() {
+        sent.push(target)
+        if (sent.length === 2) all.resolve()
+      },
     }))
+
     const client = connectRaw(server.port)
     client.socket.once('data', () => client.close())
     client.send(`GET /gone HTTP/1.1\r\n${HOST}\r\n`)
     await back.promise
+
     for (const target of ['/small', '/large'])
       await (await fetch(`http://127.0.0.1:${server.port}${target}`)).arrayBuffer()
     await all.promise
+
     await server.close({ graceMs: 0 })
     assert.deepEqual(sent, ['/small', '/large'])
   })
@@ -210,6 +236,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const first = await create().listen({ ...options, port: 0 }, () => plain('first'))
     const second = await create().listen({ ...options, port: first.port }, () => plain('second'))
     assert.equal(second.port, first.port)
+
     await first.close({ graceMs: 0 })
     assert.equal(await (await fetch(`http://127.0.0.1:${second.port}`)).text(), 'second')
     await second.close({ graceMs: 0 })
@@ -225,10 +252,12 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       await release.promise
       return plain('late')
     })
+
     const here = `http://127.0.0.1:${server.port}`
     const cut = assert.rejects(fetch(`${here}/never`))
     const late = fetch(here)
     await reached.promise
+
     const closed = server.close({ graceMs: 300 })
     release.resolve()
     assert.equal(await (await late).text(), 'late')
@@ -241,6 +270,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const client = connectRaw(server.port)
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
     await client.responses(1)
+
     const closed = server.close({ graceMs: 10_000, idleGraceMs: 10_000 })
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
     const [, last] = await client.ended()

@@ -9,6 +9,7 @@ import { connectRaw } from '#base/io/testing/raw-http.ts'
 
 const HOST = 'host: x\r\n'
 
+/** Registers the contract tests. `create` returns the server under test. */
 export function httpServerContract(name: string, create: () => HttpServer): void {
   const listen = (
     handler: HttpHandler,
@@ -96,9 +97,10 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         const withLength = await fetch(url, { method: 'POST', body: big })
         assert.equal(withLength.status, 413)
         assert.equal(await withLength.text(), 'content length too large (200000>1000)')
-        const unsaid = await fetch(url, streaming(big))
-        assert.equal(unsaid.status, 413)
-        assert.match(await unsaid.text(), /^content length too large/)
+
+        const withoutLength = await fetch(url, streaming(big))
+        assert.equal(withoutLength.status, 413)
+        assert.match(await withoutLength.text(), /^content length too large/)
         assert.equal(reached, 0)
       },
     )
@@ -111,9 +113,11 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       const client = connectRaw(port)
       const sizeBytes = 8_000_000
       client.send(`POST / HTTP/1.1\r\n${HOST}content-length: ${sizeBytes}\r\n\r\n`)
+
       const sent = Promise.withResolvers<void>()
       client.socket.write(Buffer.alloc(sizeBytes), () => sent.resolve())
       await sent.promise
+
       assert.equal((await client.responses(1))[0]?.status, 413)
       client.close()
     },
@@ -155,6 +159,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       const client = connectRaw(port)
       const requests = Array.from({ length: 200 }, (_, i) => `GET /${i} HTTP/1.1\r\n${HOST}\r\n`)
       client.send(requests.join(''))
+
       const responses = await client.responses(200)
       assert.deepEqual(
         responses.map(({ body }) => body),
@@ -171,6 +176,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       const client = connectRaw(port)
       client.send(`POST / HTTP/1.1\r\n${HOST}expect: 100-continue\r\ncontent-length: 2\r\n\r\n`)
       assert.equal((await client.responses(1))[0]?.status, 100)
+
       client.send('hi')
       assert.equal((await client.responses(2))[1]?.body, 'hi')
       client.close()
@@ -217,6 +223,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         client.send(request)
         const [first] = await client.responses(1)
         assert.equal(first?.body, 'x')
+
         const isLast = first?.headers['connection']?.toLowerCase() === 'close'
         if (isLast) await client.ended()
         else {
@@ -226,6 +233,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         client.close()
         return isLast
       }
+
       assert.equal(await ended('1.0', ''), true)
       assert.equal(await ended('1.0', 'connection: keep-alive\r\n'), false)
       assert.equal(await ended('1.1', ''), false)
@@ -261,6 +269,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         const client = connectRaw(port)
         client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
         await reached.promise
+
         client.close()
         const reason = await aborted.promise
         assert.ok(reason instanceof Fault && reason.code === 'net/client-disconnected')
@@ -280,6 +289,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         const client = connectRaw(port)
         client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
         await client.responses(1)
+
         client.send(`GET / HTTP/1.1\r\n${HOST}connection: close\r\n\r\n`)
         await client.ended()
         assert.deepEqual(

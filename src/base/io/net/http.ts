@@ -21,11 +21,15 @@ export interface HttpServer {
       readonly host: string
       readonly port: number
       readonly bodyBytesMax: number
+      /** Lets several listeners bind the same port (`SO_REUSEPORT`). */
       readonly shared?: 'reusePort'
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
-      /** The web pages that may use the port; by default, none. `httpServerFor` enforces it, and derives `cors`. */
+      /**
+       * The web origins that may use the port; by default, none. The wrapper `httpServerFor` enforces this
+       * option, and derives `cors` from it.
+       */
       readonly origins?: AllowedOrigins | 'same-origin'
       readonly cors?: CorsHeaders
       /**
@@ -68,13 +72,13 @@ export interface HttpRequest {
    * already disconnected.
    */
   readonly remote: string
-  /** Aborted when the client disconnects. */
+  /** Aborted when the caller disconnects. */
   readonly signal: AbortSignal
   /** How long the request has waited at the gate. */
   readonly waitedMs?: number | undefined
   /**
-   * Lets the server free the body now. Otherwise long bodies add up until they cause a full garbage collection. Nothing
-   * may read the body afterwards, including a socket that has yet to write it.
+   * Frees the body's memory now, because long bodies otherwise add up until they cause a full garbage
+   * collection. Nothing may read the body afterwards, including a socket that has yet to write it.
    */
   releaseBody?(): void
 }
@@ -83,8 +87,9 @@ export interface HttpRequest {
 export type HttpHead = Pick<HttpRequest, 'method' | 'target' | 'headers' | 'remote'>
 
 /**
- * A request's wait at the gate, during which the server reads little from its client. It resolves to the time
- * waited, and the request proceeds, or to a response that rejects it. It never rejects.
+ * A request's wait at the gate, during which the server reads little from its connection. It resolves either
+ * to the milliseconds waited, which admits the request, or to a response that refuses it. The promise never
+ * rejects.
  */
 export type GateWait = Promise<number | HttpResponse<BufferedBody>>
 
@@ -107,13 +112,18 @@ export interface HttpGate {
    * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
    */
   grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | GateWait | undefined
-  /** May be called with the short body of a request that waits, so that the gate can end the wait early. */
+  /**
+   * Called if the whole of a short body arrives while its request waits, so that the gate can end the wait
+   * early.
+   */
   arrived?(head: HttpHead, body: Uint8Array): void
-  /** Returns true under memory pressure. The server then keeps fewer responses for clients that read slowly. */
+  /**
+   * Returns true under memory pressure. The server then keeps fewer responses for callers that read slowly.
+   */
   isShort?(wantedBytes: number): boolean
   /**
-   * Called once for each request that was admitted or had to wait, with the same `head`, when its response has
-   * been sent or the client has disconnected. It ends a wait that is still open.
+   * Called once for each request that was admitted or had to wait, with the same `head`, when its response
+   * has been sent or the caller has disconnected. It ends a wait that is still open.
    */
   left(head: HttpHead): void
   /** Called when the server drops an unhandled request to free memory. Returns the body of its 503 response. */
@@ -126,9 +136,9 @@ export interface HttpResponse<Body = BufferedBody | ByteStream> {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   /**
-   * A stream is sent as it is produced. The server requests the next parts once the client has consumed the
-   * previous ones, and cancels the stream if the client disconnects. A stream that fails before its first
-   * bytes becomes a 500; a later failure aborts the response.
+   * The body, buffered or streamed. A stream is sent as it is produced. The server requests the next parts
+   * once the caller has consumed the previous ones, and cancels the stream if the caller disconnects. A
+   * stream that fails before its first bytes becomes a 500; a later failure aborts the response.
    */
   readonly body: Body
   /**
@@ -137,7 +147,7 @@ export interface HttpResponse<Body = BufferedBody | ByteStream> {
    */
   readonly taken?: (() => void) | undefined
   /**
-   * Called once, when the system has accepted all of a non-streamed body. Not called if the client
+   * Called once, when the operating system has accepted all of a non-streamed body. Not called if the caller
    * disconnects first.
    */
   readonly sent?: (() => void) | undefined
@@ -197,17 +207,20 @@ export async function collectBody(
   bytesMax = Number.POSITIVE_INFINITY,
 ): Promise<Uint8Array> {
   if (!isStream(body)) return bodyToBytes({ body })
+
   const pieces: Uint8Array[] = []
   let length = 0
   for (;;) {
     const parts = await body.next()
     if (parts === undefined) return concatBytes(...pieces)
+
     const piece = joinParts(parts)
     length += piece.length
     pieces.push(piece)
-    if (length <= bytesMax) continue
-    body.cancel()
-    throw new Fault('net/response-too-large', `response exceeds ${bytesMax} bytes`, { bytesMax })
+    if (length > bytesMax) {
+      body.cancel()
+      throw new Fault('net/response-too-large', `response exceeds ${bytesMax} bytes`, { bytesMax })
+    }
   }
 }
 
@@ -218,8 +231,7 @@ export interface HttpListener {
   renew?(certificate: ServerCertificate): void
   /**
    * Stops accepting connections, gives open requests `graceMs` to finish, and then disconnects them. Idle
-   * connections are closed after `idleGraceMs` (default 0), because their clients may be in the middle of
-   * sending.
+   * connections are closed after `idleGraceMs` (default 0), because a request may already be on its way.
    */
   close(options: { readonly graceMs: number; readonly idleGraceMs?: number }): Promise<void>
 }
@@ -252,7 +264,9 @@ export interface HttpClient {
       readonly responseBytesMax: number
       readonly signal?: AbortSignal | undefined
       readonly throttle?: Throttle | undefined
-      /** Takes an oversized body with the status 200. The response then has an empty one. */
+      /**
+       * Receives the body of a 200 response that exceeds `responseBytesMax`. The returned body is then empty.
+       */
       readonly overflow?: Overflow | undefined
     },
   ): Promise<{

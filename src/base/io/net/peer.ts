@@ -24,7 +24,10 @@ export interface PeerMessage {
   readonly data: Uint8Array
 }
 
-/** The first message in each direction must be a Hello of version 5: all later ones are compressed (EIP-706). */
+/**
+ * An open connection to a peer. The first message in each direction must be a Hello of version 5, because all
+ * later ones are compressed (EIP-706).
+ */
 export interface PeerConnection {
   send(message: PeerMessage): void
   /**

@@ -36,20 +36,29 @@ export const vhostOptions = {
   },
 } as const satisfies OptionTable
 
+/** The response header that names the kind of a port. */
 export const PORT_KIND_HEADER = 'x-drover-port'
-/** Accompanies the kind on a replica's or master's HTTP port, which is easily mistaken for its internal port. */
+/**
+ * The response header with the number of a replica's or master's internal port. Their HTTP ports send it,
+ * because they are easily mistaken for the internal port.
+ */
 export const LINK_PORT_HEADER = 'x-drover-link-port'
 
+/** What a port discloses about itself in the two headers above. */
 export interface PortIdentity {
   readonly kind?: PortKind | undefined
-  /** The advertised address of the same process. Only its port number is disclosed. */
+  /** The advertised address of this process's internal port. Only its port number is disclosed. */
   readonly link?: string | undefined
 }
 
 /** Returns the response headers that identify a port. */
 export function identityHeaders({ kind, link = '' }: PortIdentity): Record<string, string> {
   const linkPort = /^(?!unix:).*:([1-9]\d*)$/.exec(link)?.[1]
-  return { ...(kind && { [PORT_KIND_HEADER]: kind }), ...(linkPort && { [LINK_PORT_HEADER]: linkPort }) }
+
+  const headers: Record<string, string> = {}
+  if (kind) headers[PORT_KIND_HEADER] = kind
+  if (linkPort) headers[LINK_PORT_HEADER] = linkPort
+  return headers
 }
 
 /** Parses the value of the kind header, which comes from an untrusted peer. */

@@ -4,7 +4,10 @@ import type { ByteParts } from '#base/lib/bytes.ts'
 
 /** The destination of a stream: one caller's response. */
 export interface StreamSink {
-  /** Called before the first bytes or the end. Until then, the server can still send a different response, and cancel. */
+  /**
+   * Called before the first bytes or the end. It is the server's last chance to cancel the pump and send a
+   * different response.
+   */
   begin(): void
   /**
    * Writes parts.
@@ -13,8 +16,9 @@ export interface StreamSink {
    */
   send(parts: ByteParts, taken: () => void): void
   end(): void
+  /** Called if the stream fails. `begun` is true if `begin` has been called. */
   broke(cause: unknown, begun: boolean): void
-  /** Called once when the stream is no longer read, also before `end` and `broke`. */
+  /** Called once when the pump stops reading: on cancellation, or just before `end` or `broke`. */
   over(): void
 }
 
@@ -36,12 +40,14 @@ export class StreamPump {
   /** Pulls the next parts from the stream. */
   readonly pull = (): void => {
     if (this.#isDone) return
+
     let next: ReturnType<ByteStream['next']>
     try {
       next = this.#stream.next()
     } catch (error) {
       return this.#fail(error)
     }
+
     if (next instanceof Promise) next.then(this.#send, this.#fail)
     else this.#send(next)
   }
@@ -52,11 +58,15 @@ export class StreamPump {
     this.#stream.cancel()
   }
 
+  /** Passes the next parts to the sink, or ends the response if `parts` is undefined. */
   readonly #send = (parts: ByteParts | undefined): void => {
     if (this.#isDone) return
+
     if (!this.#hasStarted) this.#sink.begin()
+    // Check again, because `begin` may have cancelled the pump.
     if (this.#isDone) return
     this.#hasStarted = true
+
     if (parts !== undefined) return this.#sink.send(parts, this.pull)
     this.#finish()
     this.#sink.end()

@@ -20,6 +20,7 @@ export class UpgradedConnection {
     this.#onBroken = onBroken
   }
 
+  /** Creates the owner, and gives it a socket whose `write` also records backpressure. */
   start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
     const { write: send } = this.#socket
     const write = (parts: ByteParts): boolean => {
@@ -27,6 +28,7 @@ export class UpgradedConnection {
       if (!canWriteMore) this.#needsDrain = true
       return canWriteMore
     }
+
     this.#guard(() => {
       this.#owner = upgrade({ ...this.#socket, write })
     })
@@ -43,6 +45,7 @@ export class UpgradedConnection {
     this.#guard(() => this.#owner?.onWritable())
   }
 
+  /** Reports that the listener has begun to shut down. */
   draining(): void {
     this.#guard(() => this.#owner?.onDraining())
   }
@@ -53,7 +56,10 @@ export class UpgradedConnection {
     this.#guard(() => owner?.onClosed())
   }
 
-  /** Untrusted input may make the owner throw. That ends this connection, not the process. */
+  /**
+   * Runs a callback of the owner, and closes the connection if it throws. Untrusted input can cause such an
+   * error, so it must not end the process.
+   */
   #guard(callback: () => void): void {
     try {
       callback()

@@ -42,7 +42,7 @@ export interface WebSocketServer {
 
 /** The server side of a caller's connection. */
 export interface ServedWebSocket {
-  /** Sends text messages in order, at the client's pace. Their bytes must not be modified afterwards. */
+  /** Sends text messages in order, at the caller's pace. Their bytes must not be modified afterwards. */
   send(...messages: readonly ByteParts[]): void
   /**
    * Sends one text message as it is produced. The stream is cancelled if the connection ends, and its failure
@@ -50,11 +50,11 @@ export interface ServedWebSocket {
    */
   sendStream(message: ByteStream): void
   /**
-   * Returns undefined if the client keeps up. Otherwise returns a promise that resolves when it has accepted the
-   * messages sent so far, or when the connection ends.
+   * Returns undefined if the caller keeps up. Otherwise returns a promise that resolves when the caller has
+   * accepted the messages sent so far, or when the connection ends.
    */
   flushed(): Promise<void> | undefined
-  /** Returns the bytes that were written but not yet accepted by the client. */
+  /** Returns the bytes that were written but not yet accepted by the caller. */
   unreadBytes(): number
   /** Sets the handler for complete messages, text or binary. */
   onMessage(handler: (message: Uint8Array) => void): void
@@ -67,10 +67,10 @@ export interface ServedWebSocket {
   onDraining(handler: () => void): void
   /**
    * Reports the memory of the messages that were received but still wait to be handled. The server counts it
-   * towards its limit, and stops reading from the client while it is large.
+   * towards its limit, and stops reading from the caller while it is large.
    */
   setBacklog?(bytes: number): void
-  /** Stops reading from the client for this time. A few messages may still arrive. */
+  /** Stops reading from the caller for this time. A few messages may still arrive. */
   pauseReads?(delayMs: number): void
   /**
    * Sends a close frame after the queued messages.

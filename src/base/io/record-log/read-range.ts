@@ -1,4 +1,6 @@
-/** Reads records that a log is known to have. One that has lost its tail meanwhile fails the read. */
+/**
+ * Reads a range of records that a log is known to have. The read fails if the log has since lost its tail.
+ */
 import { Fault } from '#base/lib/fault.ts'
 import type { LogRecord, RecordLog } from './record-log.ts'
 

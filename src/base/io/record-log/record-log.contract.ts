@@ -39,12 +39,14 @@ export function recordLogContract(
     assert.deepEqual(texts(await log.read(2, { maxBytes: 1_000 })), ['2:c'])
     assert.deepEqual(await log.bounds(), { first: 0, next: 3 })
   })
+
   scenario('read returns at least one record and stops near maxBytes', async (log) => {
     const big = new Uint8Array(10_000).fill(65)
     await log.append([big, big, big])
     assert.equal((await log.read(0, { maxBytes: 1 })).length, 1)
     assert.ok((await log.read(0, { maxBytes: 15_000 })).length <= 2)
   })
+
   scenario('tail yields existing and then new records in order, until it is aborted', async (log, again) => {
     await log.append([utf8('0')])
     const reader = await again()
@@ -56,20 +58,25 @@ export function recordLogContract(
         if (seen.length === 41) controller.abort()
       }
     })()
+
     for (let i = 1; i <= 40; i++) await log.append([utf8(String(i))])
     await tail
+
     assert.deepEqual(
       seen,
       Array.from({ length: 41 }, (_, i) => `${i}:${i}`),
     )
     await reader.close()
   })
+
   scenario('two writers’ batches never mix', async (log, again) => {
     const other = await again()
     const write = async (to: RecordLog, mark: string): Promise<void> => {
       for (let i = 0; i < 20; i++) await to.append([utf8(`${mark}1`), utf8(`${mark}2`), utf8(`${mark}3`)])
     }
+
     await Promise.all([write(log, 'x'), write(other, 'y')])
+
     const all = (await log.read(0, { maxBytes: 1e6 })).map(({ bytes }) => fromUtf8(bytes))
     assert.equal(all.length, 120)
     for (let i = 0; i < all.length; i += 3) {
@@ -78,6 +85,7 @@ export function recordLogContract(
     }
     await other.close()
   })
+
   scenario(
     'trim makes dropped positions too old, and preserves the other records and positions',
     async (log, again) => {
@@ -106,17 +114,21 @@ export function recordLogContract(
       assert.deepEqual(await readAll(log, first), written.slice(first))
       assert.deepEqual(await log.append([utf8('more')]), [next])
       assert.equal(await other.identity(), identity)
+
       const segments = await log.segments()
       assert.deepEqual([segments[0]?.first, segments.at(-1)?.next], [first, next + 1])
       assert.ok(segments.every(({ bytes }) => bytes > 0))
+
       await reader.return?.(undefined)
       await Promise.all([other.close(), stale.close()])
     },
   )
+
   scenario('a reader overtaken by retention fails instead of skipping records', async (log, again) => {
     const slow = await again()
     const before = await appendStretch(log)
     const reader = slow.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
+
     const seen: string[] = []
     const take = async (): Promise<boolean> => {
       const { value } = (await reader.next()) as { value: readonly LogRecord[] }
@@ -126,6 +138,7 @@ export function recordLogContract(
       }
       return seen.length < before.length
     }
+
     let more = await take()
     await log.trim(before.length)
     try {
@@ -133,10 +146,12 @@ export function recordLogContract(
     } catch (error) {
       assert.equal(faultCode(error), 'feed/too-old')
     }
+
     assert.deepEqual(seen, before.slice(0, seen.length))
     await reader.return?.(undefined)
     await slow.close()
   })
+
   scenario('identity is the same for all handles, and a read past the end is empty', async (log, again) => {
     const other = await again()
     assert.equal(await other.identity(), await log.identity())

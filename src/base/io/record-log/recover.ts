@@ -13,10 +13,14 @@ import {
   skipRecordAt,
 } from './segment.ts'
 
-/** Size of one read in a finished segment: the header of a large record, or many small records. */
+/**
+ * The sizes of a read while indexing a finished segment. The small one suits large records, of which only the
+ * header is needed, and the large one suits many small records.
+ */
 const READ_BYTES_MIN = 4 * 1024
 const READ_BYTES_MAX = 64 * 1024
 
+/** The result of `scanSegment`. */
 export interface Scan {
   /** Offset of each record, from the segment's first position on. */
   readonly offsets: number[]
@@ -24,7 +28,7 @@ export interface Scan {
   readonly end: number
   /** The number of trailing bytes that do not form a complete append. */
   readonly torn: number
-  /** The offset of corrupt bytes that had already been synced. */
+  /** The offset of corrupt bytes that had already been synced. Undefined if there are none. */
   readonly damagedAt: number | undefined
 }
 
@@ -37,21 +41,25 @@ export interface Scan {
 export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum): Scan {
   const offsets: number[] = []
   let end = SEGMENT_HEAD_BYTES
-  let whole = 0
+  // The number of records that belong to complete appends.
+  let completeRecords = 0
   let at = SEGMENT_HEAD_BYTES
   for (;;) {
     const record = decodeRecordAt(bytes, at, checksum)
     if (record === undefined || record.position !== first + offsets.length) break
+
     offsets.push(at)
     at = record.end
     if (record.lastOfAppend) {
       end = at
-      whole = offsets.length
+      completeRecords = offsets.length
     }
   }
-  const damaged = at < bytes.length && wasSynced(bytes, at, first + whole, checksum)
-  offsets.length = whole
-  return { offsets, end, torn: bytes.length - end, damagedAt: damaged ? at : undefined }
+
+  // Invalid bytes are damage if they had been synced, and otherwise the torn tail of an interrupted write.
+  const isDamaged = at < bytes.length && wasSynced(bytes, at, first + completeRecords, checksum)
+  offsets.length = completeRecords
+  return { offsets, end, torn: bytes.length - end, damagedAt: isDamaged ? at : undefined }
 }
 
 /**
@@ -62,11 +70,12 @@ export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum
 function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: Checksum): boolean {
   const positionMax = position + (bytes.length - from) / RECORD_HEAD_BYTES
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+
   for (let at = from + 1; at + RECORD_HEAD_BYTES <= bytes.length; at++) {
     const claimed = peekPositions(view, at)
-    const fits = claimed.durable > position && claimed.durable <= claimed.position
-    if (fits && claimed.position <= positionMax && decodeRecordAt(bytes, at, checksum) !== undefined)
-      return true
+    const isPlausible =
+      claimed.durable > position && claimed.durable <= claimed.position && claimed.position <= positionMax
+    if (isPlausible && decodeRecordAt(bytes, at, checksum) !== undefined) return true
   }
   return false
 }
@@ -88,19 +97,26 @@ export async function indexSegment(
   const { name, first, next, end } = segment
   const offsets: number[] = []
   let readBytes = READ_BYTES_MIN
+
   for (let at = SEGMENT_HEAD_BYTES; at < end; ) {
     const bytes = await disk.read(name, at, Math.min(readBytes, end - at))
     const from = at
     const before = offsets.length
+
+    // Index each record whose header lies within this read.
     for (let head = skipRecordAt(bytes, 0); head !== undefined; head = skipRecordAt(bytes, at - from)) {
       if (head.position !== first + offsets.length || from + head.end > end) throw damaged(name, at)
       offsets.push(at)
       at = from + head.end
       if (at - from >= bytes.length) break
     }
+
     if (at === from) throw damaged(name, at)
+
+    // Use a large read next if this one held several headers, because the records are small.
     readBytes = offsets.length - before > 1 ? READ_BYTES_MAX : READ_BYTES_MIN
   }
+
   if (first + offsets.length !== next) throw damaged(name, end)
   return offsets
 }
@@ -108,6 +124,7 @@ export async function indexSegment(
 export const DAMAGE_HINT =
   'Restore the file from a backup, trim the feed past it, or start a new generation: see docs/operations/recovery.md#a-damaged-feed'
 
+/** Creates the fault for damage at byte `at` of the segment file `name`. */
 export function damaged(name: string, at: number): Fault {
   return new Fault(
     'feed/damaged',

@@ -14,8 +14,12 @@ import {
 import { checkSyncedEnd, decodeSyncedEnd, SYNCED_END_FILE } from './synced-end.ts'
 import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
+/** The in-memory state of one segment file. */
 export interface Segment {
-  /** Only the last segment is kept open, so that a long log does not run out of file descriptors. */
+  /**
+   * The open file of the last segment. Finished segments are closed, so that a long log does not run out of
+   * file descriptors.
+   */
   file: DiskFile | undefined
   readonly name: string
   readonly first: number
@@ -23,6 +27,7 @@ export interface Segment {
   readonly startedMs: number
   /** One past its last position. */
   next: number
+  /** The byte offset after its last record. */
   end: number
   /**
    * The offset of each record, starting at `first`. Undefined in a finished segment that was not read
@@ -59,12 +64,16 @@ export async function openSegments(
   deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
   const syncedEnd = decodeSyncedEnd(await readOrDamaged(deps.disk, SYNCED_END_FILE), deps.checksum)
+
   const found: FoundSegment[] = []
   for (const name of names) {
     const one = await readHead(name, name === names.at(-1), deps)
     if (one !== undefined) found.push(one)
   }
+
+  // Each segment but the newest is finished, and is checked against the header of its successor.
   const segments = found.slice(1).map((after, i) => checkFinished(found[i] as FoundSegment, after.head))
+
   const newest = found.at(-1)
   if (newest === undefined) checkSyncedEnd(0, syncedEnd)
   else {
@@ -76,6 +85,7 @@ export async function openSegments(
       throw error
     }
   }
+
   return { segments, identity: found[0]?.head.identity }
 }
 
@@ -96,6 +106,7 @@ async function readHead(
   } finally {
     await file.close()
   }
+
   await disk.remove(name)
   return undefined
 }
@@ -108,6 +119,7 @@ function checkFinished({ name, head, size: end }: FoundSegment, { first, previou
       `the segment that begins at ${first} follows one that begins at ${previous?.first}, not ${name}: a segment is missing. ${DAMAGE_HINT}`,
       { name },
     )
+
   if (previous.end !== end) throw damaged(name, Math.min(end, previous.end))
   return {
     file: undefined,
@@ -120,7 +132,11 @@ function checkFinished({ name, head, size: end }: FoundSegment, { first, previou
   }
 }
 
-/** Reads all of the newest segment that has a header. Its end may be torn. */
+/**
+ * Loads the newest segment that has a header by verifying all its records, and truncates a torn tail.
+ * `isLast` is false if a later file without a header existed. This segment was then fully synced, so a torn
+ * tail is damage.
+ */
 async function openByScan(
   {
     file,
@@ -137,6 +153,7 @@ async function openByScan(
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
   checkSyncedEnd(first + scan.offsets.length, syncedEnd, name)
+
   if (scan.torn > 0) {
     deps.log.warn('truncated incomplete write at the end of the log', {
       name,
@@ -145,8 +162,10 @@ async function openByScan(
     })
     await file.truncate(scan.end)
   }
-  // A killed host may have left whole records that are not on the disk yet. They are synced before any reader gets them.
+
+  // Sync before any reader gets the records, because a killed host may have left some only in the page cache.
   if (isLast) await file.sync()
+
   const { offsets, end } = scan
   return { file, name, first, startedMs, next: first + offsets.length, end, offsets }
 }
@@ -164,11 +183,14 @@ export async function readSegment(
   try {
     if (segment.file !== undefined) return await segment.file.read(offset, length)
   } catch (error) {
-    if (segment.file !== undefined) throw error // otherwise the segment was finished during the read
+    // Ignore the error if the segment was finished and closed during the read, and read it by name instead.
+    if (segment.file !== undefined) throw error
   }
+
   return disk.read(segment.name, offset, length)
 }
 
+/** Creates a segment file with only a header, makes it durable, and leaves it open for appends. */
 export async function makeSegment(
   head: SegmentHead,
   { disk, checksum }: Pick<SegmentDeps, 'disk' | 'checksum'>,
@@ -176,6 +198,7 @@ export async function makeSegment(
   const { first, startedMs } = head
   const name = segmentName(first)
   const file = await disk.open(name)
+
   try {
     await file.truncate(0)
     await file.write(0, [encodeSegmentHead(head, checksum)])
@@ -185,5 +208,6 @@ export async function makeSegment(
     await file.close()
     throw error
   }
+
   return { file, name, first, startedMs, next: first, end: SEGMENT_HEAD_BYTES, offsets: [] }
 }

@@ -13,12 +13,14 @@
 import { concatBytes, equalBytes, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
+/** Computes a CRC-32C. `seed` is the checksum of the preceding bytes, if there are any. */
 export type Checksum = (bytes: Uint8Array, seed?: number) => number
 
 export const SEGMENT_HEAD_BYTES = 64
 export const RECORD_HEAD_BYTES = 28
 /** Largest record (`feed/record-too-large`). Frames are split into parts below 1 MB. */
 export const RECORD_BYTES_MAX = 16 * 1024 * 1024
+
 const MAGIC = utf8('DROVERLG')
 const VERSION = 1
 const LAST_OF_APPEND = 1
@@ -41,6 +43,7 @@ export function encodeSegmentHead(
 ): Uint8Array {
   const head = new Uint8Array(SEGMENT_HEAD_BYTES)
   const view = new DataView(head.buffer)
+
   head.set(MAGIC, 0)
   view.setUint32(8, VERSION)
   head.set(identity, 12)
@@ -48,6 +51,7 @@ export function encodeSegmentHead(
   view.setBigUint64(36, BigInt(startedMs))
   view.setBigUint64(44, BigInt(previous?.first ?? 0))
   view.setBigUint64(52, BigInt(previous?.end ?? 0))
+
   view.setUint32(60, checksum(head.subarray(0, 60)))
   return head
 }
@@ -59,8 +63,10 @@ export function encodeSegmentHead(
  */
 export function decodeSegmentHead(bytes: Uint8Array, checksum: Checksum): SegmentHead | undefined {
   if (bytes.length < SEGMENT_HEAD_BYTES || !equalBytes(bytes.subarray(0, 8), MAGIC)) return undefined
+
   const view = new DataView(bytes.buffer, bytes.byteOffset)
   if (view.getUint32(60) !== checksum(bytes.subarray(0, 60))) return undefined
+
   const version = view.getUint32(8)
   if (version !== VERSION)
     throw new Fault(
@@ -70,6 +76,7 @@ export function decodeSegmentHead(bytes: Uint8Array, checksum: Checksum): Segmen
         version,
       },
     )
+
   const previous = { first: Number(view.getBigUint64(44)), end: Number(view.getBigUint64(52)) }
   return {
     identity: bytes.slice(12, 28),
@@ -89,6 +96,7 @@ export function encodeAppend(
   return records.flatMap((body, i) => {
     const head = new Uint8Array(RECORD_HEAD_BYTES)
     const view = new DataView(head.buffer)
+
     view.setUint32(0, body.length)
     view.setBigUint64(8, BigInt(first + i))
     view.setBigUint64(16, BigInt(durable))
@@ -110,13 +118,16 @@ export interface DecodedRecord {
 /** Decodes the record at an offset. Returns undefined if it is incomplete or corrupt. */
 export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum): DecodedRecord | undefined {
   if (at + RECORD_HEAD_BYTES > bytes.length) return undefined
+
   const view = new DataView(bytes.buffer, bytes.byteOffset + at)
   const length = view.getUint32(0)
   const end = at + RECORD_HEAD_BYTES + length
   if (length > RECORD_BYTES_MAX || end > bytes.length) return undefined
+
   const head = bytes.subarray(at, at + RECORD_HEAD_BYTES)
   const body = bytes.subarray(at + RECORD_HEAD_BYTES, end)
   if (view.getUint32(4) !== checksumOf(head, body, checksum)) return undefined
+
   return {
     position: Number(view.getBigUint64(8)),
     durable: Number(view.getBigUint64(16)),
@@ -144,11 +155,14 @@ export function peekPositions(
   return { position: u64(view, at + 8), durable: u64(view, at + 16) }
 }
 
-/** Avoids bigint, which would dominate the time of a byte-by-byte scan. */
+/**
+ * Reads a big-endian u64 as a number. It avoids bigint, which would dominate the time of a byte-by-byte scan.
+ */
 function u64(view: DataView, at: number): number {
   return view.getUint32(at) * 4_294_967_296 + view.getUint32(at + 4)
 }
 
+/** Returns the checksum of a record: its header without the checksum field, followed by its body. */
 function checksumOf(head: Uint8Array, body: Uint8Array, checksum: Checksum): number {
   const covered = concatBytes(head.subarray(0, 4), head.subarray(8))
   return checksum(body, checksum(covered))

@@ -5,8 +5,8 @@
  *
  * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
  * that reports its location, and nothing is truncated. For other segments only the headers are read; each
- * records the end of the previous segment. Damage in them is found when they are read or scrubbed, and they are open only
- * during a read.
+ * records the end of the previous segment. Those segments are open only during a read, and damage in them is
+ * found when they are read or scrubbed.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -30,7 +30,7 @@ import { makeSegment, next, openSegments, readSegment, type Segment } from './se
 import { SYNCED_END_FILE, writeSyncedEnd } from './synced-end.ts'
 import { isUnreadable } from '#base/io/storage/unreadable.ts'
 
-/** Finished segments whose record offsets are cached in memory. */
+/** The maximum number of finished segments whose record offsets are cached in memory. */
 export const INDEXED_SEGMENTS_MAX = 32
 
 export interface SegmentedLogOptions {
@@ -39,7 +39,10 @@ export interface SegmentedLogOptions {
   readonly segmentBytesMin?: number | undefined
 }
 
-/** The size of a growing segment, as a share of the finished ones. It is the precision of a trim. */
+/**
+ * The size limit of the active segment, as a share of all finished ones together. A trim drops whole
+ * segments, so this share is also its precision.
+ */
 const SEGMENT_SHARE = 1 / 8
 /** The limit on appends that wait for a sync. Further appends are rejected. */
 const PENDING_BYTES_MAX = 256 * 1024 * 1024
@@ -121,13 +124,16 @@ export async function openSegmentedLog(
     if (!isUnreadable(error)) throw error
     throw new Fault('feed/damaged', `${error.message}. ${DAMAGE_HINT}`, { name: `${error.detail['path']}` })
   })
-  // The last segment's file name may not be durable yet either.
+
+  // Sync the directory, because a crash may have left the last segment's file name not yet durable.
   if (names.length > 0) await deps.disk.syncDirectory()
+
   const identity = found ?? deps.random.bytes(16)
   if (segments.length === 0) {
     const startedMs = Math.round(deps.clock.wallMs())
     segments.push(await makeSegment({ first: 0, identity, startedMs, previous: undefined }, deps))
   }
+
   const syncedEnd = await deps.disk.open(SYNCED_END_FILE)
   await writeSyncedEnd(syncedEnd, next(segments), deps.checksum)
   return new Log(options, { ...deps, syncedEnd }, identity, segments)
@@ -147,23 +153,35 @@ class Log implements SegmentedLog {
   readonly #identity: Uint8Array
   readonly #segments: Segment[]
   readonly #listeners = new Set<(bytes: number) => void>()
+  /** Offset between the wall clock and the monotonic clock when the log was opened. */
+  readonly #epochMs: number
+
   #pending: PendingAppend[] = []
   #pendingBytes = 0
+  /** The running `#writeAll`, if any. */
   #writing: Promise<void> | undefined
   /** True if a failed write may have left bytes past the end. */
   #dirty = false
-  #closed = false
-  /** Writers retry several times a second, so a lasting failure is logged once: the log may be on the same full disk. */
+  /**
+   * The code or message of the last append's failure. A repeated failure is not logged again, because writers retry
+   * several times a second, and the log file may be on the same full disk.
+   */
   #failure: string | undefined
+
+  #closed = false
+  /** Resolves to the error of the failed sync that has closed the log. */
   readonly #broken = Promise.withResolvers<unknown>()
+
+  /** The latest trim, which the next one waits for. It never rejects. */
   #trimming: Promise<unknown> = Promise.resolve()
-  readonly #indexing = new Map<Segment, Promise<number[]>>()
-  readonly #withOffsets = new Set<Segment>()
-  readonly #damaged = new WeakMap<Segment, Fault>()
   /** True if files were removed and the directory has not been synced since. */
   #namesUnsynced = false
-  /** Offset between the wall clock and the monotonic clock when the log was opened. */
-  readonly #epochMs: number
+
+  /** The running scans for record offsets. */
+  readonly #indexing = new Map<Segment, Promise<number[]>>()
+  /** The finished segments whose offsets are cached, in the order in which they were added. */
+  readonly #withOffsets = new Set<Segment>()
+  readonly #damaged = new WeakMap<Segment, Fault>()
 
   constructor(options: SegmentedLogOptions, deps: OpenDeps, identity: Uint8Array, segments: Segment[]) {
     this.#options = options
@@ -178,6 +196,7 @@ class Log implements SegmentedLog {
     const bytes = records.reduce((sum, { length }) => sum + length, 0)
     const problem = this.#checkAppend(records, bytes)
     if (problem !== undefined) return Promise.reject(problem)
+
     this.#pending.push({ records, bytes, settle: resolve, fail: reject })
     this.#pendingBytes += bytes
     this.#writing ??= this.#writeAll()
@@ -193,48 +212,58 @@ class Log implements SegmentedLog {
     if (from < first) throw tooOld(from, first)
     const segment = this.#segments.findLast((each) => each.first <= from)
     if (from >= end || segment === undefined) return []
+
     const offsets = await this.#offsetsOf(segment, from)
     const begin = offsets[from - segment.first] as number
-    const last = lastWithin(segment, offsets, from, maxBytes)
-    const bytes = await this.#reading(segment, from, () =>
-      mode
-        ? disk.read(segment.name, begin, last - begin, mode)
-        : readSegment(segment, { offset: begin, length: last - begin }, disk),
-    )
-    const out: LogRecord[] = []
-    for (let at = 0; at < last - begin; ) {
+    const stop = lastWithin(segment, offsets, from, maxBytes)
+    const length = stop - begin
+    const bytes = await this.#reading(segment, from, () => {
+      if (mode) return disk.read(segment.name, begin, length, mode)
+      return readSegment(segment, { offset: begin, length }, disk)
+    })
+
+    const records: LogRecord[] = []
+    for (let at = 0; at < length; ) {
       const record = decodeRecordAt(bytes, at, this.#deps.checksum)
-      if (record === undefined || record.position !== from + out.length)
+      if (record === undefined || record.position !== from + records.length)
         throw this.#noteDamage(segment, damaged(segment.name, begin + at))
-      out.push({ position: record.position, bytes: record.body })
+      records.push({ position: record.position, bytes: record.body })
       at = record.end
     }
-    return out
+    return records
   }
 
   async verify(pause: () => Promise<void>): Promise<void> {
     const { disk, checksum } = this.#deps
     for (const segment of this.#segments.slice()) {
       const { name, first, next: end } = segment
-      const known = this.#damaged.get(segment)
+      const knownDamage = this.#damaged.get(segment)
       try {
         await this.#reading(segment, first, async () => {
-          if (!decodeSegmentHead(await disk.read(name, 0, SEGMENT_HEAD_BYTES, 'uncached'), checksum))
-            throw damaged(name, 0)
+          const head = await disk.read(name, 0, SEGMENT_HEAD_BYTES, 'uncached')
+          if (!decodeSegmentHead(head, checksum)) throw damaged(name, 0)
         })
-        for (let at = first; at < end; await pause())
-          at += (await this.read(at, { maxBytes: VERIFY_BYTES, mode: 'uncached' })).length
-        if (this.#damaged.get(segment) === known) this.#damaged.delete(segment)
+
+        for (let at = first; at < end; ) {
+          const records = await this.read(at, { maxBytes: VERIFY_BYTES, mode: 'uncached' })
+          at += records.length
+          await pause()
+        }
+
+        // The segment is intact, so forget earlier damage, unless another read has found some meanwhile.
+        if (this.#damaged.get(segment) === knownDamage) this.#damaged.delete(segment)
       } catch (error) {
+        // Go on with the next segment if this one was trimmed, or has damage, which the read has recorded.
         if (faultCode(error) !== 'feed/too-old' && faultCode(error) !== 'feed/damaged') throw error
       }
     }
+
     const damage = this.damage()
     if (damage !== undefined) throw damage
   }
 
   damage(): Fault | undefined {
-    // The newest matters most, because a trim past it removes the others too.
+    // Report the newest damaged segment, because a trim past it removes the older ones too.
     const segment = this.#segments.findLast((each) => this.#damaged.has(each))
     return segment && this.#damaged.get(segment)
   }
@@ -242,9 +271,11 @@ class Log implements SegmentedLog {
   bounds(): LogBounds {
     return { first: this.#segments[0]?.first ?? 0, next: next(this.#segments) }
   }
+
   identity(): string {
     return toHex(this.#identity).slice(2)
   }
+
   onAppend(listener: (bytes: number) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -284,20 +315,27 @@ class Log implements SegmentedLog {
     await this.#deps.syncedEnd.close()
   }
 
-  /** Syncs each removal before the next, so that a power loss cannot leave a gap between segments. */
+  /**
+   * Removes the segments below `position`. Each removal is synced before the next, so that a power loss
+   * cannot leave a gap between segments.
+   */
   async #trim(position: number): Promise<LogBounds> {
     if (position > this.bounds().next)
       throw new Fault(
         'feed/trim',
         `position ${position} is not on the feed yet: it ends at ${this.bounds().next}`,
       )
+
     const { disk } = this.#deps
     for (;;) {
       if (this.#namesUnsynced) await disk.syncDirectory()
       this.#namesUnsynced = false
+
       const [oldest, second] = this.#segments
       if (this.#closed || oldest === undefined || second === undefined || second.first > position)
         return this.bounds()
+
+      // Remove the file, unless the segment is damaged because its file is already missing.
       if (!this.#damaged.has(oldest) || (await disk.list()).includes(oldest.name))
         await disk.remove(oldest.name)
       this.#segments.shift()
@@ -305,7 +343,10 @@ class Log implements SegmentedLog {
     }
   }
 
-  /** Concurrent readers of a segment with unknown offsets share one scan. */
+  /**
+   * Returns the record offsets of a segment, and scans its file if they are not cached. Concurrent readers
+   * share one scan.
+   */
   async #offsetsOf(segment: Segment, from: number): Promise<readonly number[]> {
     if (segment.offsets !== undefined) return segment.offsets
     let indexing = this.#indexing.get(segment)
@@ -313,12 +354,14 @@ class Log implements SegmentedLog {
       indexing = indexSegment(segment, this.#deps.disk).finally(() => this.#indexing.delete(segment))
       this.#indexing.set(segment, indexing)
     }
+
     const offsets = await this.#reading(segment, from, () => indexing)
     segment.offsets = offsets
     this.#keepOffsets(segment)
     return offsets
   }
 
+  /** Adds a segment to those with cached offsets, and evicts the earliest one if there are too many. */
   #keepOffsets(finished: Segment): void {
     const [oldest] = this.#withOffsets.add(finished)
     if (oldest === undefined || this.#withOffsets.size <= INDEXED_SEGMENTS_MAX) return
@@ -326,13 +369,19 @@ class Log implements SegmentedLog {
     oldest.offsets = undefined
   }
 
+  /**
+   * Runs a read of a segment at position `from`, and translates its failure: to `feed/too-old` if the segment was
+   * trimmed meanwhile, and to `feed/damaged` if its file is missing or unreadable. Damage is also recorded.
+   */
   async #reading<T>(segment: Segment, from: number, read: () => Promise<T>): Promise<T> {
     try {
       return await read()
     } catch (error) {
-      await this.#trimming // it may have removed the file, but not yet the segment
+      // Wait for a running trim, because it removes a file before it removes the segment from the list.
+      await this.#trimming
       if (!this.#segments.includes(segment)) throw tooOld(from, this.bounds().first)
       if (faultCode(error) === 'feed/damaged') throw this.#noteDamage(segment, error as Fault)
+
       const { code } = ((error as Error).cause ?? {}) as { readonly code?: string }
       if (code !== 'ENOENT' && code !== 'EIO') throw error
       const { name } = segment
@@ -343,27 +392,31 @@ class Log implements SegmentedLog {
     }
   }
 
-  /** Records and returns the damage. Readers retry, so it is logged once for each segment. */
+  /** Records and returns the damage. It is logged only once for each segment, because readers retry. */
   #noteDamage(segment: Segment, damage: Fault): Fault {
     if (!this.#damaged.has(segment)) this.#deps.log.error('record log is damaged', { name: segment.name })
     this.#damaged.set(segment, damage)
     return damage
   }
 
+  /** Returns the reason to reject an append, or undefined if it can be queued. */
   #checkAppend(records: readonly Uint8Array[], bytes: number): Fault | undefined {
     if (this.#closed) return new Fault('feed/closed', 'the log is closed')
+
     const long = records.find(({ length }) => length > RECORD_BYTES_MAX)
     if (long !== undefined)
       return new Fault(
         'feed/record-too-large',
         `record of ${long.length} bytes exceeds the limit of ${RECORD_BYTES_MAX}`,
       )
+
     if (records.length === 0) return new Fault('feed/empty-append', 'cannot append an empty list of records')
     if (this.#pendingBytes + bytes > PENDING_BYTES_MAX)
       return new Fault('feed/overloaded', 'too many bytes are waiting to be written: the disk cannot keep up')
     return undefined
   }
 
+  /** Writes the pending appends, one group at a time, until none is left. A failure rejects only its own group. */
   async #writeAll(): Promise<void> {
     while (this.#pending.length > 0) {
       const group = this.#takeGroup()
@@ -379,19 +432,22 @@ class Log implements SegmentedLog {
         for (const each of group) each.fail(error)
       }
     }
-    // Clear it synchronously: an append before a later microtask would wait forever.
+
+    // Clear `#writing` in the same microtask as the last check of the queue. An append in between would start
+    // no writer, and would wait forever.
     this.#writing = undefined
   }
 
   /**
    * Closes the log after a failed sync. Linux then marks the pages as written, and the next sync succeeds
    * without them (Rebello et al., "Can Applications Recover from fsync Failures?"), so the log must accept no
-   * more appends. The doubtful bytes are truncated, because the next process would otherwise find them in the
+   * more appends. The unsynced bytes are truncated, because the next process would otherwise find them in the
    * page cache.
    */
   async #break(segment: Segment, cause: unknown): Promise<never> {
     this.#closed = true
     for (const each of this.#pending.splice(0)) each.fail(cause)
+
     try {
       await segment.file?.truncate(segment.end)
     } finally {
@@ -400,29 +456,34 @@ class Log implements SegmentedLog {
     throw cause
   }
 
+  /** Removes the appends of one group commit from the queue: at least one, and as many as fit its size limit. */
   #takeGroup(): PendingAppend[] {
     const group: PendingAppend[] = []
     let bytes = 0
-    while (
-      this.#pending.length > 0 &&
-      (group.length === 0 || bytes + (this.#pending[0] as PendingAppend).bytes <= GROUP_BYTES_MAX)
-    ) {
-      const one = this.#pending.shift() as PendingAppend
-      bytes += one.bytes
-      group.push(one)
+    while (this.#pending.length > 0) {
+      const append = this.#pending[0] as PendingAppend
+      if (group.length > 0 && bytes + append.bytes > GROUP_BYTES_MAX) break
+
+      this.#pending.shift()
+      bytes += append.bytes
+      group.push(append)
     }
+
     this.#pendingBytes -= bytes
     return group
   }
 
+  /** Writes a group of appends with one sync, and then makes their records readable. */
   async #writeGroup(group: readonly PendingAppend[]): Promise<void> {
     const segment = await this.#activeSegment()
     assert(segment.offsets !== undefined, 'the active segment has its offsets')
     assert(segment.file !== undefined, 'the active segment is open')
+
     if (this.#dirty) {
       await segment.file.truncate(segment.end)
       this.#dirty = false
     }
+
     const durable = next(this.#segments)
     const offsets: number[] = []
     const parts: Uint8Array[] = []
@@ -438,34 +499,44 @@ class Log implements SegmentedLog {
       parts.push(...encoded)
       positions.push(records.map((_, i) => first + i))
     }
+
     await segment.file.write(segment.end, parts)
     await segment.file.sync().catch((error: unknown) => this.#break(segment, error))
-    // Only now: no record is read before it is synced.
+
+    // Make the records readable only now, after the sync.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
     const bytes = at - segment.end
     segment.end = at
+
     for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
     for (const listener of this.#listeners) listener(bytes)
     await writeSyncedEnd(this.#deps.syncedEnd, segment.next, this.#deps.checksum)
   }
 
+  /** Returns the segment to append to. If the last one is full, finishes it and starts a new one. */
   async #activeSegment(): Promise<Segment> {
     const last = this.#segments.at(-1)
     assert(last !== undefined, 'a log has at least one segment')
+
     const finishedBytes = this.#segments.reduce((sum, { end }) => sum + end, 0) - last.end
-    // A damaged segment is finished early, so that it can be trimmed.
-    const hasRoom = last.end < segmentBytesAfter(finishedBytes, this.#options) && !this.#damaged.has(last)
-    if (hasRoom || last.next === last.first) return last
+    // Treat a damaged segment as full, because only a finished segment can be trimmed.
+    const hasCapacity = last.end < segmentBytesAfter(finishedBytes, this.#options) && !this.#damaged.has(last)
+    const isEmpty = last.next === last.first
+    if (hasCapacity || isEmpty) return last
+
     const head = {
       first: next(this.#segments),
       identity: this.#identity,
       startedMs: Math.max(last.startedMs, this.nowMs()),
       previous: { first: last.first, end: last.end },
     }
-    const fresh = await makeSegment(head, this.#deps).catch((error: unknown) =>
-      faultCode(error) === 'disk/full' ? Promise.reject(error) : this.#break(last, error),
-    )
+    const fresh = await makeSegment(head, this.#deps).catch((error: unknown) => {
+      // A later append can retry after a full disk. Any other error may be a failed sync, so it closes the log.
+      if (faultCode(error) === 'disk/full') return Promise.reject(error)
+      return this.#break(last, error)
+    })
+
     this.#segments.push(fresh)
     this.#keepOffsets(last)
     const { file } = last
@@ -475,7 +546,10 @@ class Log implements SegmentedLog {
   }
 }
 
-/** Returns the offset after the last record that fits in `maxBytes`. At least one record is included. */
+/**
+ * Returns the end offset of a read from position `from`: the first record boundary at which the read has
+ * `maxBytes`, or the end of the segment. At least one record is included.
+ */
 function lastWithin(segment: Segment, offsets: readonly number[], from: number, maxBytes: number): number {
   const begin = offsets[from - segment.first] as number
   let index = from - segment.first + 1

@@ -16,8 +16,9 @@ export function decodeSyncedEnd(bytes: Uint8Array | undefined, checksum: Checksu
   return (bytes && decodeRecordAt(bytes, 0, checksum)?.durable) ?? 0
 }
 
+/** Records that all positions below `next` have been synced. */
 export async function writeSyncedEnd(file: DiskFile, next: number, checksum: Checksum): Promise<void> {
-  // A disk that keeps failing is reported by the next append.
+  // Ignore a failure: the file is only a lower bound, and the next append reports a disk that keeps failing.
   await file.write(0, encodeAppend([new Uint8Array()], next, next, checksum)).catch(() => {})
 }
 

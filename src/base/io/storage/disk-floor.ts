@@ -1,7 +1,7 @@
 /**
  * The disk floor: the free space that each writer must leave, so that Drover never fills the disk of a node
- * (docs/production/requirements.md#disk-space). base/io/node/disk/free-space.ts enforces it, and tools/check/disk-writers.test.ts fails for a
- * writer that names no row of the table.
+ * (docs/production/requirements.md#disk-space). base/io/node/disk/free-space.ts enforces it. Every writer
+ * must name its entry in `WRITERS`, which tools/check/disk-writers.test.ts checks.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
@@ -16,13 +16,13 @@ const WRITERS = {
   spool: 1,
   snapshot: 1,
   scratch: 1,
-  // A master deletes its store here, which the writers above must not be able to cause.
+  // A master deletes its local store at this floor. It is lower so that the writers above cannot cause that.
   localStore: 0.75,
-  // By default these stop at 4 GiB. geth shuts down at 2 GiB.
+  // These writers stop at 4 GiB by default, which is still above the 2 GiB at which geth shuts down.
   feed: 0.5,
   blocks: 0.5,
   auditLog: 0.5,
-  // These have a small size limit, and a cluster needs them to keep serving.
+  // These writers have no floor, because their data is small and a cluster needs them to keep serving.
   controlStore: 0,
   metadata: 0,
 } as const
@@ -31,7 +31,10 @@ export type DiskWriter = keyof typeof WRITERS
 
 /** The default of `--min-free-disk` where Drover knows that no node shares the disk. */
 export const LOW_FLOOR_BYTES = 128 << 20
-/** Files up to this size have no floor, because pruning needs its locks and a log needs its header. */
+/**
+ * The size up to which a file is exempt from the floor, so that pruning can create its locks, and a log its
+ * segment header.
+ */
 export const SMALL_FILE_BYTES_MAX = 4_096
 
 export const floorOptions = {
@@ -52,17 +55,30 @@ export function floorOf(
   writer: DiskWriter,
   { freeDiskBytesMin = Infinity }: Partial<FloorOptions> = {},
 ): number {
-  return WRITERS[writer] && WRITERS[writer] * freeDiskBytesMin
+  // Treat a share of 0 separately, because 0 times Infinity is NaN.
+  const share = WRITERS[writer]
+  return share === 0 ? 0 : share * freeDiskBytesMin
 }
 
-/** Reports whether an error, or its cause, is a write that met the floor or a full disk. */
+/**
+ * Returns true if an error, or its cause, comes from a write that has reached the floor or found the disk
+ * full.
+ */
 export function isDiskShortage(error: unknown): boolean {
   return error instanceof Error && [error, error.cause].map(faultCode).includes('store/disk-low')
 }
 
-/** The disk space that a copy has yet to write. Other copies to the same volume count it as used. */
+/**
+ * A reservation of the disk space that a bulk copy has yet to write. Other copies to the same volume count it
+ * as used.
+ */
 export interface SpaceClaim {
-  /** @throws Fault store/disk-low if the disk is below the floor, or no claim is held and `bytes` do not fit above it */
+  /**
+   * Checks that the disk is above the floor and, unless the claim is already held, that `bytes` more would
+   * fit.
+   *
+   * @throws Fault store/disk-low
+   */
   check(bytes: number): void
   /**
    * Claims the bytes that remain, or releases the claim if they are 0. A claim expires unless it is renewed.

@@ -19,6 +19,7 @@ export interface KeyValueContractOptions {
   readonly numRuns: number
 }
 
+/** Registers the contract tests. */
 export function keyValueContract({ name, open, numRuns }: KeyValueContractOptions): void {
   const using = async (run: (kv: KeyValue) => void): Promise<void> => {
     const kv = open()
@@ -37,6 +38,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
         tx.put('meta', bytes('a'), bytes('2'))
         tx.put('meta', bytes('b'), bytes('3'))
       })
+
       const after = kv.read()
       assert.equal(text(before.get('meta', bytes('a'))), '1')
       assert.equal(before.get('meta', bytes('b')), undefined)
@@ -60,6 +62,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
           }),
         error,
       )
+
       kv.write((tx) => tx.put('logs', bytes('c'), bytes('3')))
       reading(kv, (tx) => {
         assert.equal(text(tx.get('meta', bytes('a'))), '1')
@@ -91,6 +94,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
         for (let i = 0; i < 1_000; i++) tx.put('logs', filled(20, i), filled(500, i))
         tx.put('meta', bytes('a'), bytes('1'))
       })
+
       const before = kv.read()
       kv.clear('logs')
       assert.ok(before.seek('logs', Uint8Array.of(0)))
@@ -99,6 +103,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
         assert.equal(tx.seek('logs', Uint8Array.of(0)), undefined)
         assert.equal(text(tx.get('meta', bytes('a'))), '1')
       })
+
       kv.write((tx) => tx.append('logs', bytes('b'), bytes('2')))
       reading(kv, (tx) => assert.equal(text(tx.seek('logs', Uint8Array.of(0))?.value), '2'))
     }))
@@ -111,6 +116,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
         const row = tx.seek('side', bytes('b')) as Row
         tx.put('logs', row.key, row.key)
       })
+
       reading(kv, (tx) => {
         assert.equal(text(tx.get('side', bytes('b'))), 'value')
         assert.equal(text(tx.get('logs', bytes('b'))), 'b')
@@ -122,6 +128,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       kv.write((tx) => {
         for (const name of ['one', 'two']) tx.put('meta', bytes(name), bytes(name))
       })
+
       reading(kv, (tx) => {
         const first = tx.get('meta', bytes('one'))?.slice()
         const row = tx.seek('meta', bytes('one')) as Row
@@ -143,9 +150,11 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       kv.write((tx) => {
         for (const { key, value } of rows) tx.put('side', key, value)
       })
+
       reading(kv, (tx) => {
         for (const { key, value } of rows) assert.deepEqual(plain(tx.get('side', key)), value)
       })
+
       assert.throws(() => kv.write((tx) => tx.put('side', new Uint8Array(), bytes('x'))))
       assert.throws(() => kv.write((tx) => tx.put('side', filled(KEY_BYTES_MAX + 1, 1), bytes('x'))))
       assert.throws(() => kv.write((tx) => tx.put('side', bytes('x'), filled(VALUE_BYTES_MAX + 1, 1))))
@@ -170,7 +179,10 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
     }))
 }
 
-/** Keys that are prefixes of each other, with the lowest and highest bytes. */
+/**
+ * Generates short keys from only four byte values, including the lowest and the highest, so that keys often
+ * collide or are prefixes of each other.
+ */
 const key = fc
   .uint8Array({ minLength: 1, maxLength: 3 })
   .map((raw) => raw.map((b) => [0, 1, 127, 255][b % 4] as number))
@@ -180,22 +192,30 @@ const change = fc.record({
   how: fc.constantFrom('put', 'insert', 'append'),
 })
 
+/** Applies one random change to both the transaction and the model. A change without a value is a removal. */
 function applyTo(
   model: Map<string, Row>,
   tx: Parameters<Parameters<KeyValue['write']>[0]>[0],
   { key: at, value, how }: typeof change extends fc.Arbitrary<infer Change> ? Change : never,
 ): void {
-  if (value === undefined) assert.equal(tx.remove('history', at), model.delete(String(at)))
-  else if (how === 'insert') {
-    assert.equal(tx.insert('history', at, value), !model.has(String(at)))
-    if (!model.has(String(at))) model.set(String(at), { key: at, value })
-  } else {
-    if (how === 'append') tx.append('history', at, value)
-    else tx.put('history', at, value)
-    model.set(String(at), { key: at, value })
+  if (value === undefined) {
+    assert.equal(tx.remove('history', at), model.delete(String(at)))
+    return
   }
+
+  if (how === 'insert') {
+    const isNew = !model.has(String(at))
+    assert.equal(tx.insert('history', at, value), isNew)
+    if (isNew) model.set(String(at), { key: at, value })
+    return
+  }
+
+  if (how === 'append') tx.append('history', at, value)
+  else tx.put('history', at, value)
+  model.set(String(at), { key: at, value })
 }
 
+/** Checks `get`, `seekBefore`, `seek` and `next` against the model, at each of its keys and a few others. */
 function compareAll(tx: Omit<ReadTx, 'release'>, model: Map<string, Row>): void {
   const rows = [...model.values()].sort((a, b) => compareBytes(a.key, b.key))
   const probes = [
@@ -204,6 +224,7 @@ function compareAll(tx: Omit<ReadTx, 'release'>, model: Map<string, Row>): void 
     Uint8Array.of(1, 0),
     Uint8Array.of(255, 255, 255, 255),
   ]
+
   for (const probe of probes) {
     const first = rows.findIndex((row) => compareBytes(row.key, probe) >= 0)
     const from = first === -1 ? [] : rows.slice(first)
@@ -212,10 +233,11 @@ function compareAll(tx: Omit<ReadTx, 'release'>, model: Map<string, Row>): void 
       plainRow(tx.seekBefore('history', probe)),
       rows[(first === -1 ? rows.length : first) - 1],
     )
+
     const found: Row[] = []
     for (let row = tx.seek('history', probe); row !== undefined; row = tx.next('history')) {
       found.push(plainRow(row) as Row)
-      tx.seekBefore('history', probe) // does not move next
+      tx.seekBefore('history', probe) // must not move the cursor of `next`
     }
     assert.deepEqual(found, from)
     assert.equal(tx.next('history'), undefined)

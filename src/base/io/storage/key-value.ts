@@ -9,16 +9,22 @@ import type { PageCache } from './page-cache.ts'
 
 export const KEY_BYTES_MAX = 480
 export const VALUE_BYTES_MAX = 3_000
-/** A longer value takes a whole page of its own in LMDB, so it should be rare. */
+/**
+ * The longest value that LMDB stores inline. A longer one takes a whole page of its own, so it should be
+ * rare.
+ */
 export const INLINE_VALUE_BYTES_MAX = 1_900
 
 /** `reserve` marks pruning and other upkeep, which may grow a store a little while its disk is below the floor. */
 export type WriteSpace = 'reserve'
 
 export interface KeyValue {
-  /** Present if the store is on disk. During its trials, a read of any table but `meta` may throw WOULD_BLOCK. */
+  /**
+   * The store's non-blocking reads, present if it is on disk. During a trial (see page-cache.ts), a read of
+   * any table but `meta` may throw WOULD_BLOCK.
+   */
   readonly pageCache?: PageCache
-  /** Opens a read transaction, which stays at the last commit. Release it within a second. */
+  /** Opens a read transaction, which sees the last commit and no later one. Release it within a second. */
   read(): ReadTx
   /**
    * Runs `change` in one transaction. If `change` throws, nothing is written.
@@ -62,7 +68,10 @@ export interface ReadTx {
    * undefined.
    */
   next(table: Table): Row | undefined
-  /** Present if native code can read the tables. The result is valid until `release`. */
+  /**
+   * Returns a table's address, which is valid until `release`. Present only if native code can read the
+   * tables.
+   */
   readonly addressOf?: ((table: Table) => TableAddress) | undefined
   release(): void
 }
@@ -75,7 +84,10 @@ export interface Row {
   readonly value: Uint8Array
 }
 
-/** Reads see this transaction's own writes. `seek` and `next` must not be interleaved with writes to the same table. */
+/**
+ * A write transaction. Its reads see its own writes. `seek` and `next` must not be interleaved with writes to
+ * the same table.
+ */
 export interface WriteTx extends Omit<ReadTx, 'release' | 'addressOf'> {
   put(table: Table, key: Uint8Array, value: Uint8Array): void
   /**

@@ -8,7 +8,7 @@ import type { SpaceClaim } from './disk-floor.ts'
 export interface ObjectStore {
   /** The store's address without credentials, for messages. */
   readonly address: string
-  /** Present if the objects are on a local disk. */
+  /** The reservation of disk space for these objects. Present only if they are on a local disk. */
   readonly space?: SpaceClaim
   list(folder: string): Promise<readonly ObjectInfo[]>
   /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
@@ -31,7 +31,11 @@ export interface ObjectInfo {
 
 /** Synchronous reads of objects on this machine. An object that cannot be read counts as absent. */
 export interface ObjectFiles {
-  /** Returns the number of bytes that were read. @throws WOULD_BLOCK in a trial (page-cache.ts) */
+  /**
+   * Reads part of an object into `into`, and returns the number of bytes that were read.
+   *
+   * @throws WOULD_BLOCK in a trial (see page-cache.ts)
+   */
   read(name: string, offset: number, into: Uint8Array): number
   readAll(name: string): Uint8Array | undefined
 }

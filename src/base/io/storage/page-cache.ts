@@ -1,9 +1,10 @@
 /**
  * Reads that do not wait for the disk (decision 96).
  *
- * Store reads are synchronous. During a *trial*, one that meets a page outside the kernel's page cache starts loading it
- * and throws `WOULD_BLOCK`. A state view guesses instead, so that execution goes on to find further cold pages. The work is
- * repeated once they have arrived.
+ * Store reads are synchronous, so a read of a *cold* page, which is not in the kernel's page cache, would
+ * block the thread. Work therefore runs as a *trial*: an attempt in which such a read, a *miss*, starts
+ * loading the page and throws `WOULD_BLOCK`. A state view catches that error and guesses the value, so that
+ * execution goes on and finds further cold pages. The work is repeated once the pages have arrived.
  *
  * Invariant: the outcome of a trial that has missed a page is discarded, whether it is a result or an error.
  */
@@ -11,23 +12,36 @@ import { assert } from '#base/lib/assert.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { FairQueue } from '#base/lib/fairness/fair-queue.ts'
 
-/** Shared, because capturing a stack trace for each miss is expensive. */
+/**
+ * The error of a miss. It is one shared instance, because capturing a stack trace for each miss is expensive.
+ */
 export const WOULD_BLOCK = new Error('the read would have to wait for the disk')
 
-/** Reads in flight for one thread. Further ones wait, and callers take turns. */
+/**
+ * The maximum number of loads in flight for one thread. Further loads are queued, and start round-robin by
+ * caller.
+ */
 export const LOADS_MAX = 64
-/** The loads that one prefetch may have queued. */
+/** The maximum number of loads that one prefetch may have queued or in flight. */
 const QUEUED_MAX = 32 * LOADS_MAX
-/** Trials of one piece of work, after which its reads block. */
+/** The maximum number of trials of one piece of work. After that, its reads block. */
 export const TRIALS_MAX = 32
-/** A trial ends at this many misses, since a wrong guess can lead to any number of useless reads. */
+/** The number of misses that ends a trial, because a wrong guess can lead to any number of useless reads. */
 export const MISSES_MAX = 256
-/** The time that one trial may run on guesses, and that all may take together, beyond the waiting that they save. */
+/**
+ * The time that trials may take beyond what blocking reads of their misses would have taken. `guessing`
+ * applies to one trial after its first miss, and `trials` to all trials of one piece of work together.
+ */
 const ALLOWANCE_MS = { guessing: 2, trials: 10 }
-/** The disk counts as in use for this long after a miss. */
+/** How long `isCold` stays true after a miss. */
 const COLD_MS = 30_000
-/** The items that `prefetch` tries before it concludes that the others are in memory too. */
+/**
+ * The size of the sample that `prefetch` reads before it concludes that the other items are in memory too:
+ * `warm` or `cold` items, depending on `isCold`, plus a `share` of all items. `itemsMin` is for
+ * `isWorthSampling`.
+ */
 const SAMPLE = { warm: 2, cold: 16, share: 1 / 64, itemsMin: 32 }
+/** The weight of the newest load in the moving average of their durations. */
 const NEWEST_READ_WEIGHT = 1 / 16
 
 /** Bytes of an open file, or the directory entries and inodes on a path. */
@@ -41,26 +55,37 @@ export interface FileRange {
 export interface PageLoader {
   nowMs(): number
   start(id: number, range: FileRange): void
-  /** Returns a finished load and its duration. A failed one counts as finished. */
+  /**
+   * Returns a finished load and its duration, or undefined if there is none. With `wait`, it may block until
+   * one finishes. A failed load counts as finished.
+   */
   take(mode: 'wait' | 'poll'): { readonly id: number; readonly ms: number } | undefined
 }
 
 /** The trials of one piece of work, such as a call. */
 export class Trials {
   readonly caller: CallerKey
-  /** The trials that have been discarded. */
+
+  /** The number of trials that have been discarded. */
   discarded = 0
-  /** The misses of the current trial, and of all. */
+  /** The number of misses in the current trial. */
   misses = 0
+  /** The number of misses in all trials. */
   totalMisses = 0
-  /** The time that all trials have run, and its value at the current trial's first miss. */
-  spentMs = 0
-  missedAtMs = 0
+  /** True once a trial has missed contract code. Reading an account then also starts to load its code. */
   hasMissedCode = false
-  /** The loads that are queued or in flight. */
-  loads = 0
-  onLoaded: (() => void) | undefined
+
+  /** The time that all trials have run. */
+  spentMs = 0
+  /** The time that all trials had run at the current trial's first miss. */
+  missedAtMs = 0
+  /** The value of `spentMs` when the last trial was discarded. */
   #discardedMs = 0
+
+  /** The number of loads that are queued or in flight. */
+  loads = 0
+  /** Called when `loads` drops to 0. */
+  onLoaded: (() => void) | undefined
 
   constructor(caller?: CallerKey) {
     this.caller = caller
@@ -76,27 +101,36 @@ export class Trials {
   }
 }
 
+/** The background read of one range, shared by all trials that have missed it. */
 interface Load {
   readonly key: string
   readonly range: FileRange
-  /** Each of these has its own place in the queue, so that none waits behind another caller's reads. */
+  /**
+   * The work that waits for this load. Each waiter has its own entry in the queue, so that it does not wait
+   * behind another caller's reads.
+   */
   readonly waiting: Set<Trials>
   isStarted: boolean
 }
 
 /** Runs the trials of one thread, and loads the pages that they miss. */
 export class PageCache {
-  /** Set while reads must not block. */
+  /** The trials of the running work. Undefined while reads may block. */
   trials: Trials | undefined
   /** Ends a blocking wait early if it returns true, such as at the deadline of the thread's job. */
   isAborted: (() => boolean) | undefined
   /** Set while the running work has guessed keys that the store lacks, which counts as a miss. */
   hasGuessedKeys = false
+
   readonly #loader: PageLoader
+  /** All queued and started loads, by file and offset. */
   readonly #loads = new Map<string, Load>()
+  /** The started loads, by id. */
   readonly #inFlight = new Map<number, Load>()
   readonly #queue = new FairQueue<{ readonly load: Load; readonly trials: Trials }>()
   #lastId = 0
+
+  /** The time at which `trials` was last set. */
   #runsSinceMs = 0
   #coldUntilMs = 0
   /** The moving average of a read's duration. */
@@ -116,7 +150,10 @@ export class PageCache {
     return this.#loader.nowMs() < this.#coldUntilMs
   }
 
-  /** Returns false if the sample of `prefetch` would add much to the cost of so few items, and probably find nothing. */
+  /**
+   * Returns true if calling `prefetch` for this many items is worthwhile. For a few items while the cache is
+   * warm, its sample would add much to their cost, and probably find no cold page.
+   */
   isWorthSampling(items: number): boolean {
     return items >= SAMPLE.itemsMin || (items > 1 && this.isCold)
   }
@@ -136,34 +173,50 @@ export class PageCache {
   miss(ranges: readonly FileRange[]): never {
     const { trials } = this
     assert(trials !== undefined, 'only a read in a trial can miss a page')
-    if (trials.misses++ === 0) trials.missedAtMs = this.#spentMs(trials)
+
+    if (trials.misses === 0) trials.missedAtMs = this.#spentMs(trials)
+    trials.misses++
     trials.totalMisses++
     this.#coldUntilMs = this.#loader.nowMs() + COLD_MS
+
     for (const range of ranges) {
       const key = `${range.file} ${range.offset}`
       const load = this.#loads.get(key) ?? { key, range, waiting: new Set(), isStarted: false }
       if (load.waiting.has(trials)) continue
+
       this.#loads.set(key, load)
       load.waiting.add(trials)
       trials.loads++
       if (!load.isStarted) this.#queue.add(trials.caller, { load, trials })
     }
+
     this.collect()
     throw WOULD_BLOCK
   }
 
-  /** Ends a trial that will be discarded. Call it before an effect, or before work that finds no further pages. @throws WOULD_BLOCK */
+  /**
+   * Ends the running trial if it has missed a page, and so will be discarded. Call it before a side effect,
+   * or before work that would find no further cold pages.
+   *
+   * @throws WOULD_BLOCK
+   */
   endIfMissed(): void {
     if (this.hasMissed) throw WOULD_BLOCK
   }
 
-  /** Ends a trial that has run on guesses for longer than its misses would have blocked. @throws WOULD_BLOCK */
+  /**
+   * Ends the running trial if it has too many misses, or has run on guesses for longer than those misses
+   * would have blocked.
+   *
+   * @throws WOULD_BLOCK
+   */
   limitGuessing(): void {
     const { trials } = this
     if (trials === undefined || trials.misses === 0) return
+
     const guessingMs = this.#spentMs(trials) - trials.missedAtMs
-    if (trials.misses >= MISSES_MAX || guessingMs > ALLOWANCE_MS.guessing + trials.misses * this.#readMs)
-      throw WOULD_BLOCK
+    const budgetMs = ALLOWANCE_MS.guessing + trials.misses * this.#readMs
+    if (trials.misses >= MISSES_MAX || guessingMs > budgetMs) throw WOULD_BLOCK
   }
 
   /** Returns false once the trials are used up, or have taken longer than blocking reads would have. */
@@ -174,18 +227,28 @@ export class PageCache {
 
   /** Resolves when the missed pages have arrived, or after `cancel`. */
   loaded(trials: Trials): Promise<void> {
-    return new Promise((resolve) => (trials.loads === 0 ? resolve() : (trials.onLoaded = resolve)))
+    return new Promise((resolve) => {
+      if (trials.loads === 0) resolve()
+      else trials.onLoaded = resolve
+    })
   }
 
-  /** Like `loaded`, for a thread that may block. Returns false, and cancels the trials, if it was aborted. */
+  /**
+   * Blocks the thread until the missed pages have arrived, and returns true. If `isAborted` ends the wait
+   * first, cancels the trials and returns false.
+   */
   waitFor(trials: Trials): boolean {
     while (trials.loads > 0 && this.isAborted?.() !== true) this.collect('wait')
     if (trials.loads === 0) return true
+
     this.cancel(trials)
     return false
   }
 
-  /** Lets the reads of a trial block from now on, if it has missed nothing and is already too long to repeat. */
+  /**
+   * Lets the reads of the running trial block from now on, if it has missed nothing so far and has already
+   * run too long to be worth repeating.
+   */
   blockIfLong(trials: Trials | undefined): void {
     if (trials === this.trials && trials?.misses === 0 && !this.isWorthRepeating(trials))
       this.#switchTo(undefined)
@@ -197,67 +260,108 @@ export class PageCache {
     return false
   }
 
-  /** Drops the loads that have not started. `trials` must not be used again. */
+  /**
+   * Ends the wait of `trials`. `collect` then drops its loads that have not started. It must not be used
+   * again.
+   */
   cancel(trials: Trials): void {
     trials.loads = 0
     trials.onLoaded?.()
   }
 
   /**
-   * Loads the pages that `read` needs for all items side by side, so that the real reads find them in memory. `read` may
-   * get guesses and run many times, so it must have no effects. It gets only a sample of the items if those are in memory.
+   * Loads the pages that `read` needs for all items concurrently, so that the real reads find them in memory.
+   * `read` may get guesses and run many times, so it must have no effects. If a first sample of the items
+   * misses no page, the other items are skipped.
    *
    * @throws WOULD_BLOCK within a trial, instead of waiting; whatever `read` throws without having missed a page
    */
   prefetch<T>(items: readonly T[], read: (item: T) => unknown): void {
     if (items.length === 0) return
-    const outer = this.trials
     this.endIfMissed()
+
+    // Within a trial, the misses are added to that trial, whose owner waits for them. Otherwise this method blocks.
+    const outer = this.trials
     const trials = outer ?? new Trials()
     const sample = (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items.length
     const missesBefore = trials.totalMisses
+
+    // Each round repeats the items that have missed, because a loaded page may lead to another cold one.
     for (let left = interleaved(items, sample); left.length > 0; trials.next()) {
       const missed: T[] = []
       for (const [i, item] of left.entries()) {
-        // The items to come count too, or one early pause of this thread would leave all of them to blocking reads.
-        const expected = trials.totalMisses + (missed.length / i) * (left.length - i)
-        if (i >= sample && (expected === 0 || !this.isWorthRepeating(trials, expected))) break
-        if (!outer && trials.loads >= QUEUED_MAX && !this.waitFor(trials)) return
-        if (outer && trials.totalMisses - missesBefore >= MISSES_MAX) break
-        if (this.#misses(trials, () => read(item))) missed.push(item)
+        // After the sample, stop if nothing was missed or the time budget is spent. The budget includes the misses
+        // expected of the remaining items, or one early pause of this thread would leave them all to blocking reads.
+        const expectedMisses = trials.totalMisses + (missed.length / i) * (left.length - i)
+        if (i >= sample && (expectedMisses === 0 || !this.isWorthRepeating(trials, expectedMisses))) break
+
+        // Bound the open loads: a trial stops at its limit, and a blocking prefetch waits for its queue to drain.
+        if (outer) {
+          if (trials.totalMisses - missesBefore >= MISSES_MAX) break
+        } else if (trials.loads >= QUEUED_MAX) {
+          const isLoaded = this.waitFor(trials)
+          if (!isLoaded) return
+        }
+
+        if (this.#runAndDetectMiss(trials, () => read(item))) missed.push(item)
       }
+
+      // A trial has only one round. Restore its count of misses, which was reset for each item.
       if (outer) {
         outer.misses = outer.totalMisses - missesBefore
         if (outer.misses > 0) throw WOULD_BLOCK
         return
       }
-      left = this.waitFor(trials) && this.isWorthRepeating(trials) ? missed : []
+
+      const shouldRepeat = this.waitFor(trials) && this.isWorthRepeating(trials)
+      left = shouldRepeat ? missed : []
     }
   }
 
-  /** Takes the finished loads, and starts queued ones in their place. */
+  /** Takes the finished loads, and starts queued ones in their place. With `wait`, it may block for the first. */
   collect(mode: 'wait' | 'poll' = 'poll'): void {
-    for (let done = this.#loader.take(mode); done !== undefined; done = this.#loader.take('poll')) {
-      const { key, waiting } = this.#inFlight.get(done.id) as Load
-      this.#inFlight.delete(done.id)
-      this.#loads.delete(key)
-      this.#readMs += NEWEST_READ_WEIGHT * (done.ms - this.#readMs)
-      for (const trials of waiting) if (trials.loads > 0 && --trials.loads === 0) trials.onLoaded?.()
+    for (let done = this.#loader.take(mode); done !== undefined; done = this.#loader.take('poll'))
+      this.#finishLoad(done.id, done.ms)
+    this.#startQueuedLoads()
+  }
+
+  /** Removes a finished load, and wakes the work for which it was the last one. */
+  #finishLoad(id: number, durationMs: number): void {
+    const { key, waiting } = this.#inFlight.get(id) as Load
+    this.#inFlight.delete(id)
+    this.#loads.delete(key)
+    this.#readMs += NEWEST_READ_WEIGHT * (durationMs - this.#readMs)
+
+    for (const trials of waiting) {
+      const isCancelled = trials.loads <= 0
+      if (isCancelled) continue
+      trials.loads--
+      if (trials.loads === 0) trials.onLoaded?.()
     }
+  }
+
+  #startQueuedLoads(): void {
     while (this.#inFlight.size < LOADS_MAX) {
       const next = this.#queue.take()
       if (next === undefined) return
       const { load, trials } = next
       if (load.isStarted) continue
+
       if (trials.loads > 0) {
         load.isStarted = true
-        this.#inFlight.set(++this.#lastId, load)
+        this.#lastId++
+        this.#inFlight.set(this.#lastId, load)
         this.#loader.start(this.#lastId, load.range)
-      } else if (load.waiting.delete(trials) && load.waiting.size === 0) this.#loads.delete(load.key)
+      } else {
+        // The work was cancelled, so drop the load unless other work waits for it too.
+        const wasWaiting = load.waiting.delete(trials)
+        if (wasWaiting && load.waiting.size === 0) this.#loads.delete(load.key)
+      }
     }
   }
 
-  #misses(trials: Trials, work: () => unknown): boolean {
+  /** Runs `work` as part of a trial, and returns true if it has missed a page. An error after a miss is ignored. */
+  #runAndDetectMiss(trials: Trials, work: () => unknown): boolean {
     trials.misses = 0
     try {
       this.run(trials, work)
@@ -267,6 +371,7 @@ export class PageCache {
     return trials.misses > 0
   }
 
+  /** Makes `trials` the running work, and charges the time since the last switch to the previous one. */
   #switchTo(trials: Trials | undefined): void {
     const nowMs = this.#loader.nowMs()
     if (this.trials !== undefined) this.trials.spentMs += nowMs - this.#runsSinceMs
@@ -274,12 +379,16 @@ export class PageCache {
     this.trials = trials
   }
 
+  /** Returns the time that all trials of a piece of work have run, including the one that is running now. */
   #spentMs(trials: Trials): number {
     return trials.spentMs + (trials === this.trials ? this.#loader.nowMs() - this.#runsSinceMs : 0)
   }
 }
 
-/** Reorders items into runs of about `count` evenly spaced ones, because neighbours tend to be equally warm. */
+/**
+ * Reorders items into runs of about `count` evenly spaced ones. The first run is then a fair sample, whereas
+ * neighbouring items tend to be all cached or all cold.
+ */
 function interleaved<T>(items: readonly T[], count: number): T[] {
   const stride = Math.ceil(items.length / count)
   const result: T[] = []

@@ -15,9 +15,12 @@ export interface Spool {
   readonly checksums: number[]
 }
 
-/** Whatever reads a spool throws Fault disk/failed if its file is damaged. */
+/**
+ * Creates, writes and reads spools. Every method that reads one throws Fault disk/failed if its file is
+ * damaged.
+ */
 export interface Spools {
-  /** The size of the largest response, which its writer enforces. */
+  /** The maximum size of one response. The code that writes a spool must enforce it. */
   readonly responseBytesMax: number
   /** Creates an empty spool that counts against this caller's quota. It does no I/O, so it cannot fail. */
   create(callerKey?: CallerKey): Spool

@@ -1,5 +1,5 @@
 /**
- * A RecordLog in memory, for tests and for roles in one process. All holders of the object share the same
+ * A RecordLog in memory, for tests and for roles in one process. All users of the object share the same
  * records.
  */
 import { Fault } from '#base/lib/fault.ts'
@@ -10,6 +10,7 @@ export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
   const records: Uint8Array[] = []
   let first = 0
   const wakers = new Set<() => void>()
+
   const next = (): number => first + records.length
 
   const bounds = (): LogBounds => ({ first, next: next() })
@@ -20,6 +21,7 @@ export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
         from,
         first,
       })
+
     const out: LogRecord[] = []
     let bytes = 0
     for (let position = from; position < next() && (out.length === 0 || bytes < maxBytes); position++) {
@@ -29,6 +31,8 @@ export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
     }
     return out
   }
+
+  /** Resolves at the next append, or when the signal is aborted. */
   const changed = (signal: AbortSignal): Promise<void> => {
     const { promise, resolve } = Promise.withResolvers<void>()
     wakers.add(resolve)

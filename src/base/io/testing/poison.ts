@@ -1,4 +1,7 @@
-/** Catches a handler that keeps a borrowed message, or a body that it has released. */
+/**
+ * Overwrites bytes after their use, so that tests catch a handler that keeps a borrowed message or a released
+ * body.
+ */
 const POISON_BYTE = 0xdb
 
 /**

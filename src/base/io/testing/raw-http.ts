@@ -34,9 +34,11 @@ const WAIT_MS = scaled(60_000)
 export function connectRaw(port: number, { bodiless = false, from = '127.0.0.1' } = {}): RawConnection {
   const socket = connect({ port, host: '127.0.0.1', localAddress: from })
   socket.setNoDelay(true)
+
   let received = ''
   let isEnded = false
   let check = (): void => {}
+
   socket.on('data', (bytes: Buffer) => {
     received += bytes.toString('latin1')
     check()
@@ -49,6 +51,7 @@ export function connectRaw(port: number, { bodiless = false, from = '127.0.0.1' 
   socket.on('end', end)
   socket.on('close', end)
 
+  /** Waits until `done` accepts the responses so far. Rejects if the connection ends first, or after a timeout. */
   const until = (done: (responses: readonly RawResponse[]) => boolean): Promise<readonly RawResponse[]> => {
     const { promise, resolve, reject } = Promise.withResolvers<readonly RawResponse[]>()
     const late = setTimeout(
@@ -63,6 +66,7 @@ export function connectRaw(port: number, { bodiless = false, from = '127.0.0.1' 
     check()
     return promise.finally(() => clearTimeout(late))
   }
+
   return {
     socket,
     send: (bytes) => void socket.write(typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes),
@@ -79,6 +83,7 @@ export function parseResponses(text: string, bodiless = false): readonly RawResp
   for (let at = 0; ; ) {
     const end = text.indexOf('\r\n\r\n', at)
     if (end < 0) return responses
+
     const [line = '', ...fields] = text.slice(at, end).split('\r\n')
     const headers = Object.fromEntries(
       fields.map((field) => [
@@ -86,6 +91,7 @@ export function parseResponses(text: string, bodiless = false): readonly RawResp
         field.slice(field.indexOf(':') + 1).trim(),
       ]),
     )
+
     const length = bodiless ? 0 : Number(headers['content-length'] ?? 0)
     const body = text.slice(end + 4, end + 4 + length)
     if (body.length < length) return responses

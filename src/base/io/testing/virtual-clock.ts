@@ -17,11 +17,13 @@ export function createVirtualClock(): VirtualClock {
   let nowMs = 0
   let sequence = 0
   const timers = new Map<number, { readonly atMs: number; readonly callback: () => void }>()
+
   const after: Clock['after'] = (delayMs, callback) => {
     const id = sequence++
     timers.set(id, { atMs: nowMs + Math.max(0, delayMs), callback })
     return { cancel: () => timers.delete(id) }
   }
+
   return {
     wallMs: () => 1_700_000_000_000 + nowMs,
     nowMs: () => nowMs,
@@ -32,6 +34,7 @@ export function createVirtualClock(): VirtualClock {
         reject(signal.reason)
         return promise
       }
+
       const timer = after(delayMs, resolve)
       signal?.addEventListener('abort', () => {
         timer.cancel()
@@ -39,7 +42,9 @@ export function createVirtualClock(): VirtualClock {
       })
       return promise
     },
-    pause: (ms) => void (nowMs += ms),
+    pause(ms) {
+      nowMs += ms
+    },
     async advance(ms) {
       const endMs = nowMs + ms
       await settle()
@@ -56,6 +61,7 @@ export function createVirtualClock(): VirtualClock {
   }
 }
 
+/** Returns the timer to fire next, or undefined if none is due by `endMs`. */
 function earliest(
   timers: ReadonlyMap<number, { readonly atMs: number; readonly callback: () => void }>,
   endMs: number,

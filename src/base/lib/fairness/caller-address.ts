@@ -32,16 +32,20 @@ export function createCallerResolver(
 ): ((request: RequestOrigin) => string) | undefined {
   const networks = proxies.map(parseNetwork)
   if (!networks.every((network) => network !== undefined)) return undefined
+
   const isProxy = (written: string): boolean => {
     const address = parseAddress(written)
     return networks.some(([base, bits]) => address?.kind() === base.kind() && address.match(base, bits))
   }
+
   return ({ remote, headers }) => {
     const forwarded = headers['x-forwarded-for']
     if (forwarded === undefined) return callerAddress(remote)
-    const before = forwarded.split(',')
+
+    // Walk back from the peer for as long as the address is a trusted proxy.
+    const hops = forwarded.split(',')
     let caller = remote
-    while (before.length > 0 && isProxy(caller)) caller = withoutPort(before.pop() as string)
+    while (hops.length > 0 && isProxy(caller)) caller = withoutPort(hops.pop() as string)
     return callerAddress(caller)
   }
 }
@@ -54,12 +58,18 @@ function withoutPort(written: string): string {
     .replace(/^([\d.]+):\d+$/, '$1')
 }
 
-/** An IPv4 address must have four decimal parts. One that is mapped into IPv6 is returned as IPv4. */
+/**
+ * Parses an IP address, or returns undefined if it is invalid. An IPv4 address must have four decimal parts.
+ * One that is mapped into IPv6 is returned as IPv4.
+ */
 function parseAddress(written: string): Address | undefined {
-  const bare = written.replace(/%.*$/, '') // the name of an interface
+  const bare = written.replace(/%.*$/, '') // strip the zone, as in fe80::1%eth0
   const last = bare.slice(bare.lastIndexOf(':') + 1)
-  if ((last === bare || last.includes('.')) && !ipaddr.IPv4.isValidFourPartDecimal(last)) return undefined
-  // Only the prefix ::ffff: maps an address (RFC 4291 §2.5.5), so leading zeros are made explicit.
+  const endsInIpv4 = last === bare || last.includes('.')
+  if (endsInIpv4 && !ipaddr.IPv4.isValidFourPartDecimal(last)) return undefined
+
+  // Write `::1.2.3.4` as `0::1.2.3.4`, because the library would take the former for a mapped IPv4 address.
+  // Only the prefix `::ffff:` maps an address (RFC 4291 §2.5.5).
   const explicit = bare.replace(/^::(?=[^:]*$)/, '0::')
   return ipaddr.isValid(explicit) ? ipaddr.process(explicit) : undefined
 }
@@ -69,6 +79,7 @@ function parseNetwork(written: string): readonly [Address, number] | undefined {
   const [first = '', length] = written.split('/')
   const base = parseAddress(first)
   if (base === undefined) return undefined
+
   const bitsMax = 8 * base.toByteArray().length
   if (length === undefined) return [base, bitsMax]
   return /^\d{1,3}$/.test(length) && Number(length) <= bitsMax ? [base, Number(length)] : undefined

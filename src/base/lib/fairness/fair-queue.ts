@@ -1,6 +1,7 @@
 /** Fair queueing: one FIFO queue per caller, served round-robin, so that one caller's backlog does not delay another. */
 import type { CallerKey } from './caller-key.ts'
 
+/** A caller may hold up to this multiple of the capacity that is still free. */
 const HELD_PER_FREE_MAX = 4
 
 /**
@@ -67,8 +68,11 @@ export class FairQueue<T> {
     for (const [caller, queue] of this.#queues) {
       const item = queue.values().next().value as T
       if (matches?.(item) === false) continue
+
       this.delete(caller, item)
-      if (this.#queues.delete(caller)) this.#queues.set(caller, queue)
+      // Reinsert the caller's queue, unless it is now empty, to move it to the end of the map.
+      const hasMore = this.#queues.delete(caller)
+      if (hasMore) this.#queues.set(caller, queue)
       return item
     }
     return undefined

@@ -13,7 +13,10 @@ const PARSERS = {
   switch: (text) => text === 'true',
 } satisfies Record<OptionSpec['type'], (text: string) => unknown>
 
-/** Returns the values of a process that is started without options. A required one is empty. */
+/**
+ * Returns the option values of a process that is started without options. A required option is parsed from an
+ * empty string.
+ */
 export function defaultsOf<T extends OptionTable>(table: T): OptionValues<T> {
   const values = Object.entries(table).map(([name, spec]) => {
     const text = spec.default ?? (spec.required || spec.type === 'switch' ? '' : undefined)

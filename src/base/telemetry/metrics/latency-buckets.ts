@@ -5,12 +5,13 @@
 
 const E12 = [1, 1.2, 1.5, 1.8, 2.2, 2.7, 3.3, 3.9, 4.7, 5.6, 6.8, 8.2]
 const E6 = [1, 1.5, 2.2, 3.3, 4.7, 6.8]
-/** The first bound is 10 µs. */
+/** The power of ten of the first bound, 10 µs. */
 const FIRST_EXPONENT = -5
 
 /**
- * For histograms without labels: 91 buckets up to 330 s, just above the longest timeout that can be configured.
- * Neighbouring bounds differ by at most 25 %, and so does any quantile estimate from the true value.
+ * The bounds for histograms without labels: 91 buckets up to 330 s, just above the longest timeout that can
+ * be configured. Neighbouring bounds differ by at most 25 %, so any quantile estimate is within 25 % of the
+ * true value.
  */
 export const LATENCY_BUCKETS = boundsUpTo(330, E12)
 
@@ -24,7 +25,7 @@ export const COARSE_LATENCY_BUCKETS = boundsUpTo(33, E6)
 function boundsUpTo(maxSeconds: number, mantissas: readonly number[]): readonly number[] {
   const bounds: number[] = []
   for (let exponent = FIRST_EXPONENT; 10 ** exponent <= maxSeconds; exponent++)
-    // Parsing avoids the rounding error of a product, which would show in the `le` label.
+    // Parse each bound from text, because the rounding error of a product would show in the `le` label.
     bounds.push(...mantissas.map((mantissa) => Number(`${mantissa}e${exponent}`)))
   return bounds.filter((bound) => bound <= maxSeconds)
 }

@@ -43,7 +43,10 @@ interface Series {
   readonly counts: number[]
 }
 
-/** Series of one metric, unless its label sets allow more. Labels come from closed sets, so more is a bug. */
+/**
+ * The limit on the series of one metric, unless its declared labels allow more. Labels come from closed sets,
+ * so exceeding it is a bug.
+ */
 const SERIES_MAX = 1_000
 /**
  * Snapshots round cumulative values to a multiple of 2^-20, so that adding them is exact in any order. Otherwise a
@@ -55,16 +58,23 @@ const NO_LABELS: Labels = {}
 /** Creates an empty registry. Declaring a metric twice returns the same series. */
 export function createMeterRegistry(): MeterRegistry {
   const metrics = new Map<string, Metric>()
+
   const declare = (descriptor: Descriptor): Metric => {
     const metric = metrics.get(descriptor.name) ?? new Metric(descriptor)
     assert(metric.descriptor.type === descriptor.type, `the metric ${descriptor.name} has only one type`)
     metrics.set(descriptor.name, metric)
     return metric
   }
+
   const gauge = (name: string, help: string, aggregator: Descriptor['aggregator']) => {
     const metric = declare({ name, help, type: 'gauge', aggregator })
-    return { set: (value: number, labels?: Labels) => void (metric.series(labels).value = value) }
+    return {
+      set(value: number, labels?: Labels) {
+        metric.series(labels).value = value
+      },
+    }
   }
+
   const snapshot = (): MetricsSnapshot => [...metrics.values()].map((metric) => metric.snapshot())
 
   return {
@@ -77,10 +87,16 @@ export function createMeterRegistry(): MeterRegistry {
         combinations: combinationsOf(labelSets),
       })
       for (const labels of initialLabels(labelSets)) metric.series(labels)
-      return { add: (n: number, labels?: Labels) => void (metric.series(labels).value += n) }
+      return {
+        add(n: number, labels?: Labels) {
+          metric.series(labels).value += n
+        },
+      }
     },
+
     gauge: (name: string, help: string) => gauge(name, help, 'max'),
     additiveGauge: (name, help) => gauge(name, help, 'sum'),
+
     histogram(name: string, help: string, buckets: readonly number[], labelSets: LabelSets = {}) {
       const metric = declare({
         name,
@@ -94,17 +110,20 @@ export function createMeterRegistry(): MeterRegistry {
       return {
         observe(value: number, labels?: Labels) {
           const series = metric.series(labels)
+          const bucket = bucketOf(bounds, value)
           series.value += value
-          ;(series.counts[bucketOf(bounds, value)] as number)++
+          series.counts[bucket] = (series.counts[bucket] as number) + 1
         },
       }
     },
+
     snapshot,
     takeChanges() {
       const changed = [...metrics.values()].filter(({ isChanged }) => isChanged)
       for (const metric of changed) metric.isChanged = false
       return changed.map((metric) => metric.snapshot())
     },
+
     absorb(other) {
       for (const { series, ...descriptor } of other) {
         if (descriptor.type === 'gauge') continue
@@ -112,10 +131,12 @@ export function createMeterRegistry(): MeterRegistry {
         for (const { labels, value, counts } of series) {
           const own = metric.series(labels)
           own.value += value
-          counts.forEach((count, i) => ((own.counts[i] as number) += count))
+          for (let i = 0; i < counts.length; i++)
+            own.counts[i] = (own.counts[i] as number) + (counts[i] as number)
         }
       }
     },
+
     render: () => snapshot().flatMap(samplesOf).map(sampleLine).join(''),
   }
 }
@@ -128,26 +149,31 @@ export interface Sample {
 
 /** Expands a metric into Prometheus samples. A histogram becomes cumulative `_bucket`s, a `_sum` and a `_count`. */
 export function samplesOf({ name, buckets, series }: MetricSnapshot): readonly Sample[] {
-  return series.flatMap(({ labels, value, counts }) => {
-    if (buckets === undefined) return { metricName: name, labels, value }
+  if (buckets === undefined) return series.map(({ labels, value }) => ({ metricName: name, labels, value }))
+
+  const samples: Sample[] = []
+  for (const { labels, value, counts } of series) {
     let total = 0
-    const cumulative = counts.map((count, i) => ({
-      metricName: `${name}_bucket`,
-      labels: { ...labels, le: String(buckets[i] ?? '+Inf') },
-      value: (total += count),
-    }))
-    return [
-      ...cumulative,
-      { metricName: `${name}_sum`, labels, value },
-      { metricName: `${name}_count`, labels, value: total },
-    ]
-  })
+    for (const [i, count] of counts.entries()) {
+      total += count
+      const le = String(buckets[i] ?? '+Inf')
+      samples.push({ metricName: `${name}_bucket`, labels: { ...labels, le }, value: total })
+    }
+    samples.push({ metricName: `${name}_sum`, labels, value })
+    samples.push({ metricName: `${name}_count`, labels, value: total })
+  }
+  return samples
 }
 
+/** One metric with all its series. */
 class Metric {
   readonly descriptor: Descriptor
+  /** True if the metric was declared or recorded since the last `takeChanges`. */
   isChanged = true
+
+  /** All series, by the JSON of their labels. */
   readonly #byKey = new Map<string, Series>()
+  /** Two caches in front of `#byKey`: by the identity of the labels object, and the result of the last lookup. */
   readonly #byIdentity = new WeakMap<Labels, Series>()
   #lastLabels: Labels | undefined
   #last: Series | undefined
@@ -156,6 +182,7 @@ class Metric {
     this.descriptor = descriptor
   }
 
+  /** Returns the series to record into, which it creates if necessary, and marks the metric as changed. */
   series(labels = NO_LABELS): Series {
     this.isChanged = true
     if (labels !== this.#lastLabels) {
@@ -184,6 +211,7 @@ class Metric {
       series = { labels, value: 0, counts: buckets === undefined ? [] : [...buckets, Infinity].map(() => 0) }
       this.#byKey.set(key, series)
     }
+
     this.#byIdentity.set(labels, series)
     return series
   }
@@ -209,11 +237,15 @@ function combinationsOf(sets: LabelSets): number {
 function initialLabels(sets: LabelSets): readonly Labels[] {
   const [first, second] = Object.entries(sets)
   if (first === undefined) return [NO_LABELS]
-  return second === undefined ? first[1].map((value) => ({ [first[0]]: value })) : []
+  if (second !== undefined) return []
+
+  const [label, values] = first
+  return values.map((value) => ({ [label]: value }))
 }
 
 /** Formats a sample as a line of the Prometheus text format. */
 export function sampleLine({ metricName, labels, value }: Sample): string {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}=${JSON.stringify(text)}`)
-  return `${metricName}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
+  const labelText = pairs.length === 0 ? '' : `{${pairs.join(',')}}`
+  return `${metricName}${labelText} ${value}\n`
 }

@@ -29,6 +29,7 @@ interface Thread {
   readonly pending: { readonly sentMs: number; readonly resolve: () => void }[]
 }
 
+/** Requests and keeps the metrics snapshots of a changing set of threads. */
 export class ThreadCollector {
   readonly #clock: Clock
   readonly #threads = new Set<Thread>()
@@ -42,6 +43,7 @@ export class ThreadCollector {
   add(requestSnapshot: () => void): CollectedThread {
     const thread: Thread = { requestSnapshot, latest: [], utilization: new Utilization(), pending: [] }
     this.#threads.add(thread)
+
     return {
       receive: (snapshot) => {
         thread.latest = snapshot
@@ -60,7 +62,7 @@ export class ThreadCollector {
   async refresh(): Promise<void> {
     const nowMs = this.#clock.nowMs()
     const responses = [...this.#threads]
-      .filter(({ pending }) => nowMs - (pending[0]?.sentMs ?? nowMs) < SNAPSHOT_TIMEOUT_MS)
+      .filter((thread) => unresponsiveMs(thread, nowMs) < SNAPSHOT_TIMEOUT_MS)
       .map(({ pending, requestSnapshot }) => {
         const { promise, resolve } = Promise.withResolvers<void>()
         pending.push({ sentMs: nowMs, resolve })
@@ -68,6 +70,7 @@ export class ThreadCollector {
         return promise
       })
     if (responses.length === 0) return
+
     const done = Promise.withResolvers<void>()
     const timer = this.#clock.after(SNAPSHOT_TIMEOUT_MS, done.resolve)
     void Promise.all(responses).then(() => done.resolve())
@@ -80,18 +83,24 @@ export class ThreadCollector {
     return [...[...this.#threads].map(({ latest }) => latest), this.#exited.snapshot()]
   }
 
-  /** Sums the utilization of the running threads of one kind. A thread is busy while a request to it is open. */
+  /**
+   * Sums the utilization of the running threads of one kind. A thread counts as busy while it has not
+   * responded to a snapshot request.
+   */
   busyThreads(kind: string): number {
     const nowMs = this.#clock.nowMs()
     return [...this.#threads]
       .filter(({ latest }) => busyTimeIn(latest)?.labels['thread'] === kind)
-      .reduce(
-        (sum, { utilization, pending }) => sum + utilization.ratio(nowMs - (pending[0]?.sentMs ?? nowMs)),
-        0,
-      )
+      .reduce((sum, thread) => sum + thread.utilization.ratio(unresponsiveMs(thread, nowMs)), 0)
   }
 }
 
+/** Returns the age of a thread's oldest open request, or 0 if it has none. */
+function unresponsiveMs({ pending }: Thread, nowMs: number): number {
+  return nowMs - (pending[0]?.sentMs ?? nowMs)
+}
+
+/** Returns the series in which a thread reports its busy seconds, or undefined if the snapshot has none. */
 function busyTimeIn(snapshot: MetricsSnapshot) {
   return snapshot.find(({ name }) => name === THREAD_BUSY_SECONDS)?.series[0]
 }

@@ -1,8 +1,14 @@
 /** The recent utilization of one thread's event loop, computed from the busy times that the thread reports. */
 
-/** Long enough to smooth the bursts that follow each block, and shorter than the period of an autoscaler. */
+/**
+ * The window over which utilization is averaged. It is long enough to smooth the bursts that follow each
+ * block, and shorter than the period of an autoscaler.
+ */
 const WINDOW_MS = 10_000
-/** Bounds the number of reports that are kept, because every scrape causes one. */
+/**
+ * The minimum interval between retained reports. It bounds their number, because every scrape causes a
+ * report.
+ */
 const SPACING_MS = 500
 
 interface Report {
@@ -17,10 +23,13 @@ export class Utilization {
   /** Records how long the thread has been busy since it started. */
   record(atMs: number, busyMs: number): void {
     const reports = this.#reports
+
+    // Replace the newest report if it followed its predecessor too closely.
     const spacingMs = (reports.at(-1)?.atMs ?? 0) - (reports.at(-2)?.atMs ?? -Infinity)
     if (spacingMs < SPACING_MS) reports.pop()
     reports.push({ atMs, busyMs })
 
+    // Drop old reports, but keep the last one at or before the start of the window.
     while ((reports[1]?.atMs ?? atMs) <= atMs - WINDOW_MS) reports.shift()
   }
 

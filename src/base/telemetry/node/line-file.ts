@@ -11,7 +11,7 @@ const BATCH_MS = 50
 const OWNER_ONLY = { mode: 0o600 }
 
 export interface LineFileOptions {
-  /** A larger file is rotated to PATH.1. */
+  /** The size from which the file is rotated to PATH.1. */
   readonly bytesMax: number
   /** Disk space that a regular file must leave free. */
   readonly floorBytes?: number
@@ -32,15 +32,21 @@ export async function openLineFile(
   await appendFile(path, '', OWNER_ONLY).catch((cause: unknown) => {
     throw new Fault('disk/failed', `${path} cannot be written: ${messageOf(cause)}`, { path }, { cause })
   })
+
   const queue: string[] = []
   let queuedBytes = 0
   let writing: Promise<void> | undefined
+
   const write = async (lines: readonly string[]): Promise<void> => {
-    const before = await stat(path).catch(() => undefined) // another program may have moved it
+    const before = await stat(path).catch(() => undefined) // another program may have moved the file
     if (before?.isFile() && before.size >= bytesMax) await rename(path, `${path}.1`)
-    if (before?.isFile() !== false) requireFreeSpace(path, floorBytes)
+
+    // Skip the check for a pipe or a device, which takes no disk space.
+    const isOnDisk = before === undefined || before.isFile()
+    if (isOnDisk) requireFreeSpace(path, floorBytes)
     await appendFile(path, lines.join(''), OWNER_ONLY)
   }
+
   const drain = async (): Promise<void> => {
     while (queue.length > 0) {
       await sleep(BATCH_MS)
@@ -50,6 +56,7 @@ export async function openLineFile(
     }
     writing = undefined
   }
+
   return {
     /** Queues a line, which must include its line feed. */
     append(line: string): void {

@@ -17,11 +17,18 @@ const COLOURS: Record<LogLevel, string> = {
 }
 /** The priorities of syslog. */
 const PRIORITIES: Record<LogLevel, number> = { debug: 7, info: 6, warn: 4, error: 3 }
-/** Finds the level in both formats. A supervisor puts the name of its child before a line of text. */
+/**
+ * Finds the level in a JSON or text line. A text line may start with the name of a child process, which its
+ * supervisor has added.
+ */
 const LEVEL_IN_LINE = /^(?:\{"time":"[^"]*","level":"|(?:\S+ +\| )?[\d:.]{12} )(debug|info|warn|error)/
+/** Matches the line with which a command reports a fatal error. It has no level. */
 const FATAL_LINE = /^(\S+ +\| )?drover: /
 const PLAIN = '\u001b[0m'
-/** Removes what is left of the status line of `drover dev`, which log lines overwrite. */
+/**
+ * The escape code that clears the rest of a line. Log lines overwrite the status line of `drover dev`, which
+ * may be longer.
+ */
 const CLEAR_REST = '\u001b[K'
 
 /**
@@ -41,6 +48,7 @@ export function createLogger(options: {
   const write = options.write ?? writeToStandardError
   const own = options.fields ?? {}
   const lowest = LEVELS.indexOf(options.level)
+
   const log =
     (level: LogLevel) =>
     (message: string, fields: Fields = {}) => {
@@ -49,6 +57,7 @@ export function createLogger(options: {
       if (options.format === 'json') write(jsonLine(level, message, all))
       else write(textLine(level, message, { fields: all, styled: options.styled === true }))
     }
+
   return {
     debug: log('debug'),
     info: log('info'),
@@ -76,10 +85,10 @@ function textLine(
     .filter(([, value]) => value !== undefined)
     .map(([key, value]) => `${key}=${quoted(Array.isArray(value) ? value.join(',') : String(value))}`)
   const text = escapeControls(pairs.length === 0 ? message : `${message}  ${pairs.join(' ')}`)
+
   const label = level.padEnd(5)
-  return styled
-    ? `${time} ${COLOURS[level]}${label}${PLAIN} ${text}${CLEAR_REST}\n`
-    : `${time} ${label} ${text}\n`
+  if (!styled) return `${time} ${label} ${text}\n`
+  return `${time} ${COLOURS[level]}${label}${PLAIN} ${text}${CLEAR_REST}\n`
 }
 
 /** Quotes a value as logfmt does, if it could otherwise be confused with the next field. */
@@ -97,12 +106,16 @@ export function writeToStandardError(line: string): void {
   try {
     writeSync(2, isJournal() ? withPriority(line) : line)
   } catch (error) {
-    // The pipe or terminal is closed, or the pipe or disk is full. A lost log line must not end the process.
+    // Ignore a failed write, as to a closed terminal or a full disk, because a lost log line must not end the
+    // process.
     if ((error as NodeJS.ErrnoException).syscall !== 'write') throw error
   }
 }
 
-/** Returns true if standard error leads to systemd's journal. A child that writes to a pipe inherits the variable too. */
+/**
+ * Returns true if standard error leads to systemd's journal. It compares the device and inode with
+ * `JOURNAL_STREAM`, because a child that writes to a pipe inherits that variable too.
+ */
 function isJournal(): boolean {
   const stream = process.env['JOURNAL_STREAM']
   if (stream === undefined) return false

@@ -62,9 +62,11 @@ export function startOtlpTracer(options: OtlpTracerOptions, deps: OtlpTracerDeps
       }),
     ],
   })
+
   scope.spawn('flush spans at shutdown', async (signal) => {
     if (!signal.aborted) await once(signal, 'abort')
-    // This rejects if an export fails, which the exporter has already logged and counted.
+    // Ignore a rejection, which means that an export has failed: the exporter has already logged and counted
+    // it.
     await Promise.allSettled([provider.shutdown()])
   })
 
@@ -72,14 +74,17 @@ export function startOtlpTracer(options: OtlpTracerOptions, deps: OtlpTracerDeps
   const sampleRoot = createSampler(options.sampleRatio)
   return {
     begin(traceparent) {
-      // Sampling comes before the SDK, so that an unsampled request does not pay for random IDs and a span.
+      // Sample before calling the SDK, so that an unsampled request allocates no random IDs and no span.
       const parent = parseTraceparent(traceparent)
-      if (!(parent === undefined ? sampleRoot() : parent.traceFlags !== 0)) return undefined
+      const isSampled = parent === undefined ? sampleRoot() : parent.traceFlags !== 0
+      if (!isSampled) return undefined
+
       const wallMs = clock.wallMs()
       const startMs = clock.nowMs()
       const context = parent === undefined ? ROOT_CONTEXT : trace.setSpanContext(ROOT_CONTEXT, parent)
       const span = tracer.startSpan('request', { kind: SpanKind.SERVER, startTime: hrTime(wallMs) }, context)
       const { traceId, spanId } = span.spanContext()
+
       return {
         traceparent: `00-${traceId}-${spanId}-01`,
         end({ name, attributes, failure }) {
@@ -108,8 +113,10 @@ function createBoundedExporter(url: string | undefined, { log, meter }: OtlpTrac
     'drover_tracing_spans_dropped_total',
     'Dropped trace spans: those that did not fit in the queue or could not be exported.',
   )
+
   let reserved = 0
   let isFailing = false
+
   return {
     reserve() {
       const fits = reserved < traceLimits.spansQueuedMax.value
@@ -126,6 +133,7 @@ function createBoundedExporter(url: string | undefined, { log, meter }: OtlpTrac
           log.warn('cannot export traces: check the OTLP endpoint and the collector', {
             error: messageOf(error),
           })
+
         isFailing = error !== undefined
         log.recordJob?.('trace-export', isFailing ? 'failed' : 'succeeded')
         done(result)
@@ -138,7 +146,11 @@ function createBoundedExporter(url: string | undefined, { log, meter }: OtlpTrac
 /** Returns a function that is true for `ratio` of its calls, evenly spaced and starting with the first. */
 function createSampler(ratio: number): () => boolean {
   let calls = 0
-  return () => Math.ceil(calls * ratio) < Math.ceil(++calls * ratio)
+  return () => {
+    const sampledBefore = Math.ceil(calls * ratio)
+    calls++
+    return sampledBefore < Math.ceil(calls * ratio)
+  }
 }
 
 const TRACEPARENT = /^(?!ff)[\da-f]{2}-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})(-.*)?$/
@@ -151,6 +163,7 @@ function parseTraceparent(header = ''): SpanContext | undefined {
   return { traceId, spanId, traceFlags: Number.parseInt(flags, 16) & TraceFlags.SAMPLED, isRemote: true }
 }
 
+/** Converts Unix milliseconds to the SDK's pair of seconds and nanoseconds. */
 function hrTime(epochMs: number): HrTime {
   const microseconds = Math.round(epochMs * 1_000)
   return [Math.floor(microseconds / 1e6), (microseconds % 1e6) * 1_000]

@@ -128,9 +128,8 @@ test('values are collected without a scrape, and survive a thread that blocks an
   const clock = createClock()
   const { meter } = setUp(t, clock)
   const port = meter.connectThread()
-  const [meterUrl, scopeUrl] = ['./process-meter.ts', '#base/lib/scope.ts'].map((name) =>
-    import.meta.resolve(name),
-  )
+  const meterUrl = import.meta.resolve('./process-meter.ts')
+  const scopeUrl = import.meta.resolve('#base/lib/scope.ts')
   const worker = new Worker(BLOCKING_WORKER, {
     eval: true,
     workerData: { port, meterUrl, scopeUrl },

@@ -23,7 +23,10 @@ import { Channel } from '#base/io/channel.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
 
-/** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
+/**
+ * How often the threads are polled. It bounds the data that a killed thread loses, and how stale a busy
+ * thread's values are.
+ */
 const SNAPSHOT_INTERVAL_MS = 1_000
 
 export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
@@ -65,6 +68,7 @@ export function createProcessMeter({
   const threads = new ThreadCollector(clock)
   const mainThread = new Utilization()
   const collected = new Map<string, CollectedCounter>()
+
   let renderer: PrometheusRenderer | undefined
   const render = shareFreshRead(async () => {
     try {
@@ -77,6 +81,7 @@ export function createProcessMeter({
       throw error
     }
   })
+
   scope.spawn('collect thread metrics', async (signal) => {
     for (;;) {
       await waitForTick(clock, SNAPSHOT_INTERVAL_MS, signal)
@@ -84,21 +89,27 @@ export function createProcessMeter({
       void threads.refresh()
     }
   })
+
   return {
     ...own,
     render,
-    collectedCounter: (name, help, _labels, collect) => void collected.set(name, { name, help, collect }),
+    collectedCounter(name, help, _labels, collect) {
+      collected.set(name, { name, help, collect })
+    },
     connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
     connectThread() {
       const { port1: port, port2: remote } = new MessageChannel()
       const channel = new Channel<MainMethods, ThreadMethods>(createMailbox(port))
       const thread = threads.add(() => channel.notify('requestSnapshot', undefined))
+
+      // The thread sends only the metrics that have changed, so merge them into a full snapshot.
       const latest = new Map<string, MetricsSnapshot[number]>()
       const snapshot = (changes: MetricsSnapshot): void => {
         for (const metric of changes) latest.set(metric.name, metric)
         thread.receive([...latest.values()])
       }
       channel.serve({ snapshot, scrape: render })
+
       port.on('close', () => thread.remove())
       port.unref()
       return remote
@@ -121,7 +132,10 @@ interface CollectedCounter {
   readonly collect: Collect
 }
 
-/** Bypasses the library, whose aggregation would block the thread for long with the series of thousands of keys. */
+/**
+ * Renders a collected counter in the Prometheus text format. It bypasses the Prometheus library, whose
+ * aggregation would block the thread for a long time with the series of thousands of API keys.
+ */
 function renderCollected({ name, help, collect }: CollectedCounter): string {
   const lines = collect().map(([labels, value]) => sampleLine({ metricName: name, labels, value }))
   return `\n# HELP ${name} ${help}\n# TYPE ${name} counter\n${lines.join('')}`
@@ -138,10 +152,12 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
   const own = createMeterRegistry()
   const measureThread = declareThreadMetrics(own, kind)
   const main = new Channel<ThreadMethods, MainMethods>(createMailbox(port))
+
   const postSnapshot = (): void => {
     measureThread()
     main.notify('snapshot', own.takeChanges())
   }
+
   main.serve({ requestSnapshot: postSnapshot })
   scope.defer(() => {
     postSnapshot()
@@ -150,7 +166,10 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
   return { ...own, render: shareFreshRead(() => main.request('scrape', undefined)) }
 }
 
-/** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */
+/**
+ * Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main
+ * thread. Returns the function that updates them.
+ */
 export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
   const busy = meter.counter(
     'drover_thread_busy_seconds_total',
@@ -162,6 +181,7 @@ export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => vo
     'Worker thread heap usage: the largest JavaScript heap among the threads of each kind.',
     { thread: [thread] },
   )
+
   const labels = { thread }
   let countedMs = 0
   return () => {

@@ -9,19 +9,27 @@ import { createRequire } from 'node:module'
 import type * as Client from '@prometheus-io/client'
 import { type MetricsSnapshot, samplesOf } from '#base/telemetry/metrics/meter-registry.ts'
 
-/** The library's defaults would wake an idle process 110 times a second to sample its event loop. */
+/**
+ * How often the library samples the event loop's lag. Its defaults would wake an idle process 110 times a
+ * second.
+ */
 const SAMPLE_INTERVAL_MS = 500
-/** Node measures the time between two samples, so these include the interval. */
+/**
+ * Matches the lag metrics from which the sample interval must be subtracted, because Node measures the whole
+ * time between two samples.
+ */
 const LAG_METRIC = /^nodejs_eventloop_lag_(min|max|mean|p\d+)_seconds$/
 
 export type PrometheusRenderer = (snapshots: readonly MetricsSnapshot[]) => Promise<string>
 
 /** Loads the library and starts its collectors, which run until the process exits. */
 export function loadPrometheusRenderer(): PrometheusRenderer {
-  // Unlike a failed import(), a failed require() can be retried, for example once file descriptors are available.
+  // Load it with require(), which unlike import() can be retried after a failure, such as a lack of file
+  // descriptors.
   const { collectDefaultMetrics, Registry } = createRequire(import.meta.url)(
     '@prometheus-io/client',
   ) as typeof Client
+
   const standard = new Registry()
   const cpuBefore = process.cpuUsage()
   collectDefaultMetrics({
@@ -30,23 +38,31 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
     eventLoopMonitoringPrecision: SAMPLE_INTERVAL_MS,
   })
   addCpuTime(standard, cpuBefore)
+
   return async (snapshots) => {
     const threads = snapshots.map((snapshot) =>
       snapshot.map((metric) => ({ ...metric, values: samplesOf(metric) })),
     )
-    // Child processes report some of the standard series too, which are added to those of this process.
+
+    // Sum the standard series that child processes report too, and take the other series from this process
+    // alone.
     const reported = new Set(threads.flat().map(({ name }) => name))
     const own = (await standard.getMetricsAsJSON()).map((metric) => ({
       ...metric,
       values: metric.values.map((value) => ({
         metricName: metric.name,
         ...value,
-        ...(LAG_METRIC.test(metric.name) && { value: Math.max(0, value.value - SAMPLE_INTERVAL_MS / 1_000) }),
+        value: withoutSampleInterval(metric.name, value.value),
       })),
       aggregator: reported.has(metric.name) ? 'sum' : 'first',
     }))
     return Registry.aggregate([own, ...threads]).metrics()
   }
+}
+
+/** Subtracts the sample interval from the value of a lag metric. Returns any other value unchanged. */
+function withoutSampleInterval(name: string, value: number): number {
+  return LAG_METRIC.test(name) ? Math.max(0, value - SAMPLE_INTERVAL_MS / 1_000) : value
 }
 
 /** Returns the standard series of this process that its parent adds to its own. */
@@ -58,6 +74,7 @@ export function standardSnapshot(): MetricsSnapshot {
     process_cpu_seconds_total: (user + system) / 1e6,
     process_resident_memory_bytes: process.memoryUsage.rss(),
   }
+
   return Object.entries(values).map(([name, value]) => ({
     name,
     help: name,
