@@ -25,12 +25,14 @@ export function createAdminHandler(secret: string | undefined, deps: AdminServer
   const guard = createRequestGuard(secret, deps.random)
   return async (request) => {
     if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
+
     const response = handlePublic(request, deps) ?? guard(request)
     if (response !== undefined) return response
     return handleMaintenanceRequest(request, deps.maintenance()) ?? NOT_FOUND
   }
 }
 
+/** Responds to a request for a public path. Returns undefined for any other request. */
 function handlePublic(
   { method, target }: HttpRequest,
   deps: AdminServerDeps,

@@ -1,26 +1,32 @@
 /**
  * The recent heads that the node has announced, and their order.
  *
- * Subscribers receive a header for every block that joins the chain, unless the node is known to have passed
- * over it. A master knows that only between two consecutive announcements on one connection. It knows nothing about the
- * time before it connected, or about a node that it polls.
+ * Subscribers receive a header for every block that joins the chain, unless the node is known to have skipped
+ * it as a head. A master knows that only for the blocks between two consecutive announcements on one
+ * connection. It does not know it for the time before it connected, or for a node that it polls.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
-/** Announcements that are kept for a busy master. The blocks before a forgotten one all count as heads. */
+/**
+ * How many announcements are kept for a busy master. If one is evicted, all blocks before it count as heads.
+ */
 const ANNOUNCED_MAX = 256
 
 export class AnnouncedHeads {
+  /** The announced heads for which `consume` has not been called yet. */
   readonly #unconsumed = new LRUCache<string, true>({ max: ANNOUNCED_MAX })
+  /** For each announced head, the head that was announced just before it. */
   readonly #previous = new LRUCache<string, BlockHash>({ max: ANNOUNCED_MAX })
   /** The current run of announcements, in which none was missed. */
   #run: { last?: BlockHash } = {}
 
+  /** Records an announcement. */
   add(hash: string): void {
     const { last } = this.#run
     if (last === undefined) this.#previous.delete(hash)
     else if (last !== hash) this.#previous.set(hash, last)
+
     this.#unconsumed.set(hash, true)
     this.#run.last = hash as BlockHash
   }
@@ -30,7 +36,7 @@ export class AnnouncedHeads {
     this.#run = {}
   }
 
-  /** Fetches the node's head. If nothing has been announced yet, the first announcement follows that head. */
+  /** Fetches the node's head. If the current run has no announcement yet, that head becomes its beginning. */
   async observe<T extends { readonly hash: BlockHash } | undefined>(fetchHead: () => Promise<T>): Promise<T> {
     const run = this.#run
     const head = await fetchHead()

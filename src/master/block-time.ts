@@ -31,19 +31,24 @@ const SAMPLE_MS_MIN = 1_000
 const RECENT_SAMPLES = 9
 
 export function createBlockTime(): BlockTime {
+  /** The head at which the current sample began. */
   let start: HeadArrival | undefined
   let mean: number | undefined
   let isPaused = false
   const recent: number[] = []
+
   return {
     recordHead(nowMs, { number, timestamp }) {
       if (isPaused) return
+
       const head = { atMs: nowMs, number, timestamp }
       if (start !== undefined && number > start.number) {
         if (nowMs - start.atMs < SAMPLE_MS_MIN) return
-        const pace = msPerBlock(start, head)
-        if (recent.push(pace) > RECENT_SAMPLES) recent.shift()
-        mean = mean === undefined ? pace : mean + SMOOTHING_FACTOR * (pace - mean)
+
+        const sampleMs = msPerBlock(start, head)
+        recent.push(sampleMs)
+        if (recent.length > RECENT_SAMPLES) recent.shift()
+        mean = mean === undefined ? sampleMs : mean + SMOOTHING_FACTOR * (sampleMs - mean)
       }
       start = head
     },
@@ -61,13 +66,24 @@ export function createBlockTime(): BlockTime {
   }
 }
 
+/** Returns the interval of a task that should run twice per block, within bounds. `maxMs` wins if they conflict. */
+export function intervalMs(
+  blockTime: BlockTime,
+  { minMs, maxMs }: Record<'minMs' | 'maxMs', number>,
+): number {
+  const halfBlockMs = (blockTime.ms() ?? Number.POSITIVE_INFINITY) / 2
+  return Math.min(maxMs, Math.max(halfBlockMs, minMs))
+}
+
 /** Returns the milliseconds per block between two heads. */
 function msPerBlock(from: HeadArrival, to: HeadArrival): number {
   const blocks = to.number - from.number
   const seen = (to.atMs - from.atMs) / blocks
   if (from.timestamp === undefined || to.timestamp === undefined) return seen
+
   const tookMs = (to.timestamp - from.timestamp) * 1_000
   if (!isPlausibleBlockTime(tookMs / blocks)) return seen
-  // Timestamps are whole seconds.
+
+  // Clamp the observed time to what the timestamps allow, which are rounded to whole seconds.
   return Math.min(Math.max(seen, (tookMs - 1_000) / blocks), (tookMs + 1_000) / blocks)
 }

@@ -24,7 +24,8 @@ import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from './limits.ts'
 /** When further behind than this, hashes are looked up by number. */
 const FAR_BEHIND_BLOCKS = 256
 /**
- * Block numbers requested at once when far behind. The newest are left out, because they may still change.
+ * How many block numbers are requested at once when far behind. Such a window ends well below the node's
+ * head, whose newest blocks may still change.
  */
 const WINDOW_BLOCKS = 128
 /** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
@@ -36,8 +37,9 @@ const FROM_FEED_BLOCKS = 32
 /** A head event is published at least this often while a long branch is executed. */
 const HEAD_EVENT_EVERY_BLOCKS = 32
 /**
- * And after blocks with this many rows, about two of mainnet's. A replica does not serve while it applies a head
- * change of more than `ROWS_PER_COMMIT_MAX`, and all replicas would do so at the same time.
+ * A head event is also published after blocks with this many rows, about two of mainnet's. A replica does not
+ * serve while it applies a head change of more than `ROWS_PER_COMMIT_MAX`, and all replicas would do so at
+ * the same time.
  */
 const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
@@ -82,7 +84,7 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** Called before the node's head is fetched, if it is the only block to execute. */
   readonly onProving?: (head: BlockRef) => void
-  /** True if the feed can skip blocks, which one that starts at the genesis cannot. */
+  /** True if the feed can skip blocks. A feed that starts at the genesis cannot. */
   readonly canSkip?: boolean
   /** Heads that the node announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
@@ -106,14 +108,17 @@ export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
 export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   readonly #deps: ChainWalkerDeps<Fetched>
   readonly #finder: BranchFinder
+
   /** The time at which each rejected block may be retried. */
   readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
+  /** The local head. */
   #own: BlockRef
   /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
   #sinceHead = { blocks: 0, rows: 0 }
+
   /** Since when the node has failed to serve what the child of `above` needs. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
-  /** Since when the node has said that it lacks the blocks after `above`. */
+  /** Since when the node has reported that it lacks the blocks after `above`. */
   #pruned: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
   constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
@@ -145,55 +150,74 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (faultCode(error) !== 'master/client-error' || !(await this.#isPruned(target, error as Fault)))
         throw error
     }
+    // The node has pruned the next blocks, so take what the feed has, and report a gap.
     await this.#applyFromFeed(target)
     return 'gap'
   }
 
   /**
-   * Returns whether the node has pruned the history that follows the local head, so that retrying is pointless.
-   * A gap costs every replica its state, so the node must keep saying so.
+   * Returns whether the node has pruned the history that follows the local head, so that retrying is
+   * pointless. The node must report that for `FOLLOW_FAILURE_TIMEOUT_MS`, because a gap costs every replica
+   * its state.
    */
   async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
     const { client, clock, canSkip } = this.#deps
     const { number, hash } = this.#own
     if (!canSkip || target.number <= number + 1) return false
+
     const lacks = async (wanted: number): Promise<boolean> => {
       const outcome = await client.request('eth_getBlockByNumber', [`0x${wanted.toString(16)}`, false])
       if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
+
       // Some execution clients return null for a pruned block. Near the head, a reorg is the likelier cause.
       return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
     }
-    // A search by numbers also needs the local head itself.
+
+    // Also check the local head itself, unless the node has refused a call, because a search by numbers needs
+    // it.
     const isMissing =
       refusal?.detail['kind'] === 'prunedHistory' ||
       (await lacks(number + 1)) ||
       (refusal === undefined && (await lacks(number)))
+
     const sinceMs = this.#pruned?.above === hash ? this.#pruned.sinceMs : clock.nowMs()
     this.#pruned = isMissing ? { above: hash, sinceMs } : undefined
     return isMissing && clock.nowMs() - sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
   }
 
+  /** Finds and executes one branch after another, until `target` is on the local chain or a branch fails. */
   async #advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
-    let hasPublishedHead = false
-    // Only once: the feed may be on another branch, which the next round undoes.
+    // Fall back to the feed only once, because it may be on another branch, which the next round would undo.
     let hasUsedFeed = false
-    const take = async () => !hasUsedFeed && (hasUsedFeed = await this.#applyFromFeed(target))
+    const tryFeed = async (): Promise<boolean> => {
+      if (hasUsedFeed) return false
+      hasUsedFeed = await this.#applyFromFeed(target)
+      return hasUsedFeed
+    }
+
     if (await this.#finder.isBelowRetained(target)) return 'left'
+
+    let hasPublishedHead = false
     while (!(await this.#finder.isLocal(target))) {
       if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
       if (await this.#finder.isLocal(target)) break
-      const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
-      const branch = far ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
-      if (typeof branch !== 'string' && branch.hashes.length === 1) this.#deps.onProving?.(target)
-      const outcome = typeof branch === 'string' ? branch : await this.#executeOrApply(branch, take, signal)
+
+      const isFar = target.number > this.#own.number + FAR_BEHIND_BLOCKS
+      const branch = isFar ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
+      if (typeof branch === 'string') return branch
+
+      if (branch.hashes.length === 1) this.#deps.onProving?.(target)
+      const outcome = await this.#executeOrApply(branch, tryFeed, signal)
       if (outcome === 'appliedFromFeed') continue
       if (outcome !== 'reached') return outcome
+
       hasPublishedHead = true
-      if (far) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
+      if (isFar) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
     }
     this.#finder.onHeadReached()
-    // If the target is an ancestor (the node lost its newest blocks), the master keeps its state. Fork
-    // choice decides whether this head counts.
+
+    // Publish the head even if no block was executed. If it is an ancestor (the node lost its newest blocks), the
+    // master keeps its state, and fork choice decides whether this head counts.
     if (!hasPublishedHead) await this.#deps.onHead(target)
     return 'reached'
   }
@@ -205,21 +229,22 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
    */
   async #executeOrApply(
     branch: Branch,
-    take: () => Promise<boolean>,
+    tryFeed: () => Promise<boolean>,
     signal: AbortSignal,
   ): Promise<AdvanceResult | 'appliedFromFeed'> {
     try {
       const outcome = await this.#executeValidPrefix(branch, signal)
-      return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
+      return outcome === 'gap' && (await tryFeed()) ? 'appliedFromFeed' : outcome
     } catch (error) {
       const code = faultCode(error)
       const lacksState = code === 'master/store-not-ready' || code === 'master/no-replica'
-      if (lacksState && (await take())) return 'appliedFromFeed'
+      if (lacksState && (await tryFeed())) return 'appliedFromFeed'
       if (code !== 'master/client-error' || signal.aborted) throw error
+
       if (this.#failing?.above !== this.#own.hash)
         this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }
-      if (this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))
-        return 'appliedFromFeed'
+      const isPersistent = this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
+      if (isPersistent && (await tryFeed())) return 'appliedFromFeed'
       throw error
     }
   }
@@ -234,66 +259,93 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       this.#sinceHead = { blocks: 0, rows: 0 }
       await this.#deps.onHead(this.#own)
     }
+
     const before = this.#own.number
     try {
       const outcome = await this.#executeUnlessRejected(branch, signal)
       if (outcome !== 'left') await publishLocalHead()
       return outcome
     } catch (error) {
-      // The error may be transient, so a partly applied reorg must not lower the head.
+      // Publish the local head only if it has risen. The error may be transient, so a partly applied reorg
+      // must not lower the feed's head.
       if (error instanceof Fault && !signal.aborted && this.#own.number > before) await publishLocalHead()
       throw error
     }
   }
 
-  /**
-   * A rejected block whose state has been pruned since becomes a gap only when a source proves the newest block.
-   * Otherwise the feed would skip ahead again and again, and hide that nothing can be proven.
-   */
+  /** Executes a branch, unless it has a rejected block whose retry is not due yet. */
   async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
     if (suspect === undefined) return this.#execute(branch, signal)
     if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect)?.dueMs ?? 0)) return 'rejected'
+
     const outcome = await this.#execute(branch, signal)
     if (outcome !== 'gap' || !this.#rejected.has(suspect)) return outcome
+
+    // The node has pruned the rejected block's state. Report a gap only if a source proves the newest block,
+    // because the feed would otherwise skip ahead again and again, and hide that nothing can be proven.
     if (!(await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash))) return this.#reject(suspect)
     this.#rejected.delete(suspect)
     return 'gap'
   }
 
+  /** Undoes the local blocks above the branch's ancestor, then proves its blocks and passes their frames on. */
   async #execute(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const before = this.#own.number
     await this.#undoTo(branch.ancestor)
+
     const last = branch.hashes.at(-1)
     for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
       signal.throwIfAborted()
       if (fetched === 'gap') return 'gap'
       if (fetched?.header.parentHash !== this.#own.hash) return 'left'
+
       const outcome = await this.#deps.execute(fetched)
       if (outcome === 'gap') return 'gap'
       if (outcome === 'rejected') return this.#reject(fetched.header.hash)
+
       this.#own = outcome.block
       this.#rejected.delete(this.#own.hash)
-      const blocks = ++this.#sinceHead.blocks
-      const rows = (this.#sinceHead.rows += outcome.rows)
-      const wasHead = this.#deps.announced?.consume(this.#own.hash) === true
-      // A partly applied reorg must not lower the head.
-      const isDue = (wasHead || rows >= HEAD_EVENT_EVERY_ROWS) && this.#own.number >= before
-      const isHead = blocks === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || isDue
-      if (isHead) this.#sinceHead = { blocks: 0, rows: 0 }
-      await this.#deps.onFrame(outcome, isHead ? 'head' : 'passed')
+      await this.#deps.onFrame(outcome, this.#countFrame(outcome, last, before))
     }
     return 'reached'
+  }
+
+  /**
+   * Counts an executed block towards the next head event, and returns whether it is published as a head.
+   *
+   * @param last the last block of its branch
+   * @param startNumber the number of the local head before the branch
+   */
+  #countFrame(
+    { block, rows }: EncodedFrame,
+    last: BlockHash | undefined,
+    startNumber: number,
+  ): 'head' | 'passed' {
+    const since = this.#sinceHead
+    since.blocks++
+    since.rows += rows
+
+    // An announced or large block becomes a head early, unless that would lower the head in the middle of a reorg.
+    const wasAnnounced = this.#deps.announced?.consume(block.hash) === true
+    const isEarlyHead = (wasAnnounced || since.rows >= HEAD_EVENT_EVERY_ROWS) && block.number >= startNumber
+    const isHead = since.blocks === HEAD_EVENT_EVERY_BLOCKS || block.hash === last || isEarlyHead
+    if (!isHead) return 'passed'
+
+    this.#sinceHead = { blocks: 0, rows: 0 }
+    return 'head'
   }
 
   async #undoTo(ancestor: BlockRef): Promise<void> {
     const { log, metrics, executor } = this.#deps
     if (sameBlock(ancestor, this.#own)) return
+
     log.info('chain reorg on node', {
       from: describeBlock(this.#own),
       ancestor: describeBlock(ancestor),
     })
     metrics.reorgs.add(1)
+
     const [own] = await Promise.all([
       executor.request('undoTo', { number: ancestor.number }),
       this.#deps.onReorg?.(this.#own.hash),
@@ -301,8 +353,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     this.#own = own
   }
 
+  /** Remembers a block as rejected, and schedules its retry. */
   #reject(hash: BlockHash): 'rejected' {
     if (this.#rejected.size >= REJECTED_BLOCKS_MAX) this.#rejected.clear()
+
     const backoff = this.#rejected.get(hash)?.backoff ?? new Backoff(REJECTED_RETRY)
     this.#rejected.set(hash, { dueMs: this.#deps.clock.nowMs() + backoff.nextMs(), backoff })
     return 'rejected'
@@ -348,6 +402,7 @@ class BranchFinder {
     })
   }
 
+  /** Returns whether a block is on the local chain. */
   async isLocal(ref: BlockRef): Promise<boolean> {
     return (
       ref.number <= this.#head().number &&
@@ -370,20 +425,24 @@ class BranchFinder {
    */
   async byParents(target: BlockRef & Pick<ClientHead, 'parentHash'>): Promise<BranchSearchResult> {
     const own = this.#head()
-    // The usual case needs no call. The claim is checked when the block has been fetched.
+    // In the usual case, the target is the local head's child, and no call is needed. Its parent hash is
+    // checked again when the block has been fetched.
     if (target.parentHash === own.hash) {
       this.#missingBlock.resolved()
       return { ancestor: own, hashes: [target.hash] }
     }
+
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await this.isLocal(cursor))) {
-      // A restarted node may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
+      // Wait for another head if the branch forks below the retained chain, because a restarted node may be
+      // on a stale branch. It counts as a foreign chain only if it grows far ahead.
       if (await this.isBelowRetained(cursor)) {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'tooDeep'
       }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
+
       const header = await fetchHeader(this.#deps.client, cursor.hash)
       if (header === undefined) {
         this.#missingBlock.report({
@@ -393,9 +452,11 @@ class BranchFinder {
         })
         return 'left'
       }
+
       hashes.push(cursor.hash)
       cursor = { number: header.number - 1, hash: header.parentHash }
     }
+
     this.#missingBlock.resolved()
     return { ancestor: cursor, hashes: hashes.reverse() }
   }
@@ -403,10 +464,11 @@ class BranchFinder {
   /** Finds the common ancestor by number, and returns it with the next window of hashes above it. */
   async byNumbers(target: BlockRef): Promise<BranchSearchResult> {
     const { client, executor } = this.#deps
+
     let ancestor = this.#head().number
     for (;;) {
       const theirs = await fetchRef(client, ancestor)
-      // An error or a missing block is no evidence of another branch.
+      // Give up for now if the node does not return the block, because that is no evidence of another branch.
       if (theirs === undefined) {
         this.#missingBlock.report({
           head: describeBlock(target),
@@ -415,14 +477,17 @@ class BranchFinder {
         })
         return 'left'
       }
+
       if (await this.isLocal(theirs)) break
       if (ancestor === 0 || this.#head().number - ancestor >= WALK_BLOCKS_MAX)
         throw foreignChain(target, this.#head())
       ancestor--
     }
+
     const hash = await executor.request('hashAt', { number: ancestor })
     const numbers = Array.from({ length: WINDOW_BLOCKS }, (_, i) => ancestor + 1 + i)
     const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
+
     const hashes = refs.flatMap((ref) => ref?.hash ?? [])
     if (hash === undefined || hashes.length < refs.length) return 'left'
     return { ancestor: { number: ancestor, hash }, hashes }
@@ -441,6 +506,7 @@ async function* fetchAhead<T>(
 ): AsyncGenerator<T | undefined, void, undefined> {
   const fetching: Promise<T>[] = []
   let requested = 0
+
   for (let i = 0; i < hashes.length; i++) {
     for (; requested < hashes.length && requested < i + PREFETCH_BLOCKS_MAX; requested++) {
       const fetched = fetch(hashes[requested] as BlockHash)

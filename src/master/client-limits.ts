@@ -2,7 +2,7 @@
 
 /** The master's own calls in flight to the node; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
-/** The longest --request-timeout. A forwarded call that has no response by then is given up for lost. */
+/** The longest --request-timeout. A forwarded call that has no response by then counts as lost. */
 export const FORWARDED_CALL_MS_MAX = 300_000
 /** Queued calls. More are rejected, so that a stalled node cannot exhaust memory. */
 export const CALLS_QUEUED_MAX = 1_024
@@ -10,5 +10,7 @@ export const CALLS_QUEUED_MAX = 1_024
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 /** Timeout of one connection attempt. */
 export const CONNECT_TIMEOUT_MS = 5_000
-/** An HTTP client without a WebSocket for new heads is polled, and the WebSocket is retried after this long. */
+/**
+ * The delay before a failed WebSocket for new heads is tried again. Meanwhile, the node is polled over HTTP.
+ */
 export const WEB_SOCKET_RETRY_MS = 60_000

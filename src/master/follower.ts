@@ -1,92 +1,147 @@
 /**
- * The path of a block through a master. For each new head of the node (`loops.ts`), the walker fetches the branch, the
- * prover proves each block, and the publisher appends it to the feed. Blocks that no source proves are a gap.
+ * The path of a block through a master. For each new head of the node (`follow-heads.ts`), the walker fetches the
+ * branch, the prover proves each block, and the publisher appends it to the feed. Blocks that no source proves are a
+ * gap.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { BlockTime } from './block-time.ts'
-import { ChainWalker } from './chain-walker.ts'
+import { ChainWalker, type Walker } from './chain-walker.ts'
+import type { FollowerDeps, FollowerOptions } from './deps.ts'
+import { followHeads } from './follow-heads.ts'
 import type { StatusTracker } from './forwarding/status-tracker.ts'
-import { followHeads } from './loops.ts'
 import { crossGaps } from './gaps/cross-gap.ts'
 import { Healer } from './gaps/healer.ts'
-import type { JoinedFeed } from './publish/join-cluster.ts'
-import type { Session } from './session/session.ts'
-import type { ChainSource } from './chain/chain-source.ts'
+import type { MasterConditions } from './metrics.ts'
 import type { Backlog } from './prove/witness-prefetcher.ts'
+import type { JoinedFeed } from './publish/join-cluster.ts'
+import type { NodeHead } from './status/node-head.ts'
+import type { RecentBlocks } from './status/recent-blocks.ts'
+import type { ReportedState } from './status/reported-state.ts'
 import type { WatchedNode } from './watch-node.ts'
 
-interface Parts extends WatchedNode, JoinedFeed {
-  readonly statusSource: StatusTracker
-  readonly blockTime: BlockTime
+export interface Follower {
+  /** Proves and publishes the node's blocks from the feed's head on, until the signal is aborted. */
+  run(signal: AbortSignal): Promise<void>
+  /** Returns the walker's head: the last block that this master has proven, or has taken from the feed. */
+  provenHead(): BlockRef
+  /** Returns whether this master is trying to heal a gap. */
+  isHealing(): boolean
 }
 
-/** Proves and publishes the node's blocks from the feed's head on, until the signal is aborted. */
-export async function followNode(
-  session: Session,
-  parts: Parts,
-  scope: Scope,
-  signal: AbortSignal,
-): Promise<void> {
-  const { options, deps, announced } = session
-  const { chain, client, prover, readBack, identity, publisher, localHead, statusSource, blockTime } = parts
-  // Other masters have proven these blocks.
+interface FollowerParts {
+  readonly options: FollowerOptions
+  readonly deps: FollowerDeps
+  readonly node: WatchedNode
+  readonly feed: JoinedFeed
+  readonly nodeHead: NodeHead
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+  readonly recentBlocks: RecentBlocks
+  readonly blockTime: BlockTime
+  readonly statusSource: StatusTracker
+}
+
+/** Connects the walker, the prover and the publisher, and starts to prefetch witnesses in the scope. */
+export function createFollower(parts: FollowerParts, scope: Scope): Follower {
+  const { deps, node, feed, nodeHead, reported, conditions, recentBlocks, blockTime, statusSource } = parts
+  const { chain, settings } = node
+  const { profile } = chain
+  deps.log.info('following', {
+    cluster: feed.identity.cluster,
+    client: profile.now().version,
+    head: describeBlock(feed.localHead),
+  })
+
+  const chainWalker = createWalker(parts)
+  scope.defer(statusSource.onChange(() => chain.prefetcher?.wake()))
+  scope.spawn('prefetch witnesses', async (until) =>
+    chain.prefetcher?.run(() => backlogOf(parts, chainWalker.head()), until),
+  )
+
+  const walker = withGapCrossing(parts, chainWalker)
+  const statusChanged = (): void => statusSource.changed()
+  return {
+    async run(signal) {
+      await followHeads(
+        {
+          deps,
+          walker,
+          profile,
+          settings,
+          nodeHead,
+          reported,
+          conditions,
+          recentBlocks,
+          blockTime,
+          statusChanged,
+        },
+        signal,
+      )
+    },
+    provenHead: () => chainWalker.head(),
+    isHealing: walker.isHealing,
+  }
+}
+
+/** Creates the walker, which passes each block of the node's branch to the prover, and its frame to the publisher. */
+function createWalker({ deps, node, feed, nodeHead }: FollowerParts): Walker {
+  const { chain, client, prover } = node
+  const { readBack, publisher, localHead } = feed
+
+  /** Moves the local head along the blocks that other masters have proven, up to `upTo`, and returns it. */
   const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
     const blocks = readBack.canonical().filter(({ number }) => number > own.number && number <= upTo)
     if (blocks.length === 0) return own
-    if (blocks.some(({ hash }) => readBack.firstFrame(hash)?.level === 'healed')) prover.onSkip(own.number)
+
+    const crossesGap = blocks.some(({ hash }) => readBack.firstFrame(hash)?.level === 'healed')
+    if (crossesGap) prover.onSkip(own.number)
+
     const head = await chain.open(readBack, deps.executor, upTo)
     deps.metrics.blocksImported.add(Math.max(0, head.number - own.number))
     return head
   }
-  deps.log.info('following', {
-    cluster: identity.cluster,
-    client: chain.profile.now().version,
-    head: describeBlock(localHead),
-  })
-  const walker = new ChainWalker(localHead, {
+
+  return new ChainWalker(localHead, {
     ...deps,
     client,
-    announced,
+    announced: nodeHead.announced,
     canSkip: readBack.base().startBlock !== undefined,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onProving: (head) => publisher.expectFrame(head),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
     fetch: (hash) => prover.fetch(hash),
-    // Fork choice refuses an ordinary frame on a block that may be in a gap.
+    // Do not prove a block whose parent may be in a gap, because fork choice would refuse its frame.
     execute: async (fetched) =>
       fetched.header.number - 1 > readBack.healingTo() ? prover.prove(fetched) : 'gap',
     hasSource: (hash) => prover.hasSource(hash),
     fromFeed,
   })
-  session.provenHead = () => walker.head()
-  session.onFinality = (safe, finalized) => publisher.setFinality(safe, finalized)
-  scope.defer(statusSource.onChange(() => chain.prefetcher?.wake()))
-  scope.spawn('prefetch witnesses', async (until) =>
-    chain.prefetcher?.run(() => backlogOf(session, chain), until),
-  )
-  const gapDeps = {
-    ...deps,
-    readBack,
-    client,
-    chain,
-    publisher,
-    onSkip: (after: number) => prover.onSkip(after),
-  }
-  const createHealer = () => new Healer(gapDeps, options.healLeavesMax)
-  const gapWalker = crossGaps(walker, { ...gapDeps, createHealer }, options)
-  session.isHealing = gapWalker.isHealing
-  await followHeads(session, gapWalker, blockTime, signal)
 }
 
-function backlogOf(session: Session, chain: ChainSource): Backlog {
+/** Wraps the walker in one that also gets past gaps, by healing them or by continuing at a newer block. */
+function withGapCrossing({ options, deps, node, feed }: FollowerParts, walker: Walker) {
+  const { chain, client, prover } = node
+  const { readBack, publisher } = feed
+  const onSkip = (after: number) => prover.onSkip(after)
+
+  const createHealer = () =>
+    new Healer({ ...deps, client, chain, readBack, publisher, onSkip }, options.healLeavesMax)
+  return crossGaps(walker, { ...deps, chain, readBack, publisher, onSkip, createHealer }, options)
+}
+
+/** Returns how far this master is behind its node and the feed, and the method with which to prefetch witnesses. */
+function backlogOf({ node, feed, nodeHead }: FollowerParts, provenHead: BlockRef): Backlog {
+  const { chain, prover } = node
   const { witness } = chain.profile.now()
-  const usesWitnesses = session.source?.() === 'witness' && chain.rules().now().config.noRules === undefined
+  const usesWitnesses =
+    prover.source(provenHead) === 'witness' && chain.rules().now().config.noRules === undefined
+
   return {
-    proven: session.provenHead?.().number ?? 0,
-    published: session.clusterHead() ?? 0,
-    head: session.polledChain?.blocks[0].number ?? 0,
+    proven: provenHead.number,
+    published: feed.readBack.heads()?.head.number ?? 0,
+    head: nodeHead.polledChain?.blocks[0].number ?? 0,
     method: usesWitnesses && 'method' in witness ? witness.method : undefined,
   }
 }

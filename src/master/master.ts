@@ -3,7 +3,38 @@
  * threads, so that a heavy block never delays its heartbeats. The follower owns the node, the feed, the heartbeats
  * and the link. The executor (`execute/executor.ts`) runs the EVM. Further threads may keep a local store.
  *
- * One block: `loops.ts` takes the node's new head, `chain-walker.ts` fetches its branch,
+ * A master starts in stages (`stage.ts`), each of which adds to what exists. Only this file changes the stage.
+ *
+ *   stage           begins when                             adds
+ *   connecting      the master is created                   the state in the next table
+ *   identified      the node's chain is known               `node`: its chain, profile and settings, and the prover
+ *   joining         the node's settings are known           `checkpoint`, and the polls of the node
+ *   joined          the chain is open at the feed's head    `feed`: its link, the publisher and the chain's rules
+ *   following       right after that                        `follower`: the walker, which owns the proven head
+ *   forwardingOnly  proving or publishing has failed        nothing: the earlier parts remain, but only to be read
+ *
+ * The following state exists in every stage. It changes only through the methods of its owner.
+ *
+ *   owner           holds                                   changed by
+ *   `nodeHead`      the node's announced heads              the connection to the node
+ *                   its latest and its processed head       `followHeads`; `joinCluster` sets the first head, and
+ *                                                           `maintenance` forgets the processed one after a lease
+ *                   its polled number and chain             `pollClient`
+ *   `reported`      the phase                               `followHeads`, `maintenance`, a failure, the shutdown
+ *                   whether the node is under maintenance   `maintenance`
+ *                   the block that no source proves         the prover; `followHeads` clears it
+ *                   untrusted rules, a mismatch, the enode  `reportForks`, `reportMismatch`, `peerClients`
+ *   `conditions`    the active conditions                   the task that detects each one
+ *   `recentBlocks`  the dashboard's timeline                `followHeads` and the publisher
+ *   `clientCare`    the state of each node care task        that task (`client-care/`)
+ *   `health`        when the last feed record arrived       the feed's reader, and its own checks
+ *   `maintenance`   this master's lease                     operators, `controlFlushes` and the feed's reader
+ *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`
+ *
+ * Tasks run in one of two scopes. Those in `pipeline` prove and publish. Those in `forwarding` keep the status that
+ * gateways need up to date, and go on for a while after the pipeline has failed (`pipeline-failure.ts`).
+ *
+ * One block: `follow-heads.ts` takes the node's new head, `chain-walker.ts` fetches its branch,
  * `prove/block-prover.ts` has the executor prove each block, and `publish/publisher.ts` appends the frame to the feed.
  * `follower.ts` connects them.
  *
@@ -19,32 +50,50 @@ import { createBlockTime } from './block-time.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { peerClients } from './client-care/peering.ts'
+import type { FollowerDeps, FollowerOptions } from './deps.ts'
 import { createFrameReader } from './feed/feed-frames.ts'
 import { OlderFrames } from './feed/older-frames.ts'
-import { followNode } from './follower.ts'
+import { createFollower } from './follower.ts'
 import { type MasterLinkDeps, type MasterLinkOptions, startMasterLink } from './forwarding/master-link.ts'
 import {
   createStatusTracker,
   type MasterStatusSource,
   type StatusTracker,
 } from './forwarding/status-tracker.ts'
-import { buildHeartbeat, pollClient, sendHeartbeats } from './loops.ts'
+import { buildHeartbeat, sendHeartbeats } from './heartbeats.ts'
 import { Maintenance } from './maintenance/maintenance.ts'
-import { createFeedReader, joinCluster, startPublishing } from './publish/join-cluster.ts'
-import { joinFromCheckpoint } from './publish/join-from-checkpoint.ts'
-import { watchHealth } from './session/health.ts'
-import { watchForks } from './session/next-fork.ts'
-import { forwardUntilRestart, mayOutlive } from './session/pipeline-failure.ts'
-import { reportMismatch } from './session/report-mismatch.ts'
-import { SafeReports } from './session/safe-reports.ts'
+import { createMasterConditions, type MasterConditions } from './metrics.ts'
+import { forwardUntilRestart, mayOutlive, planRestart } from './pipeline-failure.ts'
+import { pollClient } from './poll-client.ts'
 import {
-  createSession,
-  type FollowerDeps,
-  type FollowerOptions,
-  type Session,
-  setPhase,
-} from './session/session.ts'
-import { keepLocalStore, watchNode } from './watch-node.ts'
+  createFeedReader,
+  type FeedReader,
+  type JoinedFeed,
+  joinCluster,
+  startPublishing,
+} from './publish/join-cluster.ts'
+import { joinFromCheckpoint } from './publish/join-from-checkpoint.ts'
+import {
+  checkpointOf,
+  clusterHeadOf,
+  feedOf,
+  followerOf,
+  isPublishing,
+  nodeOf,
+  proofSourceOf,
+  type Stage,
+} from './stage.ts'
+import { type ClientCareTracker, createClientCareTracker } from './status/client-care-status.ts'
+import { ClientSync } from './status/client-sync.ts'
+import { HealthChecks } from './status/health.ts'
+import { watchForks } from './status/next-fork.ts'
+import { NodeHead } from './status/node-head.ts'
+import { RecentBlocks } from './status/recent-blocks.ts'
+import { reportMismatch } from './status/report-mismatch.ts'
+import { ReportedState } from './status/reported-state.ts'
+import { SafeReports } from './status/safe-reports.ts'
+import { SharedFinality } from './status/shared-finality.ts'
+import { createWatchedNode, identifyNode, keepLocalStore, type WatchedNode, watchNode } from './watch-node.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -72,95 +121,318 @@ export interface Master {
 
 type LinkDeps = Omit<MasterLinkDeps, 'statusSource' | 'clock' | 'random' | 'log' | 'metrics'>
 
-/** The parts that exist before the master has joined its feed, and that outlive the pipeline. */
-interface Parts {
-  readonly maintenance: Maintenance
-  readonly statusSource: StatusTracker
-  /** Owns the tasks that gateways depend on. */
-  readonly forwarding: Scope
-  /** Set once the node is identified. */
-  joinFromCheckpoint?: () => Promise<void>
-}
-
 /** Creates a master. It does nothing until `run` is called, which may happen only once. */
 export function createMaster(options: FollowerOptions, deps: FollowerDeps): Master {
-  const statusSource = createStatusTracker(() => session)
-  const session: Session = createSession(options, deps, () => statusSource.changed())
-  const onHead = (hash?: string): void => {
-    if (hash === undefined) session.announced.interrupt()
-    else session.announced.add(hash)
-    session.headChanged.notify()
-  }
-  const maintenance = new Maintenance(session)
-  return {
-    conditions: () => session.conditions.all(),
-    disconnectReason: () => deps.client.disconnectReason?.(),
-    phase: () => session.phase,
-    maintenance,
-    statusSource,
-    serveGateways: (link, more, scope) => startMasterLink(link, { ...deps, ...more, statusSource }, scope),
-    async run(signal) {
-      assert(session.phase === 'syncing', 'a follower runs once')
-      const scope = openScope('follower')
-      const pipeline = openScope('pipeline')
-      pipeline.defer(() => deps.executor.close())
-      scope.defer(() => pipeline.close())
-      const parts: Parts = { maintenance, statusSource, forwarding: scope }
-      const outlive = async (error: unknown): Promise<never> => {
-        if (!mayOutlive(session, error)) throw error
-        maintenance.setFeed(undefined)
-        pipeline.close().catch(() => {}) // it rejects with this error
-        await parts.joinFromCheckpoint?.()
-        const masters = statusSource.masters()
-        if (masters !== undefined) await forwardUntilRestart(session, { error, masters }, signal)
-        throw error
-      }
-      try {
-        scope.spawn('client', (until) => deps.client.run(onHead, until))
-        scope.spawn('watch node and feed', (until) => watchHealth(session, until))
-        pipeline.spawn(
-          'executor',
-          async (until) => deps.executorFailed && orAborted(deps.executorFailed, until),
-        )
-        pipeline.spawn('follow', (until) => runPipeline(session, parts, pipeline, until))
-        const failed = Promise.race([scope.failed, pipeline.failed.catch(outlive)])
-        await Promise.race([failed, aborted(signal)])
-        setPhase(session, 'draining')
-        await Promise.race([session.flushBeforeExit(), failed, deps.clock.sleep(SHUTDOWN_FLUSH_MS_MAX)])
-      } finally {
-        await scope.close() // not `await using`, which would wrap the error that the scope failed with
-      }
-    },
-  }
+  return new StagedMaster(options, deps)
 }
 
-/** Starts the remaining parts in the order in which they need each other, and then proves and publishes blocks. */
-async function runPipeline(session: Session, parts: Parts, scope: Scope, signal: AbortSignal): Promise<void> {
-  const { maintenance, statusSource, forwarding } = parts
-  await session.headChanged.wait(signal)
-  const node = await watchNode(session, forwarding, signal)
-  const reader = createFeedReader(session, parts)
-  const { readBack } = reader
-  const blockTime = createBlockTime()
-  const safeReports = new SafeReports(() => readBack.heads())
-  forwarding.spawn('poll', (until) => pollClient(session, safeReports, blockTime, until))
-  const early = joinFromCheckpoint(session, { statusSource, accept: node.accept }, forwarding)
-  parts.joinFromCheckpoint = early.join
+class StagedMaster implements Master {
+  readonly #options: FollowerOptions
+  readonly #deps: FollowerDeps
 
-  const feed = await joinCluster(session, { ...node, ...reader, ...early, blockTime }, scope, signal)
-  const { link, identity, publisher } = feed
-  statusSource.join(identity, readBack)
-  scope.spawn('keep local store', async (until) => keepLocalStore(session, { ...node, identity }, until))
-  session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session))
-  startPublishing(session, { ...feed, maintenance }, scope)
-  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, until))
+  #stage: Stage = { kind: 'connecting' }
 
-  const stored = () => ({ readBack, blockTime, frames: createFrameReader((...args) => link.read(...args)) })
-  const older = new OlderFrames(link, readBack)
-  scope.spawn('watch forks', (until) => watchForks(session, until))
-  scope.spawn('peer nodes', (until) => peerClients(session, () => readBack.clients(), until))
-  scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { ...stored(), older }, until))
-  scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
-  scope.spawn('report mismatch', (until) => reportMismatch(session, stored(), until))
-  await followNode(session, { ...node, ...feed, statusSource, blockTime }, scope, signal)
+  readonly #nodeHead = new NodeHead()
+  readonly #recentBlocks = new RecentBlocks()
+  /** The estimate of the chain's block time, which `followHeads` updates. */
+  readonly #blockTime = createBlockTime()
+  readonly #reported: ReportedState
+  readonly #conditions: MasterConditions
+  readonly #clientCare: ClientCareTracker
+  readonly #health: HealthChecks
+  readonly maintenance: Maintenance
+  readonly statusSource: StatusTracker
+
+  /** Creates the parts that exist in every stage. They reach later parts through functions that read the stage. */
+  constructor(options: FollowerOptions, deps: FollowerDeps) {
+    this.#options = options
+    this.#deps = deps
+
+    const { log, metrics } = deps
+    const nodeHead = this.#nodeHead
+    const statusChanged = (): void => this.statusSource.changed()
+    const sendHeartbeat = (): void => this.#sendHeartbeat()
+    const clusterHead = () => clusterHeadOf(this.#stage)
+    const proofSource = () => proofSourceOf(this.#stage)
+
+    const clientCare = createClientCareTracker(log)
+    const conditions = createMasterConditions({ log, metrics, changed: statusChanged })
+    const reported = new ReportedState({ log, conditions, sendHeartbeat, statusChanged })
+    this.#clientCare = clientCare
+    this.#conditions = conditions
+    this.#reported = reported
+
+    this.#health = new HealthChecks({ options, deps, nodeHead, conditions, clusterHead })
+    this.maintenance = new Maintenance({
+      options,
+      deps,
+      nodeHead,
+      reported,
+      conditions,
+      clientCare,
+      proofSource,
+    })
+    this.statusSource = createStatusTracker({
+      clientId: options.clientId,
+      nodeHead,
+      reported,
+      conditions,
+      recentBlocks: this.#recentBlocks,
+      node: () => nodeOf(this.#stage),
+      rules: () => feedOf(this.#stage)?.rules,
+      provenHead: () => followerOf(this.#stage)?.provenHead(),
+      proofSource,
+    })
+  }
+
+  phase(): Phase {
+    return this.#reported.phase
+  }
+
+  conditions(): readonly ConditionCode[] {
+    return this.#conditions.all()
+  }
+
+  disconnectReason(): string | undefined {
+    return this.#deps.client.disconnectReason?.()
+  }
+
+  serveGateways(options: MasterLinkOptions, linkDeps: LinkDeps, scope: Scope): () => Promise<void> {
+    const { clock, random, log, metrics } = this.#deps
+    const { statusSource } = this
+    return startMasterLink(options, { ...linkDeps, clock, random, log, metrics, statusSource }, scope)
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    assert(this.#reported.phase === 'syncing', 'a follower runs once')
+    const { client, executor, executorFailed, clock } = this.#deps
+
+    const forwarding = openScope('follower')
+    const pipeline = openScope('pipeline')
+    pipeline.defer(() => executor.close())
+    forwarding.defer(() => pipeline.close())
+
+    try {
+      forwarding.spawn('client', (until) => client.run((hash) => this.#nodeHead.onAnnouncement(hash), until))
+      forwarding.spawn('watch node and feed', (until) => this.#health.run(until))
+      pipeline.spawn('executor', async (until) => executorFailed && orAborted(executorFailed, until))
+      pipeline.spawn('follow', (until) => this.#runPipeline(forwarding, pipeline, until))
+
+      // Run until a task fails or the signal is aborted.
+      const failed = Promise.race([
+        forwarding.failed,
+        pipeline.failed.catch((error: unknown) => this.#outlivePipeline(error, pipeline, signal)),
+      ])
+      await Promise.race([failed, aborted(signal)])
+
+      // Announce the shutdown, and give the last records some time to reach the feed.
+      this.#reported.setPhase('draining')
+      const flushed = feedOf(this.#stage)?.publisher.flushed() ?? Promise.resolve()
+      await Promise.race([flushed, failed, clock.sleep(SHUTDOWN_FLUSH_MS_MAX)])
+    } finally {
+      await forwarding.close() // not `await using`, which would wrap the error that the scope failed with
+    }
+  }
+
+  /** Takes the master from `connecting` to `following`, and then proves and publishes blocks. */
+  async #runPipeline(forwarding: Scope, pipeline: Scope, signal: AbortSignal): Promise<void> {
+    const options = this.#options
+    const deps = this.#deps
+    const nodeHead = this.#nodeHead
+    const reported = this.#reported
+    const conditions = this.#conditions
+    const recentBlocks = this.#recentBlocks
+    const blockTime = this.#blockTime
+    const { statusSource } = this
+
+    // Wait for the connection to the node, and identify its chain.
+    await nodeHead.changed.wait(signal)
+    const clientSync = this.#watchSync(forwarding)
+    const chain = await identifyNode({ options, deps }, signal)
+    const node = createWatchedNode({ options, deps, chain, clientSync, reported }, forwarding.signal)
+    this.#stage = { kind: 'identified', node }
+
+    // Learn the node's settings, and start what gateways need even if the feed is unreachable.
+    await watchNode(node, conditions, forwarding)
+    const reader = this.#createFeedReader()
+    this.#startPolling(node, reader, forwarding)
+    const checkpoint = joinFromCheckpoint({ options, deps, node, statusSource }, forwarding)
+    this.#stage = { kind: 'joining', node, checkpoint }
+
+    // Read the feed to its end, and join or begin the cluster.
+    const feed = await joinCluster(
+      { options, deps, node, reader, checkpoint, nodeHead, reported, conditions, recentBlocks, blockTime },
+      pipeline,
+      signal,
+    )
+    this.#stage = { kind: 'joined', node, checkpoint, feed }
+    this.#startFeedTasks(node, feed, pipeline)
+    this.#startBackgroundTasks(node, feed, pipeline)
+
+    // Prove and publish the node's blocks, from the feed's head on.
+    const follower = createFollower(
+      { options, deps, node, feed, nodeHead, reported, conditions, recentBlocks, blockTime, statusSource },
+      pipeline,
+    )
+    this.#stage = { kind: 'following', node, checkpoint, feed, follower }
+    await follower.run(signal)
+  }
+
+  /** Starts to watch whether the node is syncing. Until the node is identified, it does not count as a dev node. */
+  #watchSync(forwarding: Scope): ClientSync {
+    const clientSync = new ClientSync({
+      options: this.#options,
+      deps: this.#deps,
+      conditions: this.#conditions,
+      isDevNode: () => nodeOf(this.#stage)?.isDevNode === true,
+    })
+    forwarding.spawn('watch node sync', (until) => clientSync.watch(until))
+    return clientSync
+  }
+
+  #createFeedReader(): FeedReader {
+    return createFeedReader({
+      options: this.#options,
+      deps: this.#deps,
+      health: this.#health,
+      maintenance: this.maintenance,
+      statusSource: this.statusSource,
+      clusterHead: () => clusterHeadOf(this.#stage),
+    })
+  }
+
+  #startPolling(node: WatchedNode, { readBack }: FeedReader, forwarding: Scope): void {
+    const parts = {
+      options: this.#options,
+      deps: this.#deps,
+      isDevNode: node.isDevNode,
+      nodeHead: this.#nodeHead,
+      blockTime: this.#blockTime,
+      statusSource: this.statusSource,
+      safeReports: new SafeReports(() => readBack.heads()),
+      stage: () => this.#stage,
+    }
+    forwarding.spawn('poll', (until) => pollClient(parts, until))
+  }
+
+  /** Reports the joined feed to gateways, and starts the local store, the publisher and the heartbeats. */
+  #startFeedTasks(node: WatchedNode, feed: JoinedFeed, pipeline: Scope): void {
+    const options = this.#options
+    const deps = this.#deps
+    const nodeHead = this.#nodeHead
+    const conditions = this.#conditions
+    const blockTime = this.#blockTime
+    const { maintenance, statusSource } = this
+    const { identity, readBack } = feed
+
+    // A dev node may revert any block, so none of its blocks counts as finalized.
+    const finalized = () => readBack.heads()?.finalized
+    const feedStart = () => readBack.startBlockNumber() ?? 0
+    const finality = node.isDevNode ? undefined : new SharedFinality(deps.client, finalized, feedStart)
+    statusSource.join(identity, { readBack, finality })
+
+    pipeline.spawn('keep local store', async (until) =>
+      keepLocalStore({ deps, node, identity, nodeHead, conditions, statusSource }, until),
+    )
+    startPublishing({ deps, feed, maintenance }, pipeline)
+
+    const sendHeartbeat = (): void => this.#sendHeartbeat()
+    pipeline.spawn('heartbeat', (until) => sendHeartbeats({ options, deps, blockTime, sendHeartbeat }, until))
+  }
+
+  /** Starts the tasks that are not on a block's path: the care of the node, and the reports on forks and mismatches. */
+  #startBackgroundTasks(node: WatchedNode, { link, readBack, rules }: JoinedFeed, pipeline: Scope): void {
+    const options = this.#options
+    const deps = this.#deps
+    const nodeHead = this.#nodeHead
+    const reported = this.#reported
+    const conditions = this.#conditions
+    const clientCare = this.#clientCare
+    const blockTime = this.#blockTime
+    const { maintenance } = this
+
+    const { profile } = node.chain
+    const clients = () => readBack.clients()
+    const openFrames = () => createFrameReader((...args) => link.read(...args))
+    const older = new OlderFrames(link, readBack)
+
+    pipeline.spawn('watch forks', (until) => watchForks({ deps, rules, reported, conditions }, until))
+    pipeline.spawn('peer nodes', (until) =>
+      peerClients({ options, deps, profile, clients, reported, clientCare }, until),
+    )
+    pipeline.spawn('engine catch-up', (until) =>
+      runEngineCatchUp(
+        {
+          options,
+          deps,
+          readBack,
+          frames: openFrames(),
+          older,
+          blockTime,
+          nodeHead,
+          reported,
+          conditions,
+          clientCare,
+        },
+        until,
+      ),
+    )
+    pipeline.spawn('control flushes', (until) =>
+      controlFlushes({ options, deps, maintenance, reported, clientCare }, until),
+    )
+    pipeline.spawn('report mismatch', (until) =>
+      reportMismatch({ options, deps, readBack, frames: openFrames(), reported }, until),
+    )
+  }
+
+  /** Queues a heartbeat for the feed. Does nothing in a stage that does not publish. */
+  #sendHeartbeat(): void {
+    const stage = this.#stage
+    if (!isPublishing(stage)) return
+
+    const heartbeat = buildHeartbeat({
+      options: this.#options,
+      deps: this.#deps,
+      node: stage.node,
+      feed: stage.feed,
+      follower: followerOf(stage),
+      nodeHead: this.#nodeHead,
+      reported: this.#reported,
+    })
+    stage.feed.publisher.heartbeat(heartbeat)
+  }
+
+  /** Goes on forwarding calls after the pipeline has failed, if that is allowed, and then throws the error. */
+  async #outlivePipeline(error: unknown, pipeline: Scope, signal: AbortSignal): Promise<never> {
+    const options = this.#options
+    const deps = this.#deps
+    if (!mayOutlive(options, error)) throw error
+
+    this.maintenance.setFeed(undefined)
+    pipeline.close().catch(() => {}) // it rejects with `error`, which is thrown below
+
+    // Gateways can only use a master that knows its cluster, from the feed or else from its checkpoint.
+    await checkpointOf(this.#stage)?.join()
+    const masters = this.statusSource.masters()
+    if (masters === undefined) throw error
+
+    const failed = this.#stage
+    assert('checkpoint' in failed, 'a master knows its cluster only once it has begun to join')
+    const { node, checkpoint } = failed
+    this.#stage = {
+      kind: 'forwardingOnly',
+      node,
+      checkpoint,
+      feed: feedOf(failed),
+      follower: followerOf(failed),
+    }
+
+    const restart = planRestart({ options, deps, nodeHead: this.#nodeHead }, error, masters)
+    await forwardUntilRestart(
+      { deps, reported: this.#reported, conditions: this.#conditions, statusSource: this.statusSource },
+      restart,
+      signal,
+    )
+    throw error
+  }
 }

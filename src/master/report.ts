@@ -1,10 +1,13 @@
 /** What a master reports of itself for the cluster's status. */
 import { isDnsOutage } from '#base/lib/network-error.ts'
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+import type { TrackedStatus } from './forwarding/status-tracker.ts'
 import type { Master } from './master.ts'
 
-/** Describes a master. It is undefined while the process starts. */
+/** Returns a master's report. `master` is undefined while the process starts. */
 export function describeMaster(master: Master | undefined) {
   if (master === undefined) return { notReadyReason: 'this master is starting' }
+
   const conditions = master.conditions()
   const status = master.statusSource.now()
   return {
@@ -14,9 +17,14 @@ export function describeMaster(master: Master | undefined) {
     head: status?.clientNumber,
     feedHead: status?.chain?.head.number,
     blocks: status?.recentBlocks?.list,
-    // A master waits for its node to sync only before it begins a feed.
-    isFeedNew: status
-      ? (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)
-      : conditions.includes('master/client-syncing') && !conditions.includes('feed/unreachable'),
+    isFeedNew: isFeedNew(status, conditions),
   }
+}
+
+/** Returns whether the feed has no block after its start block yet, as far as this master can tell. */
+function isFeedNew(status: TrackedStatus | undefined, conditions: readonly ConditionCode[]): boolean {
+  if (status !== undefined) return (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)
+
+  // The master has not joined yet. It waits for its node to sync only if it is about to begin a feed.
+  return conditions.includes('master/client-syncing') && !conditions.includes('feed/unreachable')
 }

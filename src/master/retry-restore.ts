@@ -6,7 +6,7 @@ import { isDiskShortage } from '#base/io/storage/disk-floor.ts'
 import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import type { MasterConditions } from './metrics.ts'
 
-/** Long, because each attempt lists the snapshot storage. */
+/** The pause between attempts. It is long, because each attempt lists the snapshot storage. */
 const RESTORE_PAUSE_MS = 10_000
 
 type RestoreCondition = Extract<ConditionCode, 'store/disk-low' | 'snapshot/unreadable'>
@@ -19,16 +19,21 @@ export async function retryRestore<T>(
 ): Promise<T> {
   let condition: RestoreCondition | undefined
   try {
-    for (; ; await clock.sleep(RESTORE_PAUSE_MS, signal))
+    for (;;) {
       try {
         return await restore()
       } catch (error) {
         if (!isDiskShortage(error) && !isSnapshotUnreadable(error)) throw error
+
+        // Report the current cause, in place of an earlier one.
         const next: RestoreCondition = isDiskShortage(error) ? 'store/disk-low' : 'snapshot/unreadable'
         if (condition && condition !== next) conditions.set(condition, false)
         condition = next
         conditions.set(condition, true, { reason: messageOf(error) })
       }
+
+      await clock.sleep(RESTORE_PAUSE_MS, signal)
+    }
   } finally {
     if (condition) conditions.set(condition, false)
   }

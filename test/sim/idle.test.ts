@@ -19,16 +19,17 @@ const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   'gateway/group/gateway-group.ts': 10,
   'gateway/head/feed-view.ts': 2,
   'cluster/link/server.ts': 2,
-  'master/loops.ts': 3,
+  'master/heartbeats.ts': 1,
+  'master/poll-client.ts': 2,
   'cluster/net/heartbeat.ts': 4,
   // The end of the work that follows each master's heartbeat.
   'replica/sync/follow/follow-feed.ts': 2,
   // Checks that share a wake-up with the heartbeats.
   'gateway/status/health.ts': 2,
-  'master/session/report-mismatch.ts': 1,
+  'master/status/report-mismatch.ts': 1,
   'master/profile/settings-tracker.ts': 2,
   'master/profile/tracker.ts': 2,
-  'master/session/health.ts': 1,
+  'master/status/health.ts': 1,
   'master/prove/local-store.ts': 1,
   'replica/sync/follow/feed-health.ts': 2,
 }

@@ -1,5 +1,5 @@
 /**
- * Detects import cycles between sibling folders, such as `client → session → client` in src/master. oxlint
+ * Detects import cycles between sibling folders, such as `client → status → client` in src/master. oxlint
  * only finds cycles between files, and folders can form a cycle even if their files do not.
  */
 import { globSync, readFileSync } from 'node:fs'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { termViolations } from './terms.ts'
 
-const count = (text: string, path = 'src/master/loops.ts') => termViolations({ path, text }).length
+const count = (text: string, path = 'src/master/follow-heads.ts') => termViolations({ path, text }).length
 
 test('termViolations reports each way of calling the node a client', () => {
   for (const text of [

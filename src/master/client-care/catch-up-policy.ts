@@ -10,7 +10,7 @@
  * node to the cluster's head, or the node has been idle for `YIELD.minMs`. That time doubles with each such move.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
-import { BEHIND_BLOCKS_MAX } from '#master/session/health.ts'
+import { BEHIND_BLOCKS_MAX } from '#master/status/health.ts'
 
 /** How long a probe must stay the head. A consensus client names its head in every slot of 12 s. */
 export const PROBE_MS = 15_000

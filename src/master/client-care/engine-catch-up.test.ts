@@ -7,10 +7,9 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createBlockTime } from '#master/block-time.ts'
-import { createClientCareTracker } from '#master/session/client-care-status.ts'
-import type { Session } from '#master/session/session.ts'
+import { createClientCareTracker } from '#master/status/client-care-status.ts'
 import { IDLE_MS, PROBE_MS, YIELD } from './catch-up-policy.ts'
-import { type EngineCatchUpDeps, runEngineCatchUp } from './engine-catch-up.ts'
+import { type EngineCatchUpParts, runEngineCatchUp } from './engine-catch-up.ts'
 
 /** Enough to catch up a node that nothing else drives. */
 const CATCH_UP_MS = IDLE_MS + 2 * PROBE_MS + 20_000
@@ -71,7 +70,7 @@ function createWorld(lag = 100) {
     node.afterUpdate()
     return { result: { payloadStatus: { status: 'VALID' } } }
   }
-  const deps = {
+  const feedParts = {
     blockTime: createBlockTime(),
     frames: {
       async at(at: number) {
@@ -89,11 +88,13 @@ function createWorld(lag = 100) {
       },
       leases: { open: () => feed.leases },
     },
-  } as unknown as EngineCatchUpDeps
+  }
   const startMaster = (): void => {
-    const session = {
+    const parts = {
+      ...feedParts,
       options: { heartbeatMs: 1_000, clientId: 'own' },
-      polledChain: node,
+      nodeHead: { polledChain: node },
+      reported: { maintaining: false },
       conditions: { has: () => node.isSyncing },
       clientCare: createClientCareTracker({
         ...silent,
@@ -107,8 +108,8 @@ function createWorld(lag = 100) {
         executor: { request: async () => ({ method: 'engine_newPayloadV4', params: [] }) },
         metrics: { engineBlocks: { add() {} } },
       },
-    } as unknown as Session
-    scope.spawn('master', (signal) => runEngineCatchUp(session, deps, signal))
+    } as unknown as EngineCatchUpParts
+    scope.spawn('master', (signal) => runEngineCatchUp(parts, signal))
   }
   return {
     ...{ clock, feed, node, changes, warnings, startMaster },

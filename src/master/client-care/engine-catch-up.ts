@@ -22,7 +22,11 @@ import { isTransient } from '#master/feed/feed-link.ts'
 import type { OlderFrames } from '#master/feed/older-frames.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import type { Session } from '#master/session/session.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { MasterConditions } from '#master/metrics.ts'
+import type { ClientCareTracker } from '#master/status/client-care-status.ts'
+import type { NodeHead } from '#master/status/node-head.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
 import { CatchUpPolicy, type CatchUpStep } from './catch-up-policy.ts'
 
 /** Cap of the backoff between attempts that move nothing. */
@@ -45,43 +49,45 @@ const STATES = {
 const TOO_OLD =
   "stopped: the node is too far behind to catch up from the feed: let its consensus client sync it, or restore a backup that the feed's retention covers (docs/operations/upgrade.md#back-up-a-node)"
 
-export interface EngineCatchUpDeps {
+export interface EngineCatchUpParts {
+  readonly options: Pick<FollowerOptions, 'heartbeatMs' | 'clientId'>
+  readonly deps: Pick<FollowerDeps, 'engine' | 'client' | 'executor' | 'clock' | 'log' | 'metrics'>
   readonly readBack: ReadBack
   readonly frames: FrameReader
   readonly older: OlderFrames
   readonly blockTime: BlockTime
+  readonly nodeHead: Pick<NodeHead, 'polledChain'>
+  readonly reported: Pick<ReportedState, 'maintaining'>
+  readonly conditions: MasterConditions
+  readonly clientCare: ClientCareTracker
 }
 
 /** Catches the node up whenever the policy allows, until the signal is aborted. Returns at once without `--engine`. */
-export async function runEngineCatchUp(
-  session: Session,
-  feed: EngineCatchUpDeps,
-  signal: AbortSignal,
-): Promise<void> {
-  const { engine } = session.deps
-  if (engine !== undefined) await new EngineCatchUp(session, { ...feed, engine }).run(signal)
+export async function runEngineCatchUp(parts: EngineCatchUpParts, signal: AbortSignal): Promise<void> {
+  const { engine } = parts.deps
+  if (engine !== undefined) await new EngineCatchUp(parts, engine).run(signal)
 }
 
 class EngineCatchUp {
-  readonly #session: Session
-  readonly #deps: EngineCatchUpDeps & { readonly engine: EngineClient }
+  readonly #parts: EngineCatchUpParts
+  readonly #engine: EngineClient
   readonly #policy = new CatchUpPolicy()
   /** The block that `debug_setHead` should have deleted, until the head moves. */
   #deleted: string | undefined
 
-  constructor(session: Session, deps: EngineCatchUpDeps & { readonly engine: EngineClient }) {
-    this.#session = session
-    this.#deps = deps
+  constructor(parts: EngineCatchUpParts, engine: EngineClient) {
+    this.#parts = parts
+    this.#engine = engine
   }
 
   async run(signal: AbortSignal): Promise<void> {
-    const { client, clock } = this.#session.deps
-    const backoff = new Backoff({ minMs: this.#session.options.heartbeatMs, maxMs: BACKOFF_MAX_MS })
+    const { client, clock } = this.#parts.deps
+    const backoff = new Backoff({ minMs: this.#parts.options.heartbeatMs, maxMs: BACKOFF_MAX_MS })
     while (!signal.aborted) {
       let problem: string | undefined
       try {
         const head = await this.#movableHead()
-        problem = head && (await this.#deps.blockTime.pauseDuring(() => this.#sendBlocks(head, signal)))
+        problem = head && (await this.#parts.blockTime.pauseDuring(() => this.#sendBlocks(head, signal)))
       } catch (error) {
         const isTrimmed = faultCode(error) === 'feed/too-old'
         if (signal.aborted || !(isTrimmed || isTransientClientError(error) || isTransient(error))) throw error
@@ -89,14 +95,14 @@ class EngineCatchUp {
         if (client.connected()) problem = isTrimmed ? TOO_OLD : `failing: ${messageOf(error)}`
       }
       if (problem === undefined) backoff.reset()
-      else this.#session.clientCare.report('engine catch-up', problem, 'warn')
+      else this.#parts.clientCare.report('engine catch-up', problem, 'warn')
       await clock.sleep(backoff.nextMs(), signal)
     }
   }
 
   /** Reads the node's head, and returns it if the policy allows moving it. */
   async #movableHead(): Promise<BlockRef | undefined> {
-    const { client, clock } = this.#session.deps
+    const { client, clock } = this.#parts.deps
     let head: BlockRef | undefined
     try {
       head = await fetchRef(client, 'latest')
@@ -104,10 +110,11 @@ class EngineCatchUp {
       if (head === undefined) this.#policy.interrupt(clock.nowMs())
     }
     if (head === undefined) return undefined
-    const { options, polledChain, maintaining, conditions, clientCare } = this.#session
-    const { readBack } = this.#deps
+    const { options, readBack, nodeHead, reported, conditions, clientCare } = this.#parts
+    const { polledChain } = nodeHead
     // Another master of this node may hold the lease.
-    const isLeased = maintaining || readBack.leases.open().some((lease) => lease.client === options.clientId)
+    const isLeased =
+      reported.maintaining || readBack.leases.open().some((lease) => lease.client === options.clientId)
     const reading = {
       head,
       finality: `${polledChain?.safe?.hash} ${polledChain?.finalized?.hash}`,
@@ -123,7 +130,7 @@ class EngineCatchUp {
 
   /** Sends blocks for as long as the policy allows. Returns the problem, if one has stopped the very first. */
   async #sendBlocks(start: BlockRef, signal: AbortSignal): Promise<string | undefined> {
-    const { log, metrics, clock } = this.#session.deps
+    const { log, metrics, clock } = this.#parts.deps
     let to = start
     do {
       signal.throwIfAborted()
@@ -136,7 +143,7 @@ class EngineCatchUp {
       this.#deleted = undefined
       this.#policy.moved(to, clock.nowMs())
       metrics.engineBlocks.add(1)
-      this.#session.clientCare.report('engine catch-up', 'on: the node is behind, sending blocks', 'info')
+      this.#parts.clientCare.report('engine catch-up', 'on: the node is behind, sending blocks', 'info')
     } while (await this.#movableHead())
     log.info('sent blocks from the feed to the node', { from: describeBlock(start), to: describeBlock(to) })
     return undefined
@@ -144,8 +151,8 @@ class EngineCatchUp {
 
   /** Moves the head to the feed's next block. Returns that block, a problem, or undefined if the policy objects. */
   async #sendNext(head: BlockRef, signal: AbortSignal): Promise<BlockRef | string | undefined> {
-    const { client, executor } = this.#session.deps
-    const { engine } = this.#deps
+    const { client, executor } = this.#parts.deps
+    const engine = this.#engine
     const frame = await this.#nextFrame(head, signal)
     if (typeof frame === 'string') return frame
     const { block } = frame
@@ -169,7 +176,7 @@ class EngineCatchUp {
    * Returns the problem if there is none.
    */
   async #nextFrame(head: BlockRef, signal: AbortSignal): Promise<FeedFrame | string> {
-    const { readBack, frames, older } = this.#deps
+    const { readBack, frames, older } = this.#parts
     const lowest = this.#policy.ownsHead() ? Math.max(0, head.number - REORG_BLOCKS_MAX) : head.number
     for (let parent: BlockRef | undefined = head; parent !== undefined; ) {
       const isIndexed: boolean = parent.number + 1 >= readBack.index.oldest()
@@ -179,8 +186,7 @@ class EngineCatchUp {
       if (position === undefined && !isIndexed) return TOO_OLD
       const frame = position === undefined ? undefined : await frames.at(position)
       if (frame?.parent === parent.hash) return frame
-      parent =
-        parent.number > lowest ? await fetchRef(this.#session.deps.client, parent.number - 1) : undefined
+      parent = parent.number > lowest ? await fetchRef(this.#parts.deps.client, parent.number - 1) : undefined
     }
     return 'waiting: the node is on a branch that is not on the feed'
   }
@@ -191,7 +197,7 @@ class EngineCatchUp {
    * so that they can be sent again. Returns the problem if that fails.
    */
   async #deleteFrom(block: BlockRef): Promise<string | undefined> {
-    const { client, log } = this.#session.deps
+    const { client, log } = this.#parts.deps
     const head = await this.#movableHead()
     if (head === undefined) return undefined
     const stuck = `stuck: the node has blocks without state above its head ${head.number}`

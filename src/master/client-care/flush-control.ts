@@ -15,7 +15,9 @@ import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import type { Session } from '#master/session/session.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { ClientCareTracker } from '#master/status/client-care-status.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
 
 /** The reason recorded in the lease. After a restart it identifies a flush that this master started. */
 const REASON = 'trie flush'
@@ -38,16 +40,22 @@ const NOW = '0s'
 
 type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'rejected'; readonly reason: string }
 
+interface FlushParts {
+  readonly options: Pick<FollowerOptions, 'id' | 'flushEveryMs' | 'heartbeatMs'>
+  readonly deps: Pick<FollowerDeps, 'client' | 'clock' | 'random' | 'log' | 'metrics'>
+  readonly maintenance: Maintenance
+  readonly reported: Pick<ReportedState, 'phase'>
+  readonly clientCare: ClientCareTracker
+}
+
 /** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
 export async function controlFlushes(
-  session: Session,
-  maintenance: Maintenance,
+  { options, deps, maintenance, reported, clientCare }: FlushParts,
   signal: AbortSignal,
 ): Promise<void> {
-  const { flushEveryMs: everyMs, heartbeatMs } = session.options
+  const { flushEveryMs: everyMs, heartbeatMs } = options
   if (everyMs === undefined) return
-  const { client, clock, random, log, metrics } = session.deps
-  const { clientCare } = session
+  const { client, clock, random, log, metrics } = deps
   const long = `${LONG_INTERVAL_FACTOR * everyMs}ms`
   const isLong = (interval: unknown): boolean =>
     goDurationMs(String(interval)) === LONG_INTERVAL_FACTOR * everyMs
@@ -112,9 +120,9 @@ export async function controlFlushes(
         continue
       }
       unsupported.reset()
-      if (isFirst) endStaleLease(session, maintenance)
+      if (isFirst) endStaleLease(options.id, maintenance)
       isFirst = false
-      if (clock.nowMs() < dueMs || session.phase !== 'serving') {
+      if (clock.nowMs() < dueMs || reported.phase !== 'serving') {
         if (clock.nowMs() < dueMs) clientCare.report('flush control', 'on', 'info', { every: long })
       } else if (await flushUnderLease()) {
         dueMs = clock.nowMs() + everyMs
@@ -137,10 +145,10 @@ export async function controlFlushes(
  * Ends a flush lease that this master held before it restarted. The long interval is restored by now, so the
  * node no longer stalls.
  */
-function endStaleLease(session: Session, maintenance: Maintenance): void {
+function endStaleLease(masterId: string, maintenance: Maintenance): void {
   const isOurs = maintenance
     .status()
-    .open.some(({ holder, reason }) => holder === session.options.id && reason === REASON)
+    .open.some(({ holder, reason }) => holder === masterId && reason === REASON)
   if (isOurs) maintenance.end()
 }
 

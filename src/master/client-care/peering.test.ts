@@ -4,8 +4,7 @@ import { silent } from '#base/io/logger.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
-import type { Session } from '#master/session/session.ts'
-import { PEER_CHECK_INTERVAL_MS, peerClients, advertisedEnode } from './peering.ts'
+import { PEER_CHECK_INTERVAL_MS, type PeeringParts, peerClients, advertisedEnode } from './peering.ts'
 
 const KEY = 'ab'.repeat(64)
 const options = { clientHost: '10.0.0.7' }
@@ -35,14 +34,15 @@ async function peered(scope: Scope) {
     orders.push(`${method} ${enode}`)
     return { result: true }
   }
-  const session = {
+  const clients = () => new Map([[other.master, { id: 'other', enode: other.enode } as Heartbeat['client']]])
+  const parts = {
     options: { clientId: 'own', peering: options },
     deps: { clock, log: silent, client: { request } },
     clientCare: { report() {} },
-    heartbeatNow() {},
-  } as unknown as Session
-  const clients = () => new Map([[other.master, { id: 'other', enode: other.enode } as Heartbeat['client']]])
-  scope.spawn('peer the nodes', (signal) => peerClients(session, clients, signal))
+    clients,
+    reported: { setEnode() {} },
+  } as unknown as PeeringParts
+  scope.spawn('peer the nodes', (signal) => peerClients(parts, signal))
   await clock.advance(0)
   assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])
   /** Returns the admin calls that the node receives at the next check. */

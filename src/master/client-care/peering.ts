@@ -12,7 +12,11 @@ import { messageOf } from '#base/lib/fault.ts'
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import type { PeeringOptions, Session } from '#master/session/session.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { FollowerDeps, FollowerOptions, PeeringOptions } from '#master/deps.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { ClientCareTracker } from '#master/status/client-care-status.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
 
 /** How often the node's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000
@@ -34,25 +38,27 @@ interface AddedPeer {
  */
 const MISSED_BEFORE_BOTH_DIAL = 5
 
-/**
- * Keeps the node peered until the signal is aborted. Returns immediately without `--peer-clients`.
- *
- * @param clients each master's node, as reported in its heartbeats
- */
-export async function peerClients(
-  session: Session,
-  clients: () => ReadonlyMap<string, Heartbeat['client']>,
-  signal: AbortSignal,
-): Promise<void> {
-  const { peering } = session.options
+export interface PeeringParts {
+  readonly options: Pick<FollowerOptions, 'clientId' | 'peering'>
+  readonly deps: Pick<FollowerDeps, 'client' | 'clock' | 'log'>
+  readonly profile: Pick<ProfileTracker, 'now'>
+  /** Returns each master's node, as reported in its heartbeats. */
+  readonly clients: () => ReadonlyMap<string, Heartbeat['client']>
+  readonly reported: Pick<ReportedState, 'setEnode'>
+  readonly clientCare: ClientCareTracker
+}
+
+/** Keeps the node peered until the signal is aborted. Returns immediately without `--peer-clients`. */
+export async function peerClients(parts: PeeringParts, signal: AbortSignal): Promise<void> {
+  const { peering } = parts.options
   if (peering === undefined) return
-  const { clock, log } = session.deps
+  const { clock, log } = parts.deps
   const addedPeers = new Map<string, AddedPeer>()
   const dialed = new Set<string>()
   const backoff = new Backoff({ minMs: PEER_CHECK_INTERVAL_MS, maxMs: REFUSED_MS_MAX })
   while (!signal.aborted) {
     try {
-      if (await checkPeers(session, peering, clients(), { addedPeers, dialed })) backoff.reset()
+      if (await checkPeers(parts, peering, parts.clients(), { addedPeers, dialed })) backoff.reset()
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot check peers of node', { reason: messageOf(error) })
@@ -69,30 +75,26 @@ export async function peerClients(
  * @param dialed those passed to `admin_addPeer`. Any other may be a peer that the operator has configured.
  */
 async function checkPeers(
-  session: Session,
+  { options, deps, profile, reported, clientCare }: PeeringParts,
   peering: PeeringOptions,
   clients: ReadonlyMap<string, Heartbeat['client']>,
   { addedPeers, dialed }: { readonly addedPeers: Map<string, AddedPeer>; readonly dialed: Set<string> },
 ): Promise<boolean> {
-  const { client, log } = session.deps
+  const { client, log } = deps
   const info = await client.request('admin_nodeInfo', [])
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
   if (typeof own !== 'string' || keyOf(own) === undefined) {
     const reason = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
-    session.clientCare.report(
+    clientCare.report(
       'peering',
-      `not supported by the node: ${reason} (${remedyFor('admin', session.profile?.now() ?? { version: undefined })})`,
+      `not supported by the node: ${reason} (${remedyFor('admin', profile.now())})`,
       'warn',
     )
     return false
   }
-  const reached = advertisedEnode(own, peering)
-  if (reached !== session.enode) {
-    session.enode = reached
-    session.heartbeatNow()
-  }
-  const peers = await peerKeys(session)
-  const wanted = othersIn(clients, session.options.clientId, own)
+  reported.setEnode(advertisedEnode(own, peering))
+  const peers = await peerKeys(client)
+  const wanted = othersIn(clients, options.clientId, own)
   const remove = async (enode: string): Promise<void> => {
     if (dialed.has(enode)) await client.request('admin_removePeer', [enode])
     dialed.delete(enode)
@@ -113,27 +115,24 @@ async function checkPeers(
       await remove(before.enode)
     }
     if (before?.enode !== enode) log.info('adding peer to node', { master, enode })
-    const missed = isConnected ? 0 : before?.enode === enode ? before.missed + 1 : 1
+    const missedBefore = before?.enode === enode ? before.missed : 0
+    const missed = isConnected ? 0 : missedBefore + 1
     addedPeers.set(master, { enode, missed })
     if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
       dialed.add(enode)
       const outcome = await client.request('admin_addPeer', [enode])
       if ('error' in outcome) {
-        session.clientCare.report('peering', `rejected by the node: ${outcome.error.message}`, 'warn')
+        clientCare.report('peering', `rejected by the node: ${outcome.error.message}`, 'warn')
         return false
       }
     }
   }
   const connectedCount = [...wanted.values()].filter((enode) => peers.has(keyOf(enode) as string)).length
-  session.clientCare.report(
-    'peering',
-    `on: connected to ${connectedCount} of ${wanted.size} other nodes`,
-    'info',
-  )
+  clientCare.report('peering', `on: connected to ${connectedCount} of ${wanted.size} other nodes`, 'info')
   return true
 }
 
-async function peerKeys({ deps: { client } }: Session): Promise<ReadonlySet<string>> {
+async function peerKeys(client: ExecutionClient): Promise<ReadonlySet<string>> {
   const found = await client.request('admin_peers', [])
   const peers =
     'result' in found && Array.isArray(found.result) ? (found.result as { enode?: unknown }[]) : []

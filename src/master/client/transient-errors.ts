@@ -22,3 +22,19 @@ const TRANSIENT_CLIENT_ERRORS: readonly FaultCode[] = [
   'net/timeout',
   'net/response-too-large',
 ]
+
+/** The codes of calls to which the node did not respond at all. */
+const UNANSWERED: readonly FaultCode[] = [
+  'master/client-lost',
+  'master/client-timeout',
+  'net/unreachable',
+  'net/timeout',
+]
+
+/**
+ * Returns whether the node responded, but not as needed. Retries must then back off, because each one costs the
+ * node work. After a lost connection or a timeout, the reconnect or the timeout already spaces them out.
+ */
+export function isRefusal(error: unknown): boolean {
+  return !hasFaultCode(error, UNANSWERED)
+}

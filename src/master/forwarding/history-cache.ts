@@ -2,7 +2,7 @@
  * The history cache: the node's results about finalized blocks, for all gateways and replicas. Identical
  * calls in flight are coalesced.
  *
- * A block counts as finalized if it is so for the caller, on the feed and at the node (session/shared-finality.ts).
+ * A block counts as finalized if it is so for the caller, on the feed and at the node (status/shared-finality.ts).
  * If a call names a hash, its block is known from the replica, from an earlier result, or from its own result.
  *
  * Invariant: an entry is served only in the epoch in which its call was sent, and only while the node's profile says

@@ -5,10 +5,25 @@
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { LinkHead } from '#cluster/link/codec/head.ts'
-import { type ClientSummary, RESOURCES, type Resource } from '#cluster/link/codec/master-status.ts'
+import {
+  type ClientSummary,
+  RESOURCES,
+  type Resource,
+  type StopReport,
+  type UntrustedRules,
+} from '#cluster/link/codec/master-status.ts'
 import { type ClientProfile, oldestAt } from '#master/profile/profile.ts'
-import type { Session } from '#master/session/session.ts'
-import type { Finality } from '#master/session/shared-finality.ts'
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { MasterConditions } from '#master/metrics.ts'
+import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { ProverName } from '#master/prove/prover.ts'
+import type { RulesTracker } from '#master/rules/chain-config.ts'
+import type { NodeHead } from '#master/status/node-head.ts'
+import type { RecentBlocks } from '#master/status/recent-blocks.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
+import type { WatchedNode } from '#master/watch-node.ts'
+import type { Finality, SharedFinality } from '#master/status/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainView } from './sent-transactions.ts'
 import { isOtherClient } from '#master/profile/remedies.ts'
@@ -46,49 +61,77 @@ export interface TrackedStatus {
   /** The master that publishes first. */
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
-  readonly recentBlocks?: Session['recentBlocks']
-  readonly mismatch?: Session['mismatch']
-  readonly stopped?: Session['stopped']
-  readonly rules?: Session['untrustedRules']
+  readonly recentBlocks?: RecentBlocks | undefined
+  readonly mismatch?: string | undefined
+  readonly stopped?: StopReport | undefined
+  readonly rules?: UntrustedRules | undefined
   /** Lists the forks that the node is known to schedule. */
   readonly forks?: () => readonly ScheduledFork[]
-  readonly setCondition?: Session['conditions']['set']
+  readonly setCondition?: MasterConditions['set']
   readonly profile?: ClientProfile | undefined
   /** True from a reconnect until the next probe. */
   readonly isProfileStale?: boolean
   /** Undefined while the node's finalized blocks cannot be relied on. */
   readonly finality?: Finality | undefined
-  readonly settings?: Session['settings'] | undefined
+  readonly settings?: SettingsTracker | undefined
   readonly summary?: ClientSummary | undefined
   readonly clientChain?: Omit<ClientChain, 'callsMax'> | undefined
   readonly traceFormat?: TraceFormat | undefined
 }
 
+/** The feed as the status reports it: restored from the checkpoint, or read from the feed itself. */
+interface FeedView {
+  readonly readBack: ReadBack
+  /** Undefined beside a dev node, which may revert any block. */
+  readonly finality: SharedFinality | undefined
+}
+
 export interface StatusTracker extends MasterStatusSource {
-  /** @param position the last position that `readBack` covers, if it has read no record itself */
-  join(identity: StoreIdentity, readBack: ReadBack, position?: number): void
+  /**
+   * Starts to report the status from a view of the feed, which replaces any earlier one.
+   *
+   * @param position the last position that the view covers, if it has read no record itself
+   */
+  join(identity: StoreIdentity, view: FeedView, position?: number): void
+  /** Returns the finality of the current view, or undefined if there is none. */
+  finality(): SharedFinality | undefined
   /** Returns the ids of the masters on the feed, or undefined until this one has joined. */
   masters(): readonly string[] | undefined
   readonly changed: StatusListener
 }
 
-export function createStatusTracker(session: () => Session): StatusTracker {
+/** The sources of the status. Each function returns undefined until the master's stage has that part (stage.ts). */
+interface StatusParts {
+  readonly clientId: string
+  readonly nodeHead: NodeHead
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+  readonly recentBlocks: RecentBlocks
+  readonly node: () => WatchedNode | undefined
+  readonly rules: () => RulesTracker | undefined
+  readonly provenHead: () => BlockRef | undefined
+  readonly proofSource: () => ProverName | undefined
+}
+
+export function createStatusTracker(parts: StatusParts): StatusTracker {
+  const { clientId, nodeHead, reported, conditions, recentBlocks } = parts
   const joined = Promise.withResolvers<StoreIdentity>()
   const listeners = new Set<StatusListener>()
-  let readBack: ReadBack | undefined
+  let view: FeedView | undefined
   let restoredAt = -1
   const forks = (): readonly ScheduledFork[] => {
-    const rules = session().rules?.now()
+    const rules = parts.rules()?.now()
     return rules ? [...forksIn(rules.config.json), ...rules.forks] : []
   }
   return {
     joined: joined.promise,
-    join(identity, its, position = restoredAt) {
+    join(identity, newView, position = restoredAt) {
       restoredAt = position
-      readBack = its
+      view = newView
       joined.resolve(identity)
     },
-    masters: () => readBack && [...readBack.clients().keys()],
+    finality: () => view?.finality,
+    masters: () => view && [...view.readBack.clients().keys()],
     changed(change) {
       for (const listener of listeners) listener(change)
     },
@@ -97,29 +140,33 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       return () => listeners.delete(changed)
     },
     now() {
-      if (readBack === undefined) return undefined
-      const { phase, maintaining, clientHead, polledNumber, options, isDevNode, conditions } = session()
-      const clientNumber = Math.max(clientHead?.number ?? 0, polledNumber ?? 0)
+      if (view === undefined) return undefined
+
+      const { readBack, finality } = view
+      const node = parts.node()
+      const profile = node?.chain.profile
+      const clientNumber = nodeHead.number()
       const heads = readBack.heads()
       const hasFeed = !OFF_FEED.some((code) => conditions.has(code))
       const highest = heads?.head.number ?? 0
+
       return {
-        isDraining: phase === 'draining',
-        isDevNode,
+        isDraining: reported.phase === 'draining',
+        isDevNode: node?.isDevNode === true,
         leader: readBack.leader(),
         conditions: conditions.all(),
-        recentBlocks: session().recentBlocks,
-        mismatch: session().mismatch,
-        stopped: session().stopped,
-        rules: session().untrustedRules,
+        recentBlocks,
+        mismatch: reported.mismatch,
+        stopped: reported.stopped,
+        rules: reported.untrustedRules,
         forks,
         setCondition: conditions.set,
-        profile: session().profile?.now(),
-        isProfileStale: session().profile?.isCurrent() === false,
-        finality: finalityOf(session()),
-        settings: session().settings,
-        summary: summarizeClient(session(), clientNumber),
-        clientChain: clientChainOf(session(), readBack),
+        profile: profile?.now(),
+        isProfileStale: profile?.isCurrent() === false,
+        finality: finalityOf(profile, finality),
+        settings: node?.settings,
+        summary: profile && summarizeClient(profile, parts.proofSource, clientNumber),
+        clientChain: clientChainOf(parts, view),
         traceFormat: readBack.generation()?.body.settings.traceFormat ?? 'reth',
         applied: (readBack.last()?.position ?? restoredAt) + 1,
         decided: readBack.decided(),
@@ -129,19 +176,21 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         // Without the feed, no lease could end.
         isMaintained:
           hasFeed &&
-          (maintaining || readBack.leases.open().some(({ client }) => client === options.clientId)),
+          (reported.maintaining || readBack.leases.open().some(({ client }) => client === clientId)),
       }
     },
   }
 }
 
-function clientChainOf(session: Session, readBack: ReadBack): TrackedStatus['clientChain'] {
-  const { polledChain: polled, unpolledHead, options, stopped, finality, conditions } = session
-  const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, unpolledHead) }
+function clientChainOf(parts: StatusParts, { readBack, finality }: FeedView): TrackedStatus['clientChain'] {
+  const { clientId, nodeHead, conditions } = parts
+  const { stopped } = parts.reported
+  const polled = nodeHead.polledChain
+  const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, nodeHead.unpolled) }
   const heads = readBack.heads()
   if (polledChain === undefined || heads === undefined) return undefined
   if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined
-  const proven = [session.provenHead?.() ?? heads.head, heads.head].filter(
+  const proven = [parts.provenHead() ?? heads.head, heads.head].filter(
     (block) => hasBlock(polledChain, block) !== false,
   )
   const { safe = heads.safe, finalized = heads.finalized } = polledChain
@@ -151,7 +200,7 @@ function clientChainOf(session: Session, readBack: ReadBack): TrackedStatus['cli
     safe:
       hasBlock(polledChain, safe) === false || safe.number > polledChain.blocks[0].number ? finalized : safe,
     finalized: finalized.number > heads.finalized.number ? finalized : heads.finalized,
-    clientId: options.clientId,
+    clientId,
     provenNumber: stopped?.isDisproved
       ? stopped.block - 1
       : Math.max(heads.finalized.number, ...proven.map(({ number }) => number)),
@@ -159,19 +208,25 @@ function clientChainOf(session: Session, readBack: ReadBack): TrackedStatus['cli
   }
 }
 
-function finalityOf({ profile, finality }: Session): Finality | undefined {
+function finalityOf(
+  profile: ProfileTracker | undefined,
+  finality: SharedFinality | undefined,
+): Finality | undefined {
   return profile?.isCurrent() && profile.now().notReadyReason === undefined ? finality?.now() : undefined
 }
 
-function summarizeClient({ profile, source }: Session, head: number): ClientSummary | undefined {
-  if (profile === undefined || source === undefined) return undefined
+function summarizeClient(
+  profile: ProfileTracker,
+  proofSource: StatusParts['proofSource'],
+  head: number,
+): ClientSummary {
   const now = profile.now()
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES)
     if (now[resource].kind === 'offered') oldest[resource] = oldestAt(now[resource], head)
   return {
     version: now.version ?? '',
-    source: profile.isSufficient() ? source() : 'none',
+    source: profile.isSufficient() ? (proofSource() ?? 'none') : 'none',
     sideChains: profile.sideChains(),
     ...(isOtherClient(now) && { isOtherClient: true }),
     oldest,

@@ -7,23 +7,26 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { OpenLease } from '#cluster/feed/fork-choice/leases.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
-import type { Session } from '#master/session/session.ts'
+import { createClientCareTracker } from '#master/status/client-care-status.ts'
+import { NodeHead } from '#master/status/node-head.ts'
+import { createReportedState } from '#master/testing/reported-state.ts'
 import { Maintenance, type MaintenanceFeed } from './maintenance.ts'
 import { handleMaintenanceRequest } from './maintenance-endpoint.ts'
 
 /** Creates a master whose feed grants every lease. */
 function master() {
   const deps = { log: silent, metrics: createMasterMetrics(createMeterRegistry()) }
-  const session = {
+  const conditions = createMasterConditions(deps)
+  const reported = createReportedState(conditions)
+  const parts = {
     options: { id: 'm1', clientId: 'c1' },
     deps: { ...deps, clock: createVirtualClock(), random: createPrng(1) },
-    conditions: createMasterConditions(deps),
-    phase: 'syncing',
-    maintaining: false,
-    heartbeatNow() {},
-    statusChanged() {},
-    headChanged: { notify() {} },
-  } as unknown as Session
+    nodeHead: new NodeHead(),
+    reported,
+    conditions,
+    clientCare: createClientCareTracker(silent),
+    proofSource: () => undefined,
+  }
   const open: OpenLease[] = []
   const lines: MaintenanceFeed = {
     leases: {
@@ -38,7 +41,7 @@ function master() {
       return true
     },
   }
-  const maintenance = new Maintenance(session)
+  const maintenance = new Maintenance(parts)
   maintenance.setFeed(lines)
   const post = async (command: object) => {
     const { signal } = new AbortController()
@@ -51,7 +54,7 @@ function master() {
     return { status: response?.status, ...(JSON.parse(String(response?.body)) as { lease?: string }) }
   }
   const release = () => maintenance.apply({ kind: 'ended', lease: open.pop() as OpenLease, by: 'operator' })
-  return { session, post, release, open }
+  return { reported, post, release, open }
 }
 
 test('a lease requires another node', async () => {
@@ -61,17 +64,17 @@ test('a lease requires another node', async () => {
 })
 
 test('ending a released lease does not end the next lease', async () => {
-  const { session, post, release } = master()
+  const { reported, post, release } = master()
   const begin = { action: 'begin', reason: 'a test', alarmAfterMs: 1_000 }
   const first = await post(begin)
   release()
   const second = await post(begin)
   assert.deepEqual(
-    [(await post({ action: 'end', lease: first.lease })).status, session.maintaining],
+    [(await post({ action: 'end', lease: first.lease })).status, reported.maintaining],
     [409, true],
   )
   assert.deepEqual(
-    [(await post({ action: 'end', lease: second.lease })).status, session.maintaining],
+    [(await post({ action: 'end', lease: second.lease })).status, reported.maintaining],
     [200, false],
   )
   await post(begin)

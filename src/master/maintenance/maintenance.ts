@@ -12,13 +12,16 @@ import { bigintFrom } from '#base/lib/bytes.ts'
 import type { Timer } from '#base/io/clock.ts'
 import type { LeaseEffect, OpenLease } from '#cluster/feed/fork-choice/leases.ts'
 import { formatLeaseId, type RecordBody } from '#cluster/feed/records/records.ts'
-import type { ClientCareStatus } from '#master/session/client-care-status.ts'
+import type { ClientCareStatus, ClientCareTracker } from '#master/status/client-care-status.ts'
 import { aborted } from '#base/lib/abort.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
-import { masterNotReadyReason } from '#master/session/health.ts'
+import { masterNotReadyReason } from '#master/status/health.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { LeaseView } from '#master/feed/read-back.ts'
-import { type Session, setPhase } from '#master/session/session.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { MasterConditions } from '#master/metrics.ts'
+import type { NodeHead } from '#master/status/node-head.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
 
 export interface MaintenanceRequest {
   readonly reason: string
@@ -76,9 +79,20 @@ const LEASE_BYTES = 8
 const OTHER_NODES_MIN = 1
 const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 
+export interface MaintenanceParts {
+  readonly options: Pick<FollowerOptions, 'id' | 'clientId'>
+  readonly deps: Pick<FollowerDeps, 'clock' | 'random' | 'log' | 'metrics'>
+  readonly nodeHead: NodeHead
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+  readonly clientCare: ClientCareTracker
+  /** Returns the source that proves blocks, or undefined until the node is identified. */
+  readonly proofSource: () => ProverName | undefined
+}
+
 /** Requests, holds and ends this master's maintenance lease. */
 export class Maintenance {
-  readonly #session: Session
+  readonly #parts: MaintenanceParts
   readonly #pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
   readonly #alarms: LeaseAlarms
   #feed: MaintenanceFeed | undefined
@@ -86,9 +100,9 @@ export class Maintenance {
   #confirmedAtMs: number | undefined
   #confirmTimer: Timer | undefined
 
-  constructor(session: Session) {
-    this.#session = session
-    this.#alarms = new LeaseAlarms(session)
+  constructor(parts: MaintenanceParts) {
+    this.#parts = parts
+    this.#alarms = new LeaseAlarms(parts)
   }
 
   /** Takes over the open leases of a feed that the master has joined. Undefined ends the connection to it. */
@@ -99,7 +113,7 @@ export class Maintenance {
 
   /** Returns why this master's node should not receive calls, or undefined if it is ready. */
   notReadyReason(): string | undefined {
-    return masterNotReadyReason(this.#session)
+    return masterNotReadyReason(this.#parts.reported, this.#parts.conditions)
   }
 
   /**
@@ -109,17 +123,16 @@ export class Maintenance {
   async begin(request: MaintenanceRequest, signal: AbortSignal): Promise<MaintenanceDecision> {
     const feed = this.#feed
     if (feed === undefined) return NOT_READY
-    if (this.#session.maintaining)
+    if (this.#parts.reported.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
     // A leader loses its rank by requesting a lease, so do not request one that would be denied.
     const reason = request.override
       ? undefined
-      : feed.leases.rejectionReason(this.#session.options.clientId, OTHER_NODES_MIN)
+      : feed.leases.rejectionReason(this.#parts.options.clientId, OTHER_NODES_MIN)
     if (reason !== undefined) return { kind: 'rejected', reason }
-    this.#session.maintaining = true
-    this.#session.heartbeatNow()
+    this.#parts.reported.setMaintaining(true)
     const requesting = this.#requestLease(
-      bigintFrom(this.#session.deps.random.bytes(LEASE_BYTES)),
+      bigintFrom(this.#parts.deps.random.bytes(LEASE_BYTES)),
       request,
       feed,
     ).then((decision) => this.#settle(decision))
@@ -157,12 +170,12 @@ export class Maintenance {
    *   before this master restarted.
    */
   status(lease?: bigint): MaintenanceStatus {
-    if (lease === this.#held) this.#confirmedAtMs = this.#session.deps.clock.nowMs()
+    if (lease === this.#held) this.#confirmedAtMs = this.#parts.deps.clock.nowMs()
     const feed = this.#feed
     return {
-      master: this.#session.options.id,
+      master: this.#parts.options.id,
       ready: feed !== undefined,
-      source: this.#session.source?.() ?? null,
+      source: this.#parts.proofSource() ?? null,
       open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
         lease: formatLeaseId(id),
         holder,
@@ -175,8 +188,8 @@ export class Maintenance {
         client,
         reason: reason ?? null,
       })),
-      clientCare: this.#session.clientCare.all(),
-      conditions: this.#session.conditions.all(),
+      clientCare: this.#parts.clientCare.all(),
+      conditions: this.#parts.conditions.all(),
     }
   }
 
@@ -185,14 +198,14 @@ export class Maintenance {
    * feed.
    */
   apply(effect: LeaseEffect): void {
-    const { log, metrics } = this.#session.deps
+    const { log, metrics } = this.#parts.deps
     if (this.#feed === undefined) return // from before this master started
     switch (effect.kind) {
       case 'granted': {
         const { id, holder, client, reason } = effect.lease
         log.info('maintenance started', { lease: formatLeaseId(id), holder, client, reason })
         this.#alarms.watch(effect.lease)
-        if (holder === this.#session.options.id && !this.#pendingDecisions.has(id)) this.#resume(id)
+        if (holder === this.#parts.options.id && !this.#pendingDecisions.has(id)) this.#resume(id)
         this.#decide(id, { kind: 'granted', lease: id })
         break
       }
@@ -221,7 +234,7 @@ export class Maintenance {
   ): Promise<MaintenanceDecision> {
     const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
     this.#pendingDecisions.set(lease, resolve)
-    const client = this.#session.options.clientId
+    const client = this.#parts.options.clientId
     const body = {
       kind: 'maintenanceLease',
       lease,
@@ -244,16 +257,12 @@ export class Maintenance {
 
   #settle(decision: MaintenanceDecision): MaintenanceDecision {
     if (decision.kind === 'granted') this.#hold(decision.lease, 'confirmed')
-    else {
-      this.#session.maintaining = false
-      this.#session.heartbeatNow()
-    }
+    else this.#parts.reported.setMaintaining(false)
     return decision
   }
 
   #resume(lease: bigint): void {
-    this.#session.maintaining = true
-    this.#session.heartbeatNow()
+    this.#parts.reported.setMaintaining(true)
     this.#hold(lease, 'ended')
   }
 
@@ -263,7 +272,7 @@ export class Maintenance {
    * periodically. Without a confirmation, the lease ends as soon as the node serves.
    */
   #hold(lease: bigint, until: 'confirmed' | 'ended'): void {
-    const { clock } = this.#session.deps
+    const { clock } = this.#parts.deps
     this.#held = lease
     this.#confirmedAtMs = undefined
     const sinceMs = clock.nowMs()
@@ -277,31 +286,31 @@ export class Maintenance {
   }
 
   #serveAgain(): void {
-    this.#session.maintaining = false
     this.#held = undefined
     this.#confirmTimer?.cancel()
+
     // The node may have stalled, so it must respond before heartbeats report `serving`.
-    delete this.#session.processedHead
-    setPhase(this.#session, 'syncing')
-    this.#session.heartbeatNow()
-    this.#session.headChanged.notify()
+    const { nodeHead, reported } = this.#parts
+    nodeHead.forgetProcessed()
+    reported.endMaintenance()
+    nodeHead.changed.notify()
   }
 }
 
 /** Alerts the operator to any master's lease that is overdue, or that leaves too few nodes serving. */
 class LeaseAlarms {
-  readonly #session: Session
+  readonly #parts: Pick<MaintenanceParts, 'deps' | 'conditions'>
   readonly #timers = new Map<bigint, Timer>()
   readonly #overdue = new Set<bigint>()
   readonly #tooFewClients = new Set<bigint>()
 
-  constructor(session: Session) {
-    this.#session = session
+  constructor(parts: Pick<MaintenanceParts, 'deps' | 'conditions'>) {
+    this.#parts = parts
   }
 
   /** Raises an alarm if the lease stays open for longer than it announced. */
   watch({ id, holder, reason, alarmAfterMs }: OpenLease): void {
-    const { log, metrics, clock } = this.#session.deps
+    const { log, metrics, clock } = this.#parts.deps
     const alarm = (): void => {
       log.error('maintenance is taking longer than announced', { lease: formatLeaseId(id), holder, reason })
       metrics.maintenanceAlarms.add(1, { reason: 'overdue' })
@@ -313,7 +322,7 @@ class LeaseAlarms {
 
   /** Reports that only `serving` other nodes are left, fewer than the lease requires. */
   raiseTooFewClients({ id, holder, others }: OpenLease, serving: number): void {
-    const { log, metrics } = this.#session.deps
+    const { log, metrics } = this.#parts.deps
     this.#tooFewClients.add(id)
     log.error('too few nodes are serving while one is under maintenance', {
       lease: formatLeaseId(id),
@@ -337,6 +346,6 @@ class LeaseAlarms {
   }
 
   #updateCondition(): void {
-    this.#session.conditions.set('maintenance/overdue', this.#overdue.size > 0)
+    this.#parts.conditions.set('maintenance/overdue', this.#overdue.size > 0)
   }
 }

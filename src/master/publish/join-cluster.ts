@@ -1,4 +1,5 @@
 /** A master's second step: reads the feed to its end, joins or begins the cluster, and starts to publish. */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -7,84 +8,147 @@ import { FeedLink } from '#master/feed/feed-link.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
-import { createNotify } from '#base/lib/notify.ts'
+import { createNotify, type Notify } from '#base/lib/notify.ts'
 import { retryRestore } from '#master/retry-restore.ts'
-import { reportForks } from '#master/session/next-fork.ts'
-import { retryForever } from '#master/session/retry-forever.ts'
-import type { Session } from '#master/session/session.ts'
-import { SharedFinality } from '#master/session/shared-finality.ts'
+import { reportForks } from '#master/status/next-fork.ts'
+import { retryForever } from '#master/retry-forever.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { MasterConditions } from '#master/metrics.ts'
+import type { RulesTracker } from '#master/rules/chain-config.ts'
+import type { HealthChecks } from '#master/status/health.ts'
+import type { NodeHead } from '#master/status/node-head.ts'
+import type { RecentBlocks } from '#master/status/recent-blocks.ts'
+import type { ReportedState } from '#master/status/reported-state.ts'
+import type { StoreIdentity } from '#store/identity.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
 import type { WatchedNode } from '#master/watch-node.ts'
 import { resumeFromCheckpoint, saveCheckpoints } from './checkpoint.ts'
-import type { joinFromCheckpoint } from './join-from-checkpoint.ts'
+import type { CheckpointJoin } from './join-from-checkpoint.ts'
 import { joinFeed } from './join.ts'
 import { Publisher } from './publisher.ts'
 import { waitForId } from './wait-for-id.ts'
 
-interface JoinDeps extends WatchedNode, ReturnType<typeof createFeedReader> {
-  readonly blockTime: BlockTime
-  readonly onFeedOpen: ReturnType<typeof joinFromCheckpoint>['onFeedOpen']
+/** The parts of a master that exist once it has joined the feed. */
+export interface JoinedFeed {
+  readonly link: FeedLink
+  readonly readBack: ReadBack
+  readonly identity: StoreIdentity
+  readonly publisher: Publisher
+  /** The block at which the chain was opened. The walker starts there. */
+  readonly localHead: BlockRef
+  readonly rules: RulesTracker
 }
 
-export type JoinedFeed = Awaited<ReturnType<typeof joinCluster>>
+/** The master's view of the feed, and the means to keep it current. */
+export interface FeedReader {
+  readonly readBack: ReadBack
+  /** Wakes the publisher. */
+  readonly work: Notify
+  /** Applies a record to `readBack`, and notifies `work` and the status. */
+  readonly onRecord: (record: LogRecord) => void
+}
+
+interface JoinParts {
+  readonly options: FollowerOptions
+  readonly deps: FollowerDeps
+  readonly node: WatchedNode
+  readonly reader: FeedReader
+  readonly checkpoint: CheckpointJoin
+  readonly nodeHead: NodeHead
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+  readonly recentBlocks: RecentBlocks
+  readonly blockTime: BlockTime
+}
 
 /** Joins the feed, and opens the chain at its head. The feed is closed with the scope. */
-export async function joinCluster(session: Session, given: JoinDeps, scope: Scope, signal: AbortSignal) {
-  const { options, deps, announced, conditions } = session
-  const { chain, clientSync, accept, readBack, work, onRecord, blockTime } = given
-  const { folder } = deps
-  const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack, onOpen: given.onFeedOpen })
+export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortSignal): Promise<JoinedFeed> {
+  const { options, deps, node, reader, checkpoint, nodeHead, reported, conditions } = parts
+  const { folder, clock, log } = deps
+  const { chain } = node
+  const { readBack } = reader
+
+  // Read the feed to its end, starting at the checkpoint if there is one.
+  const from = folder && resumeFromCheckpoint({ folder, readBack, log, onOpen: checkpoint.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
-    retryRestore(() => deps.openLog(chain.chainId), { ...deps, conditions }, signal)
-  const link = await FeedLink.open(onRecord, { ...deps, openLog, conditions }, signal, from)
+    retryRestore(() => deps.openLog(chain.chainId), { clock, conditions }, signal)
+  const link = await FeedLink.open(reader.onRecord, { ...deps, openLog, conditions }, signal, from)
   scope.defer(() => link.close())
-  await waitForId(session, { link, readBack }, signal)
+
+  // Take over this master's id, and adopt the feed's generation or write the first one.
+  await waitForId({ options, deps, conditions, link, readBack }, signal)
   readBack.claimEpoch()
-  const retried: Pick<ChainSource, 'newFeed' | 'accept'> = {
+  const identity = await joinFeed(
+    options,
+    { link, readBack, chain: retryingChain(parts, signal), folder },
+    signal,
+  )
+  const publisher = createPublisher(parts, link)
+
+  // Open the chain at the feed's head, and report its rules whenever they change.
+  const localHead = await retryForever({ options, deps }, () => chain.open(readBack, deps.executor), signal)
+  nodeHead.startAt(localHead)
+  const rules = chain.rules()
+  rules.onChange(() => {
+    reported.announceRules()
+    reportForks({ deps, rules, reported, conditions })
+  })
+
+  return { link, readBack, identity, publisher, localHead, rules }
+}
+
+/** Returns the chain's methods for joining a feed, which retry for as long as the node is unavailable. */
+function retryingChain(
+  { options, deps, node }: JoinParts,
+  signal: AbortSignal,
+): Pick<ChainSource, 'newFeed' | 'accept'> {
+  const { chain, clientSync, accept } = node
+  const newFeedOnceSynced = () =>
+    clientSync.wait(signal).then(() => chain.newFeed({ executor: deps.executor }))
+
+  return {
     async newFeed() {
-      const feed = await retryForever(
-        session,
-        () => clientSync.wait(signal).then(() => chain.newFeed({ executor: session.deps.executor })),
-        signal,
-      )
+      const feed = await retryForever({ options, deps }, newFeedOnceSynced, signal)
       const format = options.traceFormat ?? chain.profile.now().traceFormat
       return { ...feed, settings: { ...feed.settings, ...traceFormatField(format) } }
     },
     accept,
   }
-  const identity = await joinFeed(options, { link, readBack, chain: retried, folder }, signal)
-  const publisher = new Publisher({
-    ...deps,
-    link,
-    readBack,
-    work,
-    recentBlocks: session.recentBlocks,
-    blockTimeMs: blockTime.ms,
-    partBytesMax: options.partBytesMax,
-    receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
-    previousHead: ({ hash }) => announced.previous(hash),
-    suggestedTip: (head) => session.settings?.suggestedTip(head),
-  })
-  const localHead = await retryForever(session, () => chain.open(readBack, deps.executor), signal)
-  session.clientHead = localHead
-  session.rules = chain.rules()
-  session.rules.onChange(() => {
-    session.heartbeatNow()
-    reportForks(session)
-  })
-  return { link, readBack, identity, publisher, localHead }
 }
 
-/** Creates the master's view of the feed. `onRecord` applies a record to it, and notifies `work`. */
-export function createFeedReader(
-  session: Session,
-  { maintenance, statusSource }: { readonly maintenance: Maintenance; readonly statusSource: StatusTracker },
-) {
-  const { options, deps } = session
+function createPublisher(parts: JoinParts, link: FeedLink): Publisher {
+  const { options, deps, node, reader, nodeHead, recentBlocks, blockTime } = parts
+  return new Publisher({
+    ...deps,
+    link,
+    readBack: reader.readBack,
+    work: reader.work,
+    recentBlocks,
+    blockTimeMs: blockTime.ms,
+    partBytesMax: options.partBytesMax,
+    receivedAtMs: (head) => nodeHead.receivedAtMs(head),
+    previousHead: ({ hash }) => nodeHead.announced.previous(hash),
+    suggestedTip: (head) => node.settings?.suggestedTip(head),
+  })
+}
+
+interface ReaderParts {
+  readonly options: Pick<FollowerOptions, 'id' | 'datadirKey'>
+  readonly deps: Pick<FollowerDeps, 'random' | 'log'>
+  readonly health: HealthChecks
+  readonly maintenance: Maintenance
+  readonly statusSource: StatusTracker
+  /** Returns the number of the cluster's head, or undefined while the master is not on the feed. */
+  readonly clusterHead: () => number | undefined
+}
+
+/** Creates the master's view of the feed, which is empty until `joinCluster` reads the feed. */
+export function createFeedReader(parts: ReaderParts): FeedReader {
+  const { options, deps, health, maintenance, statusSource, clusterHead } = parts
   const readBack = new ReadBack(options.id, deps.random, {
     onAlarm({ code, ...facts }) {
-      // Alarms from before this master joined were reported in their time.
-      const level = session.clusterHead() === undefined ? 'debug' : 'error'
+      // Log alarms from before this master joined only for debugging, because they were reported at the time.
+      const level = clusterHead() === undefined ? 'debug' : 'error'
       deps.log[level]('fork choice found conflicting records on the feed', {
         alarm: code,
         details: JSON.stringify(facts),
@@ -94,36 +158,34 @@ export function createFeedReader(
     datadirKey: options.datadirKey,
   })
   const work = createNotify()
-  const urgent = (): string => [readBack.decided().at(-1)?.position, readBack.leases.open().length].join()
+
+  /** Summarizes what gateways must learn at once: the last decided head, and the number of open leases. */
+  const urgentState = (): string =>
+    [readBack.decided().at(-1)?.position, readBack.leases.open().length].join()
+
   const onRecord = (record: LogRecord): void => {
-    const before = urgent()
-    session.lastRecordAtMs = deps.clock.nowMs()
+    const before = urgentState()
+    health.onRecord()
     readBack.apply(record)
     work.notify()
-    statusSource.changed(urgent() === before ? 'position' : undefined)
+    statusSource.changed(urgentState() === before ? 'position' : undefined)
   }
+
   return { readBack, work, onRecord }
 }
 
+interface PublishingParts {
+  readonly deps: FollowerDeps
+  readonly feed: JoinedFeed
+  readonly maintenance: Maintenance
+}
+
 /** Starts to tail the feed and to publish on it. From here on, the master accepts leases. */
-export function startPublishing(
-  session: Session,
-  feed: JoinedFeed & { readonly maintenance: Maintenance },
-  scope: Scope,
-): void {
-  const { deps } = session
-  const { link, readBack, publisher, maintenance } = feed
+export function startPublishing({ deps, feed, maintenance }: PublishingParts, scope: Scope): void {
+  const { link, readBack, publisher } = feed
   const { folder } = deps
-  session.clusterHead = () => readBack.heads()?.head.number
-  session.isHoldingUp = (own) => readBack.isHoldingUp(own)
-  if (!session.isDevNode)
-    session.finality = new SharedFinality(
-      deps.client,
-      () => readBack.heads()?.finalized,
-      () => readBack.startBlockNumber() ?? 0,
-    )
-  session.flushBeforeExit = () => publisher.flushed()
   maintenance.setFeed({ append: (body) => publisher.append(body), leases: readBack.leases })
+
   scope.spawn('follow feed', (until) => link.follow(until))
   if (folder !== undefined)
     scope.spawn('keep checkpoints', (until) =>

@@ -6,23 +6,39 @@ import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
-import type { Session } from '#master/session/session.ts'
-import type { ChainSource } from '#master/chain/chain-source.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { WatchedNode } from '#master/watch-node.ts'
 import { CHECKPOINT_FILE, readCheckpoint } from './checkpoint.ts'
-import { SharedFinality } from '#master/session/shared-finality.ts'
+import { SharedFinality } from '#master/status/shared-finality.ts'
 
 /** The processes of a cluster start in any order, so the feed gets this long to respond. */
 const FEED_WAIT_MS = 2_000
 /** How long joining may take once it has. */
 const JOIN_WAIT_MS = 10_000
 
-interface Deps extends Pick<ChainSource, 'accept'> {
+interface CheckpointParts {
+  readonly options: FollowerOptions
+  readonly deps: FollowerDeps
+  readonly node: WatchedNode
   readonly statusSource: StatusTracker
 }
 
+export interface CheckpointJoin {
+  /** Joins without waiting any longer, if there is a usable checkpoint. */
+  readonly join: () => Promise<void>
+  /**
+   * Records the identity of the feed, once that has been opened.
+   *
+   * @throws Fault feed/replaced if the checkpoint of another feed has been reported to gateways
+   */
+  readonly onFeedOpen: (identity: string) => Promise<void>
+}
+
 /** Starts to report the master's status from its checkpoint, unless it joins the feed in time. */
-export function joinFromCheckpoint(session: Session, { statusSource, accept }: Deps, scope: Scope) {
-  const { options, deps } = session
+export function joinFromCheckpoint(
+  { options, deps, node, statusSource }: CheckpointParts,
+  scope: Scope,
+): CheckpointJoin {
   const { folder, clock, random, log } = deps
   let feed: string | undefined
   const tryJoin = async (): Promise<void> => {
@@ -35,12 +51,17 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
     const { cluster, body } = founded
     const { chainId, genesisHash, generation } = body
     if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return
-    await accept(body)
+    await node.accept(body)
     if (statusSource.now() !== undefined || checkpoint.identity !== (feed ??= checkpoint.identity)) return
-    if (!session.isDevNode)
-      session.finality = new SharedFinality(deps.client, () => readBack.heads()?.finalized)
+
+    const finalized = () => readBack.heads()?.finalized
+    const finality = node.isDevNode ? undefined : new SharedFinality(deps.client, finalized)
     log.info('serving gateways from the feed checkpoint until the feed is joined')
-    statusSource.join({ cluster, chainId, genesisHash, generation, feed }, readBack, checkpoint.position)
+    statusSource.join(
+      { cluster, chainId, genesisHash, generation, feed },
+      { readBack, finality },
+      checkpoint.position,
+    )
   }
   const join = (): Promise<void> =>
     tryJoin().catch((error: unknown) => {
@@ -53,9 +74,7 @@ export function joinFromCheckpoint(session: Session, { statusSource, accept }: D
     await join()
   })
   return {
-    /** Joins without waiting any longer, if there is a usable checkpoint. */
     join,
-    /** @throws Fault feed/replaced if gateways were told of another feed */
     async onFeedOpen(identity: string): Promise<void> {
       if (identity === (feed ??= identity)) return
       await folder?.remove(CHECKPOINT_FILE)

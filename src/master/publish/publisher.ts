@@ -20,7 +20,7 @@ import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import type { RecentBlocks } from '#master/session/recent-blocks.ts'
+import type { RecentBlocks } from '#master/status/recent-blocks.ts'
 
 /** Maximum number of appends whose read-back latency is being measured. Beyond it the oldest is dropped. */
 const AWAITED_MAX = 64

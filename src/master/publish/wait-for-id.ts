@@ -8,16 +8,24 @@
 import { openScope } from '#base/lib/scope.ts'
 import type { FeedLink } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import type { Session } from '#master/session/session.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
+import type { MasterConditions } from '#master/metrics.ts'
 
 const SILENT_HEARTBEATS = 5
 /** A holder that was seen running gets longer, because it backs off for up to 5 s after an outage of the feed. */
 const SILENT_HEARTBEATS_OF_LIVE_HOLDER = 15
 
+interface WaitParts {
+  readonly options: Pick<FollowerOptions, 'id' | 'heartbeatMs'>
+  readonly deps: Pick<FollowerDeps, 'clock' | 'log'>
+  readonly conditions: MasterConditions
+  readonly link: FeedLink
+  readonly readBack: ReadBack
+}
+
 /** @throws the errors of FeedLink.follow, and the signal's reason */
 export async function waitForId(
-  { options, conditions, deps }: Session,
-  { link, readBack }: { readonly link: FeedLink; readonly readBack: ReadBack },
+  { options, deps, conditions, link, readBack }: WaitParts,
   signal: AbortSignal,
 ): Promise<void> {
   let seen = readBack.otherHolder()

@@ -17,8 +17,8 @@ import { faultCode } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { createMasterMetrics, MASTER_CONDITIONS } from '#master/metrics.ts'
-import { reportForks } from '#master/session/next-fork.ts'
-import type { Session } from '#master/session/session.ts'
+import { type ForkParts, reportForks } from '#master/status/next-fork.ts'
+import { createReportedState } from '#master/testing/reported-state.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { sized } from '#test/support/size.ts'
@@ -318,7 +318,8 @@ test('a geth on mainnet that does not schedule Amsterdam raises fork/client-outd
     await rules.refresh()
     const metrics = createMasterMetrics(createMeterRegistry())
     const conditions = createConditions(MASTER_CONDITIONS, { log: silent, gauge: { set() {} } })
-    reportForks({ rules, conditions, deps: { metrics } } as unknown as Session)
+    const reported = createReportedState(conditions)
+    reportForks({ rules, reported, conditions, deps: { metrics } } as unknown as ForkParts)
     assert.ok(!conditions.has('fork/no-rules'))
     return conditions.has('fork/client-outdated')
   }

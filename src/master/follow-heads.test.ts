@@ -5,16 +5,35 @@ import { Fault } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { AnnouncedHeads } from './announced-heads.ts'
-import { createNotify } from '#base/lib/notify.ts'
-import { followHeads, pollClient } from './loops.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { type FollowHeadsParts, followHeads } from './follow-heads.ts'
 import { createMasterMetrics } from './metrics.ts'
-import { SafeReports } from './session/safe-reports.ts'
-import type { Session } from './session/session.ts'
+import { type PollParts, pollClient } from './poll-client.ts'
+import { NodeHead } from './status/node-head.ts'
+import { RecentBlocks } from './status/recent-blocks.ts'
+import { SafeReports } from './status/safe-reports.ts'
+import { createReportedState } from './testing/reported-state.ts'
 
 const HASH = `0x${'11'.repeat(32)}`
 const GENESIS = `0x${'22'.repeat(32)}`
 const LOCAL_HEAD = { number: 1, hash: HASH as BlockHash }
+
+/** Starts `followHeads` beside a node, with a walker that advances as the test says. */
+function follow(client: object, clock: Clock, advance: FollowHeadsParts['walker']['advance']) {
+  const conditions = new Map<string, boolean>()
+  const parts = {
+    deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    walker: { advance, head: () => LOCAL_HEAD },
+    nodeHead: new NodeHead(),
+    reported: createReportedState(conditions),
+    conditions,
+    recentBlocks: new RecentBlocks(),
+    blockTime: { recordHead() {}, ms: () => undefined, medianMs: () => null },
+    statusChanged() {},
+  }
+  void followHeads(parts as unknown as FollowHeadsParts, new AbortController().signal)
+  return parts
+}
 
 for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
   test(`followHeads leaves the serving phase while the node ${failure}, and returns to it on recovery`, async () => {
@@ -35,31 +54,24 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
       call,
       request: async () => (now === 'refuses every call' ? { error } : { result: await call() }),
     }
-    const session = {
-      options: { heartbeatMs: 1_000 },
-      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      headChanged: createNotify(),
-      announced: new AnnouncedHeads(),
-      conditions: new Map(),
-      isDevNode: true,
-      phase: 'syncing',
-      heartbeatNow() {},
-      statusChanged() {},
-    } as unknown as Session
-    const blockTime = { recordHead() {}, ms: () => undefined, medianMs: () => null } as never
-    const { signal } = new AbortController()
-    void followHeads(
-      session,
-      { advance: async ({ number }) => (number === 0 ? 'left' : 'reached'), head: () => LOCAL_HEAD },
-      blockTime,
-      signal,
+    const { deps, nodeHead, reported, blockTime } = follow(client, clock, async ({ number }) =>
+      number === 0 ? 'left' : 'reached',
     )
-    const safeReports = new SafeReports(() => undefined)
-    void pollClient(session, safeReports, blockTime, signal)
+    const pollParts = {
+      options: { heartbeatMs: 1_000 },
+      deps,
+      isDevNode: true,
+      nodeHead,
+      blockTime,
+      statusSource: { changed() {}, finality: () => undefined },
+      safeReports: new SafeReports(() => undefined),
+      stage: () => ({ kind: 'joining' }),
+    } as unknown as PollParts
+    void pollClient(pollParts, new AbortController().signal)
     const phases = []
     for (now of ['is well', failure, 'is well']) {
       await clock.advance(45_000)
-      phases.push(session.phase)
+      phases.push(reported.phase)
     }
     assert.deepEqual(phases, ['serving', 'syncing', 'serving'])
   })
@@ -69,22 +81,12 @@ test('followHeads rejects a block that cannot be decoded, but not one that a reo
     const clock = createVirtualClock()
     let hash = HASH
     const client = { request: async () => ({ result: { number: '0x2', timestamp: '0x1', hash } }) }
-    const conditions = new Map()
-    const session = {
-      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      headChanged: createNotify(),
-      announced: new AnnouncedHeads(),
-      conditions,
-      phase: 'syncing',
-      statusChanged() {},
-    } as unknown as Session
     const advance = async (): Promise<never> => {
       if (isRemoved) hash = GENESIS
       throw new Fault('master/client-bad-response', 'a part of the block is null')
     }
-    const blockTime = { recordHead() {} } as never
-    void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
-    session.headChanged.notify()
+    const { nodeHead, conditions } = follow(client, clock, advance)
+    nodeHead.changed.notify()
     await clock.advance(100)
     assert.equal(conditions.has('master/block-rejected'), !isRemoved)
   }
@@ -95,21 +97,11 @@ test('followHeads clears master/reorg-too-deep once the node has left that branc
     const clock = createVirtualClock()
     let hash = HASH
     const client = { request: async () => ({ result: { number: '0x2', timestamp: '0x1', hash } }) }
-    const conditions = new Map()
-    const session = {
-      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      headChanged: createNotify(),
-      announced: new AnnouncedHeads(),
-      conditions,
-      phase: 'syncing',
-      statusChanged() {},
-    } as unknown as Session
     const advance = async () => (hash === HASH ? 'tooDeep' : next)
-    const blockTime = { recordHead() {} } as never
-    void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
+    const { nodeHead, conditions } = follow(client, clock, advance)
     const seen = []
     for (hash of [HASH, GENESIS]) {
-      session.headChanged.notify()
+      nodeHead.changed.notify()
       await clock.advance(100)
       seen.push(conditions.get('master/reorg-too-deep'))
     }
@@ -124,28 +116,15 @@ test('followHeads backs off while the node refuses every block, however often it
     timestamp: '0x1',
     hash: HASH,
   })
-  const session = {
-    deps: {
-      client: { request: async () => ({ result: latest() }) },
-      clock,
-      log: silent,
-      metrics: createMasterMetrics(createMeterRegistry()),
-    },
-    headChanged: createNotify(),
-    announced: new AnnouncedHeads(),
-    conditions: new Map(),
-    phase: 'syncing',
-    statusChanged() {},
-  } as unknown as Session
+  const client = { request: async () => ({ result: latest() }) }
   let attempts = 0
   const advance = async (): Promise<never> => {
     attempts++
     throw new Fault('master/client-error', 'refused')
   }
-  const blockTime = { recordHead() {} } as never
-  void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
+  const { nodeHead } = follow(client, clock, advance)
   for (let ms = 0; ms < 30_000; ms += 100) {
-    session.headChanged.notify()
+    nodeHead.changed.notify()
     await clock.advance(100)
   }
   assert(attempts >= 10 && attempts <= 14, `${attempts} attempts`)

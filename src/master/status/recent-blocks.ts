@@ -5,7 +5,7 @@ import type { ClientHead } from '#master/client/fetch.ts'
 
 const BLOCKS_KEPT = 24
 
-/** Times are Unix milliseconds. */
+/** A block on the timeline. Its times are in Unix milliseconds. */
 interface RecentBlock extends BlockRef {
   readonly parent: string
   readonly seenAt: number
@@ -15,7 +15,7 @@ interface RecentBlock extends BlockRef {
 }
 
 export class RecentBlocks {
-  /** Oldest first. */
+  /** The blocks, oldest first. */
   readonly list: RecentBlock[] = []
 
   /** Records a new head of the node. */
@@ -29,18 +29,22 @@ export class RecentBlocks {
   onAppended(bodies: readonly RecordBody[], at: number): void {
     for (const body of bodies) {
       if (body.kind !== 'framePart') continue
+
+      // Add up the parts of a frame, starting anew at its first part.
       const block = this.#ensure(body.block, body.parent, at)
-      block.published = {
-        at,
-        bytes: body.bytes.length + (body.index > 0 ? (block.published?.bytes ?? 0) : 0),
-      }
+      const earlierBytes = body.index > 0 ? (block.published?.bytes ?? 0) : 0
+      block.published = { at, bytes: earlierBytes + body.bytes.length }
     }
   }
 
+  /** Returns the entry of a block, which is added if it is new. */
   #ensure({ number, hash }: BlockRef, parent: string, seenAt: number): RecentBlock {
     const known = this.list.find((block) => block.hash === hash)
-    const block = known ?? { number, hash, parent, seenAt, transactions: null, timestampMs: null }
-    if (known === undefined && this.list.push(block) > BLOCKS_KEPT) this.list.shift()
+    if (known !== undefined) return known
+
+    const block = { number, hash, parent, seenAt, transactions: null, timestampMs: null }
+    this.list.push(block)
+    if (this.list.length > BLOCKS_KEPT) this.list.shift()
     return block
   }
 }

@@ -1,14 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import type { Session } from './session.ts'
-import { Maintenance } from '#master/maintenance/maintenance.ts'
+import { createReportedState } from '#master/testing/reported-state.ts'
+import { Maintenance, type MaintenanceParts } from '#master/maintenance/maintenance.ts'
 import { handleReadyRequest } from '#master/maintenance/maintenance-endpoint.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
-import { watchHealth } from './health.ts'
+import { HealthChecks, type HealthParts } from './health.ts'
 
 /** Creates a serving master whose node and feed the test controls. */
 function master() {
@@ -19,7 +18,10 @@ function master() {
   const metrics = createMasterMetrics(createMeterRegistry())
   const log = { ...silent, warn: write, info: write }
   const seen = { client: 100, cluster: 100, connected: true, isReceiving: true, silentMs: 0 }
-  const session = {
+  const conditions = createMasterConditions({ log, metrics })
+  const reported = createReportedState(conditions)
+  reported.setPhase('serving')
+  const parts = {
     options: { heartbeatMs: 500 },
     deps: {
       clock,
@@ -31,17 +33,14 @@ function master() {
         silentMs: () => seen.silentMs,
       },
     },
-    conditions: createMasterConditions({ log, metrics }),
-    phase: 'serving',
-    maintaining: false,
-    lastRecordAtMs: 0,
+    conditions,
+    reported,
     clusterHead: () => seen.cluster,
-    get clientHead() {
-      return { number: seen.client, hash: '0x' as BlockHash }
-    },
-  } as unknown as Session
-  void watchHealth(session, stop.signal)
-  const maintenance = new Maintenance(session)
+    nodeHead: { latest: {}, number: () => seen.client },
+  } as unknown as HealthParts & MaintenanceParts
+  const health = new HealthChecks(parts)
+  void health.run(stop.signal)
+  const maintenance = new Maintenance(parts)
   const ready = (): string => {
     const response = handleReadyRequest(maintenance)
     return `${response.status} ${response.body as string}`
@@ -49,11 +48,11 @@ function master() {
   const pass = async (ms: number): Promise<void> => {
     for (let at = 0; at < ms; at += 500) {
       if (seen.silentMs > 0) seen.silentMs += 500
-      if (seen.isReceiving) session.lastRecordAtMs = clock.nowMs()
+      if (seen.isReceiving) health.onRecord()
       await clock.advance(500)
     }
   }
-  return { session, clock, seen, lines, ready, pass, end: () => stop.abort() }
+  return { reported, conditions, clock, seen, lines, ready, pass, end: () => stop.abort() }
 }
 
 test('/ready is 503 while the node lags or is unreachable, and each change is logged once', async () => {
@@ -77,31 +76,31 @@ test('/ready is 503 while the node lags or is unreachable, and each change is lo
   end()
 })
 
-test('watchHealth reports a rewound node as behind after its master has stopped serving', async () => {
-  const { session, seen, pass, end } = master()
+test('HealthChecks reports a rewound node as behind after its master has stopped serving', async () => {
+  const { reported, conditions, seen, pass, end } = master()
   seen.client = 80
   await pass(20_000)
-  Object.assign(session, { phase: 'syncing' })
+  reported.setPhase('syncing')
   await pass(2_000)
-  assert.deepEqual(session.conditions.all(), ['master/client-behind'])
+  assert.deepEqual(conditions.all(), ['master/client-behind'])
   end()
 })
 
-test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
-  const { session, seen, lines, ready, pass, end } = master()
+test('HealthChecks reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
+  const { conditions, seen, lines, ready, pass, end } = master()
   await pass(2_000)
   seen.isReceiving = false
   await pass(20_000)
   assert.deepEqual(lines, ['the feed is connected, but delivers no records'])
   assert.equal(ready(), '200 ready')
-  session.conditions.set('feed/unreachable', true)
+  conditions.set('feed/unreachable', true)
   await pass(20_000)
-  assert.deepEqual(session.conditions.all(), ['feed/unreachable'])
+  assert.deepEqual(conditions.all(), ['feed/unreachable'])
   assert.equal(lines.length, 2, 'the end of the silence is not logged as a recovery')
   end()
 })
 
-test('watchHealth reports a node that stops responding as unreachable, never as behind', async () => {
+test('HealthChecks reports a node that stops responding as unreachable, never as behind', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
   Object.assign(seen, { silentMs: 1, cluster: 120 })
@@ -114,7 +113,7 @@ test('watchHealth reports a node that stops responding as unreachable, never as 
   end()
 })
 
-test('watchHealth does not count a pause of its own process against the feed or the node', async () => {
+test('HealthChecks does not count a pause of its own process against the feed or the node', async () => {
   const { clock, seen, lines, pass, end } = master()
   await pass(2_000)
   Object.assign(seen, { isReceiving: false, cluster: 120 })

@@ -3,8 +3,8 @@
  * the blocks up to it needs no check of the node's head, and its result can be cached.
  *
  * Each poll of the node's finalized block confirms that the feed's finalized block is on the node's chain. A new
- * epoch begins if it is not, if the node's finality has moved back, or if the connection is a new one. What the
- * node has said in an earlier epoch may no longer hold.
+ * epoch begins if it is not, if the node's finality has moved back, or if the connection is a new one. The
+ * node's responses from an earlier epoch may no longer be valid.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -25,9 +25,11 @@ export interface FinalityPoll {
 export class SharedFinality {
   /** True if the node has another block at the height of the feed's finalized block. */
   hasConflict = false
+
   readonly #client: ExecutionClient
   readonly #ofFeed: () => BlockRef | undefined
   readonly #feedStart: () => number
+
   #polled: FinalityPoll | undefined
   /** The newest finalized block of the feed that was on the node's chain at the last poll. */
   #confirmed: BlockRef | undefined
@@ -40,16 +42,23 @@ export class SharedFinality {
     this.#ofFeed = ofFeed
   }
 
-  /** Returns undefined while no block is known to be finalized at both. */
+  /**
+   * Returns the newest block that is finalized on the feed and at the node, or undefined if none is known.
+   */
   now(): Finality | undefined {
     const { head, finalized, connection } = this.#polled ?? {}
     if (finalized === undefined || connection !== this.#client.connection?.().id) return undefined
+
     const ofFeed = this.#ofFeed()
     const shared = isSame(ofFeed, finalized) ? finalized : this.#confirmed
-    // A node that is catching up cannot be compared with the feed, but a fork would hardly predate the feed's start.
+
+    // A node that is catching up cannot be compared with the feed. Assume that it shares the blocks from before the
+    // feed's start, because a fork would hardly be older.
     const isBehind = head !== undefined && head.number < (ofFeed?.number ?? 0)
-    // Block 0 stands for a feed without finality.
-    const number = Math.min(shared?.number ?? (isBehind ? this.#feedStart() : 0), finalized.number)
+    const assumedNumber = shared === undefined && isBehind ? this.#feedStart() : 0
+
+    // A feed without finality has block 0 as its finalized block, so that block does not count.
+    const number = Math.min(shared?.number ?? assumedNumber, finalized.number)
     return number > 0 ? { number, epoch: this.#epoch } : undefined
   }
 
@@ -61,22 +70,26 @@ export class SharedFinality {
   async observe(poll: FinalityPoll): Promise<void> {
     const { head, finalized, connection } = poll
     const before = this.#polled
-    if (connection !== before?.connection || (finalized?.number ?? 0) < (before?.finalized?.number ?? 0))
-      this.#reset()
+    const hasMovedBack = (finalized?.number ?? 0) < (before?.finalized?.number ?? 0)
+    if (connection !== before?.connection || hasMovedBack) this.#reset()
+
+    // Check the feed's finalized block. If the node has not reached it yet, check the last confirmed one again.
     const ofFeed = this.#ofFeed()
-    // A node that lags behind the feed can still have the blocks that it had.
     const wanted = ofFeed !== undefined && ofFeed.number <= (head?.number ?? 0) ? ofFeed : this.#confirmed
-    const isChecked = finalized !== undefined && wanted !== undefined && wanted.number > 0
-    const own =
-      isChecked && (sameBlock(wanted, finalized) ? wanted : await fetchRef(this.#client, wanted.number))
-    this.hasConflict = typeof own === 'object' && !isSame(wanted, own)
-    if (own && !this.hasConflict) this.#confirmed = wanted
+    let atNode: BlockRef | undefined
+    if (finalized !== undefined && wanted !== undefined && wanted.number > 0)
+      atNode = sameBlock(wanted, finalized) ? wanted : await fetchRef(this.#client, wanted.number)
+
+    this.hasConflict = atNode !== undefined && !isSame(wanted, atNode)
+    if (atNode !== undefined && !this.hasConflict) this.#confirmed = wanted
     else if (wanted !== undefined) this.#reset()
     this.#polled = poll
   }
 
+  /** Begins a new epoch, in which nothing is confirmed yet. */
   #reset(): void {
-    this.#polled = this.#confirmed = undefined
+    this.#polled = undefined
+    this.#confirmed = undefined
     this.#epoch++
   }
 }

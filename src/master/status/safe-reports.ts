@@ -11,7 +11,9 @@ type Heads = Readonly<Record<'head' | 'safe', BlockRef>>
 
 export class SafeReports {
   readonly #ofFeed: () => Heads | undefined
+  /** The connection of the last report. Undefined before the first report, and after a failed poll. */
   #last: { readonly connection: number | undefined } | undefined
+  /** The safe block that is being withheld, if any. */
   #withheld: BlockRef | undefined
   /** The feed's head when this connection began, if the node was behind it and has not passed it since. */
   #replaysTo: number | undefined
@@ -24,16 +26,25 @@ export class SafeReports {
   filter(safe: BlockRef | undefined, connection: number | undefined, head = Infinity): BlockRef | undefined {
     const feed = this.#ofFeed()
     const isFirst = this.#last === undefined || this.#last.connection !== connection
+
+    // Track whether the node is importing blocks that it has lost.
     if (isFirst && feed !== undefined && head < feed.head.number) this.#replaysTo = feed.head.number
     if (head > (this.#replaysTo ?? Infinity)) this.#replaysTo = undefined
-    if (isFirst || this.#replaysTo !== undefined)
-      this.#withheld = safe && safe.number < (feed?.safe.number ?? 0) ? safe : undefined
-    else if (safe?.hash !== this.#withheld?.hash) this.#withheld = undefined
+
+    // Withhold an old safe block after a restart, until the node reports another one.
+    if (isFirst || this.#replaysTo !== undefined) {
+      const isBelowFeed = safe !== undefined && safe.number < (feed?.safe.number ?? 0)
+      this.#withheld = isBelowFeed ? safe : undefined
+    } else if (safe?.hash !== this.#withheld?.hash) this.#withheld = undefined
+
     this.#last = { connection }
     return this.#withheld === undefined ? safe : undefined
   }
 
-  /** Records a failed poll. Over HTTP, calls may reach a restarted node before there is a new connection. */
+  /**
+   * Records a failed poll, after which the next report counts as the first on its connection. Over HTTP,
+   * calls may reach a restarted node before there is a new connection.
+   */
   interrupt(): void {
     this.#last = undefined
   }

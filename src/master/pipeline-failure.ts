@@ -1,0 +1,100 @@
+/**
+ * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually strikes all masters
+ * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart one after
+ * another, in the order of their ids.
+ */
+import { faultCode, messageOf } from '#base/lib/fault.ts'
+import type { FollowerDeps, FollowerOptions } from './deps.ts'
+import { masterLimits } from './limits.ts'
+import type { MasterConditions } from './metrics.ts'
+import type { NodeHead } from './status/node-head.ts'
+import type { ReportedState } from './status/reported-state.ts'
+
+/** The time between the exits of two masters. */
+const RESTART_INTERVAL_MS = masterLimits.restartTurnMs.value
+/**
+ * The delay of the first exit after the feed was truncated. It lets a master that has lost power together with the
+ * feed start before any other exits.
+ */
+const FIRST_RESTART_MS = 5_000
+/** Matches the codes of faults after which a master must not act as a member of its cluster at all. */
+const EXCLUDING =
+  /^(options\/|handshake\/|store\/(foreign|locked)|master\/(duplicate-id|foreign-|old-schema))/
+
+/** A failure of the pipeline, and the time for which the master goes on forwarding after it. */
+interface Restart {
+  readonly error: unknown
+  readonly delayMs: number
+}
+
+/** Returns true if a master may go on forwarding after this failure of its pipeline. */
+export function mayOutlive(options: FollowerOptions, error: unknown): boolean {
+  return options.outlivesPipeline === true && !EXCLUDING.test(faultCode(error) ?? '')
+}
+
+interface PlanParts {
+  readonly options: Pick<FollowerOptions, 'id'>
+  readonly deps: Pick<FollowerDeps, 'clock'>
+  readonly nodeHead: NodeHead
+}
+
+/** Decides when this master exits after a failure of its pipeline. `masters` has the ids of those on the feed. */
+export function planRestart(
+  { options, deps, nodeHead }: PlanParts,
+  error: unknown,
+  masters: readonly string[],
+): Restart {
+  const code = faultCode(error)
+  const isTruncated = code === 'feed/truncated'
+
+  // Back off if the fault has kept this run from reaching the node's head, because a restart is unlikely to cure it.
+  const mayRecur = nodeHead.processed === undefined && code !== 'feed/replaced' && !isTruncated
+  const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
+
+  const delayMs = restartDelayMs(options.id, masters, { wallMs: deps.clock.wallMs(), minMs, isTruncated })
+  return { error, delayMs }
+}
+
+/** Returns the time until a master's next slot for a restart, which is at least `minMs`. */
+export function restartDelayMs(
+  id: string,
+  masters: readonly string[],
+  { wallMs, minMs, isTruncated }: Record<'wallMs' | 'minMs', number> & { readonly isTruncated?: boolean },
+): number {
+  const order = [...new Set([id, ...masters])].sort()
+  if (order.length === 1) return minMs
+
+  // All masters find a truncated feed at the same time, when it returns, so count the slots from now. That is urgent,
+  // because the nodes are pruning the states of the lost blocks until the first master has restarted.
+  const offsetMs = order.indexOf(id) * RESTART_INTERVAL_MS
+  if (isTruncated) return minMs + FIRST_RESTART_MS + offsetMs
+
+  // Otherwise go by the wall clock, because the masters may have lost the feed, which is all that connects them.
+  const roundMs = order.length * RESTART_INTERVAL_MS
+  const untilSlotMs = roundMs - ((wallMs + minMs - offsetMs) % roundMs)
+  return minMs + untilSlotMs
+}
+
+interface ForwardParts {
+  readonly deps: Pick<FollowerDeps, 'clock'>
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+  readonly statusSource: { changed(): void }
+}
+
+/** Reports the failure, and resolves when the master should exit or the signal is aborted. */
+export async function forwardUntilRestart(
+  { deps, reported, conditions, statusSource }: ForwardParts,
+  { error, delayMs }: Restart,
+  signal: AbortSignal,
+): Promise<void> {
+  reported.setPhase('syncing')
+  conditions.set('master/pipeline-failed', true, {
+    cause: faultCode(error),
+    error: error instanceof Error && faultCode(error) === undefined ? error.stack : messageOf(error),
+    exitInSeconds: Math.ceil(delayMs / 1_000),
+  })
+  statusSource.changed()
+
+  await deps.clock.sleep(delayMs, signal).catch(() => {}) // if the signal is aborted, the master exits now
+}

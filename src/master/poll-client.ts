@@ -1,0 +1,133 @@
+/**
+ * Polls the node for its safe and finalized blocks, which have no subscription. Each poll also reads the head, because
+ * nodes do not announce every one (anvil after a reorg, a broken subscription).
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { type BlockTime, intervalMs } from './block-time.ts'
+import { isBeyondRevertDepth } from './chain/dev-node.ts'
+import { isTimeout } from './client/calls.ts'
+import { type ClientHead, fetchHead, fetchRef } from './client/fetch.ts'
+import { recentBlocks } from './client/recent-blocks.ts'
+import { isTransientClientError } from './client/transient-errors.ts'
+import type { FollowerDeps, FollowerOptions } from './deps.ts'
+import type { StatusTracker } from './forwarding/status-tracker.ts'
+import type { Stage } from './stage.ts'
+import type { NodeHead, PolledChain } from './status/node-head.ts'
+import type { SafeReports } from './status/safe-reports.ts'
+
+/** Lower bound of the interval for polling the node's latest, safe and finalized blocks. */
+const POLL_INTERVAL_MIN_MS = 100
+/** While the head stays the same, one poll in this many also reads the safe and finalized blocks. */
+const FINALITY_POLLS = 4
+
+export interface PollParts {
+  readonly options: Pick<FollowerOptions, 'heartbeatMs'>
+  readonly deps: Pick<FollowerDeps, 'client' | 'clock' | 'log'>
+  readonly isDevNode: boolean
+  readonly nodeHead: NodeHead
+  readonly blockTime: BlockTime
+  readonly statusSource: Pick<StatusTracker, 'changed' | 'finality'>
+  readonly safeReports: SafeReports
+  /** Returns the current stage. Polls begin before the feed is joined, and go on after the pipeline has failed. */
+  readonly stage: () => Stage
+}
+
+/** The state of the master when a poll began. */
+interface PollStart {
+  /** Counts the polls. */
+  readonly index: number
+  readonly latest: BlockRef | undefined
+  readonly stage: Stage
+}
+
+type Finality = Pick<PolledChain, 'safe' | 'finalized'>
+
+/**
+ * Polls the node's latest, safe and finalized blocks until the signal is aborted. It waits for neither the feed nor
+ * the executor, because gateways follow these polls while those are stalled.
+ */
+export async function pollClient(parts: PollParts, signal: AbortSignal): Promise<void> {
+  const { deps, isDevNode, nodeHead, statusSource, safeReports } = parts
+  const { client, clock, log } = deps
+  let lastFinalityPoll: PollStart | undefined
+  let finality: Finality = { safe: undefined, finalized: undefined }
+
+  for (let index = 0; !signal.aborted; index++) {
+    try {
+      const start = { index, latest: nodeHead.latest, stage: parts.stage() }
+      const readsFinality = isFinalityDue(start, lastFinalityPoll)
+      const tags = readsFinality ? ['safe', 'finalized'] : []
+      const connection = client.connection?.().id
+      const [head, safe, finalized] = await Promise.all([
+        fetchHead(client),
+        ...tags.map((tag) => fetchRef(client, tag)),
+      ])
+      if (readsFinality) lastFinalityPoll = start
+
+      // Wake `followHeads` unless it has processed this head.
+      nodeHead.setPolledNumber(head?.number, start.latest)
+      if (head === undefined || head.hash !== nodeHead.processed?.hash) nodeHead.changed.notify()
+
+      // Pass the safe and finalized blocks on, unless a dev node could still revert them.
+      if (readsFinality && (!isDevNode || isBeyondRevertDepth(finalized, head))) {
+        finality = { safe, finalized }
+        if (start.stage.kind === 'following') {
+          const publishedSafe = safeReports.filter(safe, client.connection?.().id, head?.number)
+          start.stage.feed.publisher.setFinality(publishedSafe, finalized)
+        }
+        await statusSource.finality()?.observe({ head, finalized, connection })
+      }
+
+      await reportChain(parts, head, finality, start)
+    } catch (error) {
+      if (signal.aborted || !isTransientClientError(error)) throw error
+      log.debug('cannot poll node', { reason: messageOf(error) })
+
+      // After a timeout, wake `followHeads` so that it notices the failure: a hung node announces no heads.
+      if (isTimeout(error)) nodeHead.changed.notify()
+      else safeReports.interrupt()
+    }
+
+    await clock.sleep(pollIntervalMs(parts), signal)
+  }
+}
+
+/**
+ * Returns whether a poll should also read the safe and finalized blocks. A consensus client usually moves them together
+ * with the head, so they are read after each new head, and otherwise only every few polls. They are also read as soon
+ * as the master has begun to follow the node, or to only forward calls.
+ */
+function isFinalityDue(poll: PollStart, last: PollStart | undefined): boolean {
+  if (last === undefined || poll.latest !== last.latest) return true
+  if (poll.index >= last.index + FINALITY_POLLS) return true
+
+  const { kind } = poll.stage
+  return kind !== last.stage.kind && (kind === 'following' || kind === 'forwardingOnly')
+}
+
+/** Fetches the blocks that lead to a polled head, records them, and pushes the status to gateways if the head is new. */
+async function reportChain(
+  { deps, nodeHead, blockTime, statusSource }: PollParts,
+  head: ClientHead | undefined,
+  { safe, finalized }: Finality,
+  start: PollStart,
+): Promise<void> {
+  if (head === undefined) return
+
+  const blockTimeMs = blockTime.medianMs() ?? 0
+  const before = nodeHead.polledChain?.blocks
+  const blocks = await recentBlocks(deps.client, head, before)
+
+  nodeHead.setPolledChain({ safe, finalized, blockTimeMs, blocks }, start.latest)
+  if (head.hash !== before?.[0].hash) statusSource.changed()
+}
+
+/**
+ * Returns the pause between polls. There are two per heartbeat even on a slow chain, because only a call reveals a hung
+ * node, which is then detected within two seconds.
+ */
+function pollIntervalMs({ options: { heartbeatMs }, blockTime }: PollParts): number {
+  const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, heartbeatMs / 2)
+  return Math.min(halfHeartbeatMs, intervalMs(blockTime, { minMs: POLL_INTERVAL_MIN_MS, maxMs: heartbeatMs }))
+}

@@ -1,0 +1,47 @@
+/**
+ * Reports on the chain's rules: an upcoming fork for which this release has no trusted rules, as soon as the master
+ * learns of it, and why the rules at the head are not trusted.
+ */
+import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
+import { isTransientClientError } from '#master/client/transient-errors.ts'
+import type { FollowerDeps } from '#master/deps.ts'
+import type { MasterConditions } from '#master/metrics.ts'
+import type { RulesTracker } from '#master/rules/chain-config.ts'
+import type { ReportedState } from './reported-state.ts'
+
+const CHECK_INTERVAL_MS = 5_000
+
+export interface ForkParts {
+  readonly deps: Pick<FollowerDeps, 'clock' | 'metrics'>
+  readonly rules: RulesTracker
+  readonly reported: ReportedState
+  readonly conditions: MasterConditions
+}
+
+/** Refreshes the node's fork schedule and updates the fork conditions, until the signal is aborted. */
+export async function watchForks(parts: ForkParts, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    reportForks(parts)
+    await parts.deps.clock.sleep(CHECK_INTERVAL_MS, signal)
+    await parts.rules.refresh().catch((error: unknown) => {
+      if (!isTransientClientError(error)) throw error // the health checks report an unreachable node
+    })
+  }
+}
+
+/** Updates the fork conditions, their metrics and the status. */
+export function reportForks({ deps: { metrics }, rules, reported, conditions }: ForkParts): void {
+  const untrusted = rules.untrusted()
+  const [missing] = rules.now().missingAtClient
+  const ahead = rules.ahead()
+  const [next] = ahead
+
+  reported.setUntrustedRules(untrusted)
+  conditions.set('fork/client-outdated', missing !== undefined, missing && { fork: describeFork(missing) })
+  conditions.set('fork/ahead', next !== undefined, next && { fork: describeFork(next) })
+
+  metrics.rulesMatched.set(untrusted?.matched ?? 0)
+  metrics.rulesEnded.set(untrusted?.remedy === '' ? 1 : 0)
+  metrics.unknownForkSeconds.set(ahead.find(isTimeFork)?.at ?? 0)
+  metrics.unknownForkBlock.set(ahead.find((fork) => !isTimeFork(fork))?.at ?? 0)
+}
