@@ -168,11 +168,20 @@ export const replicaRpcLimits = {
   ...linkServerLimits,
 } as const satisfies LimitTable
 
-/** Largest batch that still gets a first time slice while long-running bodies are active. */
+/**
+ * The most calls that a batch may have to start without a permit while the thread already runs its limit of
+ * long batches.
+ */
 export const CONTENDED_BATCH_CALLS_MAX = 8
-/** Age at which a store view is renewed. Old ones block page reuse, so the store allows one second. */
+/**
+ * The age at which a store view is replaced. The store allows one second, because old views keep LMDB from
+ * reusing pages.
+ */
 export const VIEW_MS_MAX = 500
-/** A caller pays one cost unit for so much time in discarded trials. */
+/**
+ * A caller is charged one cost unit for this much time spent in runs of its calls that were discarded and
+ * repeated.
+ */
 export const DISCARDED_MS_PER_UNIT = 10
 /** How long a resumable call runs on an RPC thread before it yields to the event loop. */
 export const SLICE_MS = 1

@@ -14,12 +14,21 @@ import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 import type { ExecutionDeps, RequestContext } from './batch.ts'
 import { type Calls, methodNameOf } from './body.ts'
 
-/** The first turn of a log search, after which a compute thread continues it. */
+/**
+ * How long a log scan may run on an RPC thread. A compute thread then continues it (see `Turn` in
+ * view/rpc-context.ts).
+ */
 export const SCAN_TURN_MS = 4
-/** Longest single pause that is treated as preemption and not charged to that turn. */
+/**
+ * The most that is deducted from a scan's run time for one pause, on the assumption that the OS preempted the
+ * thread.
+ */
 const PAUSE_MS_MAX = 20
 
-/** Shared, because capturing a stack trace for each call is expensive. */
+/**
+ * The signal that a call must run on a compute thread. One instance is shared, because stack traces are
+ * expensive.
+ */
 export const OFFLOAD = new OffloadRequired()
 
 export class BatchContext implements RpcContext {
@@ -36,11 +45,14 @@ export class BatchContext implements RpcContext {
   readonly callerKey: CallerKey
   /** The last reading of the clock. While a call runs, that is the time at which it started. */
   startMs: number
+
   readonly #deps: ExecutionDeps
   readonly #hasGatewayHead: boolean
+  /** True while this context holds `storeView`, which it must then release. */
   #isBound = true
+  /** The time from which `storeView` is too old, and must be replaced. */
   #viewEndsMs: number
-  /** The last check of the running scan's turn, and the longest time between two. */
+  /** When the running scan last checked its time limit, and the longest interval between two of its checks. */
   #checkedMs = 0
   #longestStepMs = 0
 
@@ -85,17 +97,20 @@ export class BatchContext implements RpcContext {
 
   readonly pace: RpcContext['pace'] = (next) => {
     if (next === 'long') this.offloadNow?.()
-    // With compute threads only bounded work runs here, which can be late only if the process was paused.
+
+    // Enforce the timeout only if there are no compute threads. With them, only bounded work runs on this
+    // thread, and it can exceed the timeout only if the process was paused.
     if (this.offloadNow === undefined && this.nowMs() > this.startMs + this.options.callTimeMaxMs)
       throw new DeadlineExceeded()
   }
 
   /** Reads the clock into `startMs`, and returns that. */
   tick(): number {
-    return (this.startMs = this.nowMs())
+    this.startMs = this.nowMs()
+    return this.startMs
   }
 
-  /** Starts the turn of a call that may be a scan. */
+  /** Resets the timing of scans. Call it before each call, because any call may be a scan. */
   startTurn(): void {
     this.#checkedMs = this.startMs
     this.#longestStepMs = 0
@@ -123,11 +138,15 @@ export class BatchContext implements RpcContext {
     return this.findHead(calls)
   }
 
-  /** Returns whether the head can be served. If a reorg has removed a gateway's head, reads move to its branch. */
+  /**
+   * Returns whether the view can serve the batch's head. If a gateway chose the head and a reorg has since
+   * removed it, switches to a view of the removed branch.
+   */
   findHead({ items }: Calls): boolean {
     if (canServeHead(this.storeView, this.head.head)) return true
 
-    // Other namespaces read parts of the store that the view of a branch lacks.
+    // Serve only `eth_` methods from a removed branch, because other namespaces read data that its view
+    // lacks.
     const isEth = items.every((item) => item.kind === 'rejected' || methodNameOf(item).startsWith('eth_'))
     const before =
       isEth && this.#hasGatewayHead && chainBeforeReorg(this.head.head, this.storeView, this.cache)
@@ -135,11 +154,16 @@ export class BatchContext implements RpcContext {
     return Boolean(before)
   }
 
-  /** Leaves out the longest step. Otherwise short scans would change threads just when the CPUs are busy. */
+  /**
+   * Returns true if the running scan has exceeded `SCAN_TURN_MS`. Its longest step is not counted, because
+   * the thread may have been preempted during it. Short scans would otherwise move to compute threads just
+   * when the CPUs are busy.
+   */
   #isTurnOver(): boolean {
     const nowMs = this.nowMs()
     this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#checkedMs, PAUSE_MS_MAX))
     this.#checkedMs = nowMs
+
     return nowMs - this.#longestStepMs > this.startMs + SCAN_TURN_MS
   }
 }

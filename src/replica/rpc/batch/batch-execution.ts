@@ -9,7 +9,7 @@
  * | the batch waits                        | holding                          | until                           |
  * |----------------------------------------|----------------------------------|---------------------------------|
  * | for a permit, after its first slice    | its results                      | another long batch has ended    |
- * | for its turn, after each further slice | its results, view and permit     | the event loop has polled       |
+ * | between its further slices             | its results, view and permit     | the event loop has polled       |
  * | for the disk                           | its results                      | the missed pages have arrived   |
  * | for its suspended call                 | its results, and the call's EVM  | the call's last slice           |
  * | for a permit to use compute threads    | its results                      | another such batch has ended    |
@@ -18,8 +18,12 @@
  * Only a few long batches run at once. Otherwise each would advance a little while holding its partial results, and none
  * would finish. After a wait, a batch takes a fresh view. If that cannot serve its head, the outcome is `notHeld`.
  *
- * Calls on this thread are trials (base/io/storage/page-cache.ts). While one waits for the disk, the calls after it are tried too,
- * so that their reads overlap. Those results are dropped, which keeps the order in which size limits apply.
+ * Calls on this thread run as trials: a run that needs a page from disk is discarded, and repeated once the page is loaded
+ * (base/io/storage/page-cache.ts). While one call waits for the disk, the calls after it are tried too, so that their reads
+ * overlap. The results of this look-ahead are dropped, so that size limits still apply in the order of the calls.
+ *
+ * If a call reads state that this replica lacks, the replica either fetches the state or *hands the call over*: it returns
+ * the call to the gateway, which sends it to a complete replica or a node.
  */
 import { assert } from '#base/lib/assert.ts'
 import { MISSES_MAX, Trials } from '#base/io/storage/page-cache.ts'
@@ -55,25 +59,36 @@ const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
 
+/** The time that one batch may spend on fetching missing state. Calls that still miss state are then handed over. */
 const FETCHING_MS_MAX = replicaRpcLimits.requestFetchTimeMaxMs.value
-/** After so many, the other calls of a batch that miss state are handed over without a search for their keys. */
+/**
+ * Once a batch has handed over this many calls, it hands over further ones without first searching for their
+ * keys.
+ */
 const HANDED_OVER_MAX = 64
-/** How long a call that goes to a node waits for a compute thread to search for its other keys. */
+/**
+ * How long the forwarding of a call to a node may be delayed, so that a compute thread can find its other
+ * missing keys.
+ */
 const SEARCH_WAIT_MS_MAX = 50
 
-/** The methods that refuse chain data in a batch which they would stream alone. */
+/**
+ * The methods whose result is streamed if the call is sent alone, and is rejected as too large if it is in a
+ * batch.
+ */
 const STREAMED = /^(eth_getLogs|debug_trace(Block|Transaction)|trace_(?!call))/
 /** The time for trying later calls during one wait for the disk, and how often each of them is tried. */
 const LOOK_AHEAD = { msMax: 8, triesMax: 4 }
 
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
+/** The placeholder for the response of a suspended call. */
 const PENDING: ResponseItem = { kind: 'silent' }
 const NOT_HELD: BatchOutcome = { kind: 'notHeld' }
 const BUSY: BatchOutcome = { kind: 'busy' }
 const LATE: BatchOutcome = { kind: 'late' }
 const SWITCHING: BatchOutcome = { kind: 'switching' }
 
-/** One run of a body. */
+/** The input for one execution of a request body. */
 export interface Execution {
   readonly body: Calls
   readonly request: RequestContext
@@ -82,7 +97,7 @@ export interface Execution {
 }
 
 /** Where a call starts: on this thread to its end, on this thread in time slices, or on a compute thread. */
-type Place = 'here' | 'slices' | 'compute'
+type RunMode = 'here' | 'slices' | 'compute'
 
 /** A call that has started on this thread, with the index of its response. */
 interface Started {
@@ -91,18 +106,19 @@ interface Started {
   readonly startMs: number
 }
 
+/** A call that is to run on a compute thread, with the index of its response. */
 interface Offloaded {
   readonly at: number
   readonly call: HeavyCall
-  /** Present if the call has missed state, and this item would hand it over to the gateway. */
+  /** Present if the call has missed state and may be handed over. This item is then its response. */
   readonly handOver?: ForwardItem | undefined
 }
 
 /** What is known of a call that ran on a compute thread. */
 interface Computed {
-  /** Its error, if its result is too large for a batch but could be streamed alone. */
+  /** The call's error response, if its result is too large for a batch but could be streamed alone. */
   readonly refusal?: string | undefined
-  /** True if it has waited for state, from a complete replica or from a node. */
+  /** True if the call has waited for state to be fetched, from a complete replica or from a node. */
   readonly hasFetched?: boolean
 }
 
@@ -116,21 +132,25 @@ export class BatchExecution {
   readonly #responses: BatchResponses
   readonly #deps: ExecutionDeps
 
-  /** The end of the current time slice, and the length of the responses that also ends it. */
+  /** The current time slice ends at this time, or when the responses reach this length. */
   #sliceEndsMs: number
   #sliceEndsLength = FIRST_SLICE_LENGTH_MAX
+  /** The call that is running in time slices, if there is one. */
   #suspended: (Started & { readonly sliced: SlicedCall }) | undefined
   /** The calls that are to run on a compute thread. */
   readonly #heavy: Offloaded[] = []
 
-  /** The next call, if it has already waited for the disk. */
+  /** The trials and the start time of the next call, if it has missed a page and is about to be repeated. */
   #repeated: { readonly trials: Trials; readonly startMs: number } | undefined
-  /** How often each call has been tried ahead of its turn. */
+  /** How often `#lookAhead` has tried each call, by the call's index. */
   #tries: Uint8Array | undefined
   /** The time of discarded trials that the caller has not been charged for. */
   #unpaidMs = 0
 
-  /** The calls that have missed state and were handed over, and the time of the first miss. */
+  /**
+   * The number of calls that missed state and were handed over, and the time at which the first call missed
+   * state.
+   */
   #handedOver = 0
   #firstMissMs: number | undefined
 
@@ -146,7 +166,7 @@ export class BatchExecution {
     this.#sliceEndsMs = context.startMs + SLICE_MS_MAX
   }
 
-  /** Returns synchronously if the batch ends in its first time slice. */
+  /** Runs the batch. Returns synchronously if the batch ends in its first time slice. */
   start(): BatchOutcome | Promise<BatchOutcome> {
     const context = this.#context
     const { head, minBlock = 0 } = this.#request
@@ -154,12 +174,13 @@ export class BatchExecution {
     if (context.storeView.catchingUpTo !== undefined) return SWITCHING
     if (context.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
 
-    // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
+    // Under load, make the batch wait for a permit even before its first time slice. If every batch of a
+    // burst got a first slice, this thread would miss its heartbeats.
     const { count, waitingLength } = this.#deps.long
     const { length } = this.#body.items
     const isContended = length > CONTENDED_BATCH_CALLS_MAX && count >= LONG_BATCHES_MAX
-    const lacksRoom = length > 1 && waitingLength > WAITING_LENGTH_MAX
-    return isContended || lacksRoom ? this.#yieldAndResume(0) : this.#runFrom(0)
+    const isOverMemoryLimit = length > 1 && waitingLength > WAITING_LENGTH_MAX
+    return isContended || isOverMemoryLimit ? this.#yieldAndResume(0) : this.#runFrom(0)
   }
 
   /** Releases all that the batch holds, and abandons its suspended call. */
@@ -169,14 +190,18 @@ export class BatchExecution {
     if (this.#suspended !== undefined) this.#deps.sliced.cancel(this.#suspended.sliced)
   }
 
-  /** See `RequestContext.holdPermit`. */
+  /**
+   * Passes the permit for long batches on to the sender of the response (see `RequestContext.holdPermit`).
+   */
   transferPermit(): void {
     this.#permits.transferLong()
   }
 
+  /** Starts the calls in order from index `first` on, until one has to wait or the time slice ends. */
   #runFrom(first: number): BatchOutcome | Promise<BatchOutcome> {
     const context = this.#context
     const { items } = this.#body
+
     for (let at = first; at < items.length; at++) {
       if (context.startMs >= this.#sliceEndsMs || this.#responses.length >= this.#sliceEndsLength) {
         this.#permits.countAsLong()
@@ -189,12 +214,12 @@ export class BatchExecution {
         continue
       }
 
-      const place = this.#placeOf(item)
-      if (place === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(at)
+      const mode = this.#runModeOf(item)
+      if (mode === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(at)
 
       const trials = this.#repeated?.trials ?? new Trials(context.callerKey)
       const startMs = this.#repeated?.startMs ?? context.startMs
-      const outcome = this.#run(item, place, trials)
+      const outcome = this.#run(item, mode, trials)
       context.tick()
       this.#repeated = outcome === trials ? { trials, startMs } : undefined
 
@@ -209,6 +234,7 @@ export class BatchExecution {
       const ended = this.#take({ at, item, startMs }, outcome)
       if (ended !== undefined) return ended
     }
+
     return this.#finish()
   }
 
@@ -227,43 +253,52 @@ export class BatchExecution {
     return this.#heavy.length === 0 ? { kind: 'responded', response } : this.#runOffloaded(response)
   }
 
-  #placeOf(item: CallItem): Place {
+  /** Decides where a call starts. */
+  #runModeOf(item: CallItem): RunMode {
     const { offload, methods, sliced, pausedScans } = this.#deps
     const { callerKey } = this.#request
     const name = methodNameOf(item)
     const method = methods.get(name)
 
     if (method !== undefined && isResumable(method.handler)) {
-      // On an idle thread, a scanned call need not be parsed to find its place.
+      // An idle thread runs every scanned call itself, so skip `shouldOffload`, which would have to parse the
+      // call.
       if (offload === undefined || (item.scanned !== undefined && sliced.isIdle())) return 'slices'
 
-      // A batch uses one compute thread at a time, so another idle one is of no use to it.
+      // Consider an idle compute thread only for the first offloaded call, because a batch uses one at a
+      // time.
       const mayUseIdleThread = this.#heavy.length === 0
       return sliced.shouldOffload(item.call, { callerKey, mayUseIdleThread }) ? 'compute' : 'slices'
     }
 
-    const lacksRoomToPause = name === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN)
-    const isHeavy = method?.costClass === 'compute' || lacksRoomToPause
+    // Start a log scan on a compute thread if there is no capacity to hold its partial result when it pauses.
+    const cannotPause = name === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN)
+    const isHeavy = method?.costClass === 'compute' || cannotPause
     return offload !== undefined && isHeavy ? 'compute' : 'here'
   }
 
-  /** Runs one trial of a call, or its first time slice. */
-  #run(item: CallItem, place: Place, given: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
+  /**
+   * Runs one trial of a call, or its first time slice. For a call that is to run on a compute thread, it only looks up the
+   * cached traces that may serve the call.
+   */
+  #run(item: CallItem, mode: RunMode, given: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
     const context = this.#context
     const { methods, log, offload, metrics, revisionOf } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
-    if (place === 'compute' && !mayUseTraceCache(item.call, context)) return OFFLOAD
+
+    if (mode === 'compute' && !mayUseTraceCache(item.call, context)) return OFFLOAD
     if (this.#responses.length > context.settings.batchResponseBytesMax) return failure(item.call, TOO_LARGE)
     if (context.startMs >= untilMs) return failure(item.call, TIMED_OUT)
 
-    // Once trials no longer pay, the reads block. Compute threads do not serve a head that a reorg has removed.
+    // Once further trials would cost more time than they save, let the call's reads block. Move it to a
+    // compute thread for that, unless a reorg has removed the head, which compute threads then cannot serve.
     const isExhausted = given.discarded > 0 && !context.storeView.pageCache.isWorthRepeating(given)
     if (given.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
     if (isExhausted && offload !== undefined && !context.storeView.isSideChain) return OFFLOAD
     const trials = isExhausted ? undefined : given
 
-    if (place === 'slices') return this.#startInSlices(item, trials, isLookAhead)
-    if (place === 'compute')
+    if (mode === 'slices') return this.#startInSlices(item, trials, isLookAhead)
+    if (mode === 'compute')
       return runTrial(trials, context, () => {
         const traces = tracedBlocksOf(item.call, context, revisionOf(context.storeView))
         return traces ? Object.assign(new OffloadRequired(), { traces }) : OFFLOAD
@@ -273,7 +308,7 @@ export class BatchExecution {
     return runTrial(trials, context, () => runCall(item.call, context, methods, log))
   }
 
-  /** Runs a resumable call's first slice, on the fast path if that takes it. */
+  /** Runs a resumable call's first slice, on the fast path if the call is eligible for it. */
   #startInSlices(
     item: CallItem,
     trials: Trials | undefined,
@@ -283,19 +318,24 @@ export class BatchExecution {
     const request = this.#request
     const { fast, sliced } = this.#deps
 
-    // The fast path has no timeout of its own, so it needs room to suspend the call.
+    // Use the fast path only if there is capacity to suspend the call, because that path has no timeout of
+    // its own.
     const sliceMs = sliced.firstSliceMs(request.callerKey)
     const scanned = sliceMs === Infinity ? undefined : (item.scanned ?? scanAgain(item.call))
     const begun = scanned && fast?.start(scanned, context, { trials, sliceMs, isLookAhead })
     if (begun === undefined || typeof begun === 'function')
       return sliced.start(item.call, context, { request, trials, handler: begun })
 
-    // Record that the call was light, unless that needs a parse. Only a busy thread asks, and it parses every call.
+    // Record that the call was light, unless it would have to be parsed for that. Only a busy thread consults
+    // the history, and a busy thread parses every call anyway.
     if (!item.isUnparsed && begun !== trials) sliced.record(shapeOf(item.call, request.callerKey), 1)
     return begun
   }
 
-  /** Takes the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends here. */
+  /**
+   * Handles the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends
+   * here.
+   */
   #take({ at, item, startMs }: Started, outcome: Exclude<SlicedOutcome, Trials>): BatchOutcome | undefined {
     if (outcome instanceof HeadUnavailable) return NOT_HELD
     if (outcome instanceof OffloadRequired)
@@ -305,11 +345,13 @@ export class BatchExecution {
       return this.#responses.set(at, retryLater(item.call, notYetServed(outcome.number)).item)
     }
 
+    // A scan that has paused continues on a compute thread.
     if (outcome.progress !== undefined) {
       this.#permits.holdPausedScan(Math.max(JOB_BYTES_MIN, outcome.progressBytes ?? 0))
       return this.#markForOffload(at, { ...item.call, resumed: outcome.progress })
     }
 
+    // If the call has missed state, a compute thread may still fetch that state, or find the call's other missing keys.
     if (outcome.item.kind === 'forward') {
       const { call } = item
       if (this.#waitsForState(call, outcome.item))
@@ -323,6 +365,7 @@ export class BatchExecution {
     return this.#setResponse(at, item, outcome.item)
   }
 
+  /** Sets the final response of a call, and counts it as a state hit or miss if the replica has partial state. */
   #setResponse(
     at: number,
     of: Pick<CallItem, 'call'>,
@@ -334,7 +377,8 @@ export class BatchExecution {
     const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && missed !== undefined
     if (storeView.hasPartialState) metrics.countLookup(isMissing || hasFetched ? 'miss' : 'hit')
 
-    // Without a complete replica to ask, the keys that the call has missed may be on their way from a node.
+    // Report that a node was used if there is no complete replica to fetch from, because the missed keys may
+    // then be fetched from a node in the background.
     const usesNode = isMissing && !sharedStatus.hasStatePeer()
     return this.#responses.setWithinLimit(at, usesNode ? { ...item, usedClient: true } : item, of, refusal)
   }
@@ -359,7 +403,9 @@ export class BatchExecution {
     this.#request.signal.throwIfAborted()
 
     this.#sliceEndsMs = context.tick() + SLICE_MS_MAX
-    if (this.#permits.hasLong) this.#sliceEndsLength = Number.POSITIVE_INFINITY // few batches get this far
+    // Lift the limit on the length of a slice's responses, because only a few batches hold the permit at once.
+    if (this.#permits.hasLong) this.#sliceEndsLength = Number.POSITIVE_INFINITY
+
     if (context.needsView() && !context.rebind(this.#body)) return NOT_HELD
     return this.#runFrom(next)
   }
@@ -371,13 +417,19 @@ export class BatchExecution {
     this.#sliceEndsLength = FIRST_SLICE_LENGTH_MAX
   }
 
-  /** Backpressure: while waiting batches hold too much, a long one keeps its permit, so that no others join them. */
-  #stepAside(): void {
+  /**
+   * Releases the view before a wait, and normally the permit for long batches too. While the waiting batches hold too many
+   * results, the batch keeps its permit as backpressure, so that no further long batch starts and adds to them.
+   */
+  #releaseForWait(): void {
     if (this.#deps.long.waitingLength > WAITING_LENGTH_MAX) this.#context.unbind()
     else this.#leaveThread()
   }
 
-  /** Starts the cold reads of the calls from `first` on. */
+  /**
+   * Tries the calls from index `first` on and drops their results, only to start loading the pages that they
+   * miss.
+   */
   #lookAhead(first: number): Trials {
     const { items } = this.#body
     const ahead = new Trials(this.#request.callerKey)
@@ -389,9 +441,11 @@ export class BatchExecution {
       if (item.kind === 'rejected' || tries[i] === LOOK_AHEAD.triesMax) continue
 
       ahead.misses = 0
-      const outcome = this.#run(item, this.#placeOf(item), ahead, true)
+      const outcome = this.#run(item, this.#runModeOf(item), ahead, true)
       if (outcome instanceof SlicedCall) this.#deps.sliced.cancel(outcome)
       else if ('free' in outcome) outcome.free()
+
+      // If the call has missed nothing, do not try it again.
       tries[i] = ahead.misses === 0 ? LOOK_AHEAD.triesMax : (tries[i] as number) + 1
     }
     return ahead
@@ -415,7 +469,7 @@ export class BatchExecution {
     signal.addEventListener('abort', cancel)
     if (signal.aborted) cancel()
 
-    this.#stepAside()
+    this.#releaseForWait()
     const heldLength = this.#responses.length
     long.waitingLength += heldLength
     for (const trials of all) await pageCache.loaded(trials)
@@ -426,12 +480,16 @@ export class BatchExecution {
     signal.throwIfAborted()
   }
 
+  /** Waits for the suspended call to end, then continues with the call at index `next`. */
   async #waitForSuspended(next: number): Promise<BatchOutcome> {
     this.#leaveThread()
     return (await this.#takeSuspended()) ?? this.#resume(next)
   }
 
-  /** Waits for the suspended call, and repeats it for as long as it misses pages. */
+  /**
+   * Waits for the suspended call, and repeats it for as long as it misses pages. Returns the batch's outcome
+   * if the batch ends here.
+   */
   async #takeSuspended(): Promise<BatchOutcome | undefined> {
     const context = this.#context
     const started = this.#suspended
@@ -448,7 +506,7 @@ export class BatchExecution {
       await this.#waitForDisk(outcome)
       context.tick()
       if (!context.rebind(this.#body)) return NOT_HELD
-      outcome = this.#run(started.item, this.#placeOf(started.item), outcome)
+      outcome = this.#run(started.item, this.#runModeOf(started.item), outcome)
       context.unbind()
     }
 
@@ -461,18 +519,19 @@ export class BatchExecution {
   /** Returns whether a call should go to the compute queue instead of being forwarded. Only there can it wait for state. */
   #waitsForState(call: Call, { reason }: ForwardItem): boolean {
     const { offload, sharedStatus } = this.#deps
-    if (
-      offload === undefined ||
-      this.#context.missed === undefined ||
-      !this.#context.storeView.hasPartialState
-    )
-      return false
-    // Storage that a later block has cleared counts as old state.
+    const canFetch =
+      offload !== undefined && this.#context.missed !== undefined && this.#context.storeView.hasPartialState
+    if (!canFetch) return false
+
+    // `old_state` is included because it is also the reason for missing storage that a later block has cleared.
     const lacksKey = reason === 'missing_state' || reason === 'old_state'
     return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
 
-  /** Returns whether a gateway has sent the call, and may have others to serve it. It sends `trace_*` only if it has none. */
+  /**
+   * Returns whether a call may be handed over, which requires that a gateway has sent it and may have another
+   * member to serve it. A gateway sends `trace_*` calls to this replica only if it has no alternative.
+   */
   #mayHandOver({ method, waitsForState }: Call): boolean {
     return this.#request.head !== undefined && !waitsForState && !method.startsWith('trace_')
   }
@@ -492,12 +551,16 @@ export class BatchExecution {
     return Math.max(0, (this.#firstMissMs ?? nowMs) + FETCHING_MS_MAX - nowMs)
   }
 
+  /** Notes that a call is to run on a compute thread. Its response is a timeout error until it has run there. */
   #markForOffload(at: number, call: HeavyCall, handOver?: ForwardItem): undefined {
     this.#heavy.push({ at, call, handOver })
     this.#responses.reserve(at, failure(call, TIMED_OUT).item)
   }
 
-  /** Hands over the calls that can do without a compute thread, instead of waiting for one. */
+  /**
+   * Hands over every call in `#heavy` that may be handed over, so that these calls do not wait for a compute
+   * thread.
+   */
   #handOverAll(): void {
     for (const entry of this.#heavy.splice(0)) {
       if (entry.handOver === undefined) this.#heavy.push(entry)
@@ -505,8 +568,9 @@ export class BatchExecution {
     }
   }
 
+  /** Waits for the permit to use compute threads, then finishes the batch. */
   async #waitToOffload(): Promise<BatchOutcome> {
-    this.#stepAside()
+    this.#releaseForWait()
     const hasPermit = await this.#permits.acquireHeavy(this.#responses.length)
     return hasPermit ? this.#resume(this.#body.items.length) : LATE
   }
@@ -514,11 +578,13 @@ export class BatchExecution {
   /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
   async #runOffloaded(response: RpcResponse): Promise<BatchOutcome> {
     this.#leaveThread()
+
     while (this.#heavy.length > 0 || this.#suspended !== undefined) {
       const next = this.#heavy.shift()
       const ended = await (next === undefined ? this.#takeSuspended() : this.#offload(next))
       if (ended !== undefined) return ended
     }
+
     return { kind: 'responded', response }
   }
 
@@ -535,7 +601,8 @@ export class BatchExecution {
     if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, entry, handOver)
     if (startMs >= untilMs) return undefined // the call keeps its timeout error
 
-    // Batches are interleaved on the compute workers, so their results accumulate concurrently.
+    // Check the size and the memory before each call, because batches are interleaved on the compute workers,
+    // and many of them accumulate results at once.
     const { length } = this.#responses
     if (length > settings.batchResponseBytesMax) return this.#responses.set(at, failure(call, TOO_LARGE).item)
     if (length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
@@ -548,7 +615,9 @@ export class BatchExecution {
       ...(this.#mayHandOver(call) && { handOverAfterMs: fetchingMs }),
     }
 
-    sharedStatus.takeIdleComputeThread() // only a call that reaches the queue makes it count again
+    // Lower the shared count of idle compute threads only now that the call is certain to reach the queue, because it is
+    // the queue that corrects the count.
+    sharedStatus.takeIdleComputeThread()
     const outcome = await offload(sent, head, {
       signal,
       callerKey,
@@ -569,6 +638,7 @@ export class BatchExecution {
   #takeComputed(entry: Offloaded, outcome: OffloadOutcome, startMs: number): BatchOutcome | undefined {
     const { at, call } = entry
     const { clock, metrics, sliced } = this.#deps
+
     if (outcome.kind === 'notHeld') return NOT_HELD
     if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
     if (outcome.kind === 'full') return BUSY
@@ -582,11 +652,12 @@ export class BatchExecution {
     if (outcome.slices !== undefined) sliced.record(shapeOf(call, this.#request.callerKey), outcome.slices)
 
     const { item } = outcome
-    const isRefused = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
+    const isTooLarge = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
     this.#setResponse(at, entry, item, {
-      refusal: isRefused && STREAMED.test(call.method) ? item.json : undefined,
+      refusal: isTooLarge && STREAMED.test(call.method) ? item.json : undefined,
       hasFetched: outcome.fetches !== undefined,
     })
+
     if (outcome.next !== undefined) this.#responses.reserve(at, this.#paged(call, item, outcome.next))
     return undefined
   }
@@ -598,6 +669,7 @@ export class BatchExecution {
       offload !== undefined && item.kind === 'encoded',
       'pages come from a compute worker as encoded bytes',
     )
+
     const { head } = this.#context
     const { callerKey } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
@@ -607,7 +679,10 @@ export class BatchExecution {
   }
 }
 
-/** Returns false if a compute thread has not served a call, for lack of state, time or room. */
+/**
+ * Returns false if a compute thread could not serve a call, because it lacked state, timed out, failed or had
+ * a full queue.
+ */
 function isServed(outcome: OffloadOutcome): boolean {
   if (outcome.kind !== 'responded') return outcome.kind === 'notHeld' || outcome.kind === 'tooLow'
 
@@ -616,6 +691,7 @@ function isServed(outcome: OffloadOutcome): boolean {
   return item.kind !== 'responded' || errorCodeIn(item.json) !== CODE.timeout
 }
 
+/** Returns the error response for an offloaded call that has produced no response. */
 function offloadError(
   call: Call,
   outcome: Extract<OffloadOutcome, { kind: 'tooLow' | 'late' | 'failed' }>,

@@ -21,7 +21,10 @@ import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current
 import { inTurns } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
-/** The methods that a replica runs at a block without trusted rules, with that block's profile. */
+/**
+ * The methods that can run as portable calls, which need the block's profile
+ * (docs/internals/portable-calls.md).
+ */
 const PORTABLE: ReadonlySet<string> = new Set([
   'eth_call',
   'eth_estimateGas',
@@ -30,7 +33,7 @@ const PORTABLE: ReadonlySet<string> = new Set([
   'trace_call',
   'trace_callMany',
 ])
-const NOTHING: readonly ForwardReason[] = []
+const NONE_AWAITED: readonly ForwardReason[] = []
 
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
@@ -46,10 +49,12 @@ export interface BatchExecutor {
   releaseIdleView(): void
 }
 
+/** Creates the executor of one RPC thread. */
 export function createBatchExecutor(options: CallOptions, deps: BatchDeps): BatchExecutor {
   const views = createSharedViews(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const revisionOf = createRevisionReader(deps.sharedStatus)
+
   const shared: ExecutionDeps = {
     ...deps,
     views,
@@ -67,16 +72,16 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     heavyPermits: new Semaphore(replicaRpcLimits.heavyBatchesMax.value, { fairShare: true }),
     long: { count: 0, waitingLength: 0 },
   }
+
   return {
     currentSettings: shared.currentSettings,
     releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
       const { evidence, served } = deps
-      if (
-        !evidence?.isInUse ||
-        !items.some((item) => item.kind === 'call' && PORTABLE.has(methodNameOf(item)))
-      )
-        return undefined
+      const hasPortableCall =
+        evidence?.isInUse && items.some((item) => item.kind === 'call' && PORTABLE.has(methodNameOf(item)))
+      if (!hasPortableCall) return undefined
+
       const storeView = views.acquire()
       try {
         const { head } = request.head ?? served(storeView)
@@ -85,15 +90,18 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
         storeView.release()
       }
     },
-    run: (body, request, mayWait) => execute({ body, request, mayWait, awaited: NOTHING }, shared),
+    run: (body, request, mayWait) => execute({ body, request, mayWait, awaited: NONE_AWAITED }, shared),
   }
 }
 
 interface Attempt extends Execution {
-  /** The forward reasons for whose evidence the batch has waited already. */
+  /**
+   * The forward reasons for which the batch has already waited and been repeated (see `repeatWithEvidence`).
+   */
   readonly awaited: readonly ForwardReason[]
 }
 
+/** Runs a batch on a shared view, and releases all that the batch holds when it ends. */
 function execute(execution: Attempt, deps: ExecutionDeps): BatchOutcome | Promise<BatchOutcome> {
   const storeView = deps.views.acquire()
   let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
@@ -109,6 +117,7 @@ function execute(execution: Attempt, deps: ExecutionDeps): BatchOutcome | Promis
   return repeatWithEvidence(outcome, execution, deps) ?? outcome
 }
 
+/** Waits for a batch that did not end synchronously, then releases what it holds. */
 async function finish(
   running: Promise<BatchOutcome>,
   run: BatchExecution,
@@ -125,8 +134,12 @@ async function finish(
 }
 
 /**
- * Discards an outcome with a portable call whose evidence is on its way, and runs the batch again once that has arrived.
- * The node's check thus takes the place of the forwarded call. It happens once for profiles, and once for facts.
+ * Runs a batch again if one of its portable calls would be forwarded only because the node has not yet
+ * confirmed something that the replica has already asked about. The replica waits for that confirmation
+ * instead, so the node gets one request rather than two. A batch is repeated at most once for a block's
+ * profile, and once for facts (docs/internals/portable-calls.md).
+ *
+ * Returns undefined if `outcome` is final.
  */
 function repeatWithEvidence(
   outcome: BatchOutcome,

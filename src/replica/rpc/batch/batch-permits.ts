@@ -1,4 +1,7 @@
-/** The shares of an RPC thread's limits that one batch holds. */
+/**
+ * Tracks the permits and the memory that one batch has acquired from its RPC thread's limits, so that all are
+ * released.
+ */
 import type { Semaphore } from '#base/lib/semaphore.ts'
 import type { ExecutionDeps, RequestContext } from './batch.ts'
 
@@ -7,10 +10,12 @@ export class BatchPermits {
   hasLong = false
   /** True if a batch of several calls may use the compute threads. */
   hasHeavy = false
+
   readonly #request: RequestContext
   readonly #deps: ExecutionDeps
-  /** True while it counts among the batches that have outlasted a time slice. */
+  /** True while this batch is included in `ExecutionDeps.long.count`. */
   #isCountedAsLong = false
+  /** The bytes that this batch has acquired from `ExecutionDeps.pausedScans`. */
   #pausedBytes = 0
 
   constructor(request: RequestContext, deps: ExecutionDeps) {
@@ -24,18 +29,26 @@ export class BatchPermits {
     this.#isCountedAsLong = true
   }
 
-  /** Waits for the permit for long batches. Returns false at the request's deadline. */
+  /**
+   * Waits for the permit for long batches. Returns false at the request's deadline.
+   *
+   * @param heldLength the length of the responses that the batch holds while it waits
+   */
   async acquireLong(heldLength: number): Promise<boolean> {
-    return (this.hasLong = await this.#wait(this.#deps.longPermits, heldLength))
+    this.hasLong = await this.#wait(this.#deps.longPermits, heldLength)
+    return this.hasLong
   }
 
-  /** Like `acquireLong`, for the compute threads. */
+  /** Like `acquireLong`, for the permit to use the compute threads. */
   async acquireHeavy(heldLength: number): Promise<boolean> {
-    return (this.hasHeavy = await this.#wait(this.#deps.heavyPermits, heldLength))
+    this.hasHeavy = await this.#wait(this.#deps.heavyPermits, heldLength)
+    return this.hasHeavy
   }
 
+  /** Takes the permit to use the compute threads if one is free. Returns whether the batch now has it. */
   tryAcquireHeavy(): boolean {
-    return (this.hasHeavy ||= this.#deps.heavyPermits.tryAcquire(this.#request.callerKey))
+    this.hasHeavy ||= this.#deps.heavyPermits.tryAcquire(this.#request.callerKey)
+    return this.hasHeavy
   }
 
   /** Charges the partial result of a scan that continues on a compute thread. */
@@ -44,7 +57,10 @@ export class BatchPermits {
     this.#pausedBytes += bytes
   }
 
-  /** Passes the permit for long batches on to the sender of the response, if that takes it. */
+  /**
+   * Passes the permit for long batches on to the sender of the response, if the request has a `holdPermit`
+   * callback.
+   */
   transferLong(): void {
     const { holdPermit } = this.#request
     if (!this.hasLong || holdPermit === undefined) return
@@ -53,7 +69,7 @@ export class BatchPermits {
     holdPermit.call(this.#request, () => this.#deps.longPermits.release())
   }
 
-  /** Releases what the batch needs only while it reads on this thread. */
+  /** Releases the permit for long batches, and stops counting this batch as long. */
   releaseLong(): void {
     if (this.hasLong) this.#deps.longPermits.release()
     if (this.#isCountedAsLong) this.#deps.long.count--
@@ -72,7 +88,12 @@ export class BatchPermits {
     this.#pausedBytes = 0
   }
 
-  /** The wait does not use up the batch's own time limit. @throws the signal's reason */
+  /**
+   * Waits for a permit, and counts `heldLength` among the results of waiting batches meanwhile. Returns false at the
+   * request's deadline, which is the only time limit that applies to the wait.
+   *
+   * @throws the signal's reason
+   */
   async #wait(permits: Semaphore, heldLength: number): Promise<boolean> {
     const { clock, long } = this.#deps
     const { callerKey, signal, untilMs } = this.#request

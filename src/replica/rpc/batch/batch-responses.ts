@@ -13,6 +13,7 @@ export const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too
 export class BatchResponses {
   /** The total length of the responses that have been set. */
   length = 0
+
   readonly #isBatch: boolean
   readonly #items: ResponseItem[] = []
   /** Functions that release the bytes borrowed for the items. */
@@ -22,11 +23,15 @@ export class BatchResponses {
     this.#isBatch = isBatch
   }
 
-  /** Puts an item in a call's place without counting its length, as for one that a response will replace. */
+  /**
+   * Sets the item of the call at index `at` without counting its length, for example a placeholder for a
+   * later response.
+   */
   reserve(at: number, item: ResponseItem): void {
     this.#items[at] = item
   }
 
+  /** Sets the item of the call at index `at`, and adds its length to the total. */
   set(at: number, item: ResponseItem): undefined {
     this.#items[at] = item
     if ('json' in item) this.length += item.json.length
@@ -34,13 +39,15 @@ export class BatchResponses {
   }
 
   /**
-   * Like `set`, but leaves a response that a batch cannot hold to the gateway, which repeats its call alone and streams it.
+   * Like `set`, but replaces a response that is too large for the batch with a request to forward the call.
+   * The gateway then repeats that call alone, and streams its response.
    *
    * @param refusal the call's error, if its result is too large for a batch but could be streamed alone
    */
   setWithinLimit(at: number, item: ResponseItem, of: Pick<CallItem, 'call'>, refusal?: string): undefined {
     const wasFull = this.length > BUFFERED_BYTES_MAX
     this.set(at, item)
+
     const fits = this.length <= BUFFERED_BYTES_MAX && refusal === undefined
     if (!this.#isBatch || wasFull || fits) return
 

@@ -25,12 +25,13 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly store: Store
   readonly sharedStatus: SharedStatus
   readonly config: ChainConfig
-  /** See `RpcContext`. */
+  /** See the fields of the same names in `RpcContext`. */
   readonly missed?: RpcContext['missed']
   readonly evidence?: RpcContext['evidence']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
+  /** Returns the heads that a view serves to a request which specifies none. */
   readonly served: (storeView: StoreView) => HeadContext
   /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
@@ -59,7 +60,9 @@ export interface RequestContext {
    * default the permit is released as soon as the response is ready.
    */
   readonly holdPermit?: (leave: () => void) => void
-  /** Reports the cost of a call to a node or of discarded trials, as it arises. */
+  /**
+   * Reports cost units to charge to the caller, for state fetches and for discarded trials, as they arise.
+   */
   onFetch?(units: number): void
 }
 
@@ -76,6 +79,7 @@ export type BatchOutcome =
   /** The deadline passed while the batch waited for a permit. */
   | { readonly kind: 'late' }
 
+/** The dependencies of a batch, together with the state that all batches of one RPC thread share. */
 export interface ExecutionDeps extends BatchDeps {
   readonly views: SharedViews
   readonly methods: Methods
@@ -87,16 +91,22 @@ export interface ExecutionDeps extends BatchDeps {
   readonly sliced: SlicedCalls
   /** Undefined if `methods` replaces the handler of `eth_call`. */
   readonly fast: FastCalls | undefined
-  /** The bytes that scans hold between their first turn and their end. */
+  /**
+   * Limits the bytes of the partial results of scans that paused on this thread, and continue on a compute
+   * thread.
+   */
   readonly pausedScans: Semaphore
   /** Permits to run for more than one time slice. */
   readonly longPermits: Semaphore
   /** Permits for a batch of several calls to use the compute threads. */
   readonly heavyPermits: Semaphore
-  /**
-   * The batches that have outlasted a time slice. Those that wait without having had one do not count. Otherwise,
-   * after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
-   * `waitingLength` is the length of the results that batches hold while they wait for a permit or the disk.
-   */
-  readonly long: { count: number; waitingLength: number }
+  readonly long: {
+    /**
+     * The number of batches that have outlasted a time slice. Batches that wait without having had a slice are not counted.
+     * Otherwise, after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
+     */
+    count: number
+    /** The total length of the results that batches hold while they wait for a permit or the disk. */
+    waitingLength: number
+  }
 }

@@ -1,6 +1,7 @@
 /**
- * Reads a request body for a replica. One that has only calls for the fast path (fast-calls/fast-calls.ts) is scanned
- * by native code, and each of its calls is parsed here only if it leaves that path.
+ * Reads a request body for a replica. If all of its calls are eligible for the fast path
+ * (fast-calls/fast-calls.ts), native code only scans the body, and a call is parsed in JavaScript only if it
+ * later leaves that path.
  */
 import { assert } from '#base/lib/assert.ts'
 import { type ScannedBody, type ScannedCall, scanCalls } from '#ethereum/revm/json-call.ts'
@@ -9,7 +10,7 @@ import { type Body, type BodyItem, type Call, readBody, readCall } from '#ethere
 const OPEN_BRACKET = 0x5b
 const OPEN_BRACE = 0x7b
 
-/** A valid call of a body. Reading `call` parses one that has been scanned. */
+/** A valid call of a body. If the call has only been scanned, reading `call` parses it. */
 export interface CallItem {
   readonly kind: 'call'
   readonly call: Call
@@ -18,6 +19,7 @@ export interface CallItem {
   readonly isUnparsed?: boolean
 }
 
+/** A request body: a batch or a single call, with invalid calls already rejected. */
 export interface Calls {
   readonly kind: 'calls'
   readonly batch: boolean
@@ -49,11 +51,12 @@ export function detach({ borrowed }: Calls): void {
   if (borrowed !== undefined) borrowed.bytes = new Uint8Array(borrowed.bytes)
 }
 
-/** Returns the method of a call without parsing it. */
+/** Returns the method of a call without parsing it. Only `eth_call` requests are scanned. */
 export function methodNameOf(item: CallItem): string {
   return item.scanned === undefined ? item.call.method : 'eth_call'
 }
 
+/** A call that native code has scanned, and that is parsed on first use. */
 class ScannedItem implements CallItem {
   readonly kind = 'call'
   readonly scanned: ScannedCall
@@ -72,6 +75,7 @@ class ScannedItem implements CallItem {
 
     const item = readCall(this.scanned.text('request'))
     assert(item?.kind === 'call', 'a scanned request is a valid call')
-    return (this.#call = item.call)
+    this.#call = item.call
+    return this.#call
   }
 }

@@ -162,9 +162,10 @@ function replica({ hasComputeThread = true, sliceMs = 0.2 } = {}) {
     const response = await handler.handle(utf8(JSON.stringify(body)), { signal, ...caller })
     assert.ok('items' in response)
     assert.deepEqual(errors, [])
-    return response.items.map((item) =>
-      'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : assert.fail(item.kind),
-    )
+    return response.items.map((item) => {
+      if ('json' in item) return item.json
+      return 'parts' in item ? fromUtf8(joinParts(item.parts)) : assert.fail(item.kind)
+    })
   }
   return { disk, send, timers, meter: deps.meter, readers: () => readers }
 }

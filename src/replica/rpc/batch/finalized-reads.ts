@@ -23,14 +23,19 @@ export function finalizedHeadFor(
 ): HeadContext | undefined {
   const { heads, prunedTo, catchingUpTo } = storeView
   if (catchingUpTo !== undefined) return undefined
-  // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
-  // was read. The response reports no head, so it cannot flag a block as unverified.
-  // An on-demand replica's first block is not finalized, and a reorg may have removed it.
+
+  // Find the newest block that is known to be final. The oldest block to which the store can be undone
+  // (`prunedTo`) counts too, because a snapshot's block is finalized although the snapshot carries an older
+  // finalized head. The exception is a replica with neither a snapshot nor the full state, because it may have
+  // started at the head, which a reorg can remove.
   const mayStartAtHead = storeView.hasPartialState && storeView.baseMarker() === undefined
   const finalized = Math.max(heads.finalized.number, mayStartAtHead ? 0 : prunedTo)
+
+  // Serve only verified blocks, because the response reports no head and so cannot flag a block as unverified.
   const number = Math.min(finalized, heads.verified.number)
   if (items.some((item) => item.kind === 'call' && newestBlockOf(item.call, storeView) > number))
     return undefined
+
   const hash = storeView.hashAt(number)
   const head = hash && { number, hash }
   return head && { position, head, safe: head, finalized: head }
@@ -38,8 +43,10 @@ export function finalizedHeadFor(
 
 /** Returns the number of the newest block that a call reads, or infinity if that may be any block. */
 function newestBlockOf({ method, params }: Call, storeView: StoreView): number {
-  // A trace may wait for state, and would take a CPU from the applier.
+  // Never serve traces and other heavy calls here, because they may wait for state, and would take CPU time
+  // from the applier while it catches up.
   if (methodOf(method)?.costClass === 'compute') return Infinity
+
   const numberOf = ({ hash, by }: NamedHash) => (by === 'block' ? storeView.numberOf(hash) : undefined)
   const need = needOf({ method, params: toClientParams(method, params) }, { numberOf })
   return isExplicit(need) ? (need.range?.to ?? Infinity) : Infinity

@@ -125,11 +125,8 @@ function result(item: Item | undefined): unknown {
 }
 
 function textOf(item: Item): string {
-  return item.kind === 'encoded'
-    ? fromUtf8(joinParts(item.parts))
-    : 'json' in item
-      ? item.json
-      : assert.fail(item.kind)
+  if (item.kind === 'encoded') return fromUtf8(joinParts(item.parts))
+  return 'json' in item ? item.json : assert.fail(item.kind)
 }
 
 /** Checks that a call is forwarded for its unknown block hash, and returns the response if no node has it. */

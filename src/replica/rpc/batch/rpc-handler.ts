@@ -75,9 +75,11 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   const serve = (body: Calls, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult> => {
     if (isLate(request, deps)) return failAll(body, TIMED_OUT)
 
-    // A gateway names its head, and decides for itself whether the state at it can be trusted.
+    // Check for suspect state only for direct callers. A gateway specifies its head, and decides for itself
+    // whether the state at that head can be trusted.
     const isDirect = request.head === undefined
     if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
+
     const refusal = refusalOfHead(request, sharedStatus)
     if (refusal !== undefined) return handleFinalizedOnly(body, request, { refusal, runner, served, deps })
 
@@ -103,7 +105,10 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   }
 }
 
-/** Returns why the store's head must not be served. A gateway has chosen its own, which the store may still have. */
+/**
+ * Returns why the replica cannot serve a request at the head, or undefined if it can. A halted replica still
+ * serves gateways, because they specify their own head, which the store may have.
+ */
 function refusalOfHead({ head }: RequestContext, sharedStatus: SharedStatus): Retry | undefined {
   if (head !== undefined) return sharedStatus.isReady() ? undefined : catchingUp(sharedStatus)
 
@@ -112,7 +117,10 @@ function refusalOfHead({ head }: RequestContext, sharedStatus: SharedStatus): Re
   return sharedStatus.isCatchingUp() ? catchingUp(sharedStatus) : undefined
 }
 
-/** Serves finalized reads, and refuses the others. The response reports no head, because the store's head is stale. */
+/**
+ * Serves a request that reads only finalized blocks, and rejects any other with `refusal`. The response
+ * reports no head, because the store's head is stale.
+ */
 function handleFinalizedOnly(
   body: Calls,
   request: RequestContext,
@@ -127,22 +135,25 @@ function handleFinalizedOnly(
     readonly deps: RpcHandlerDeps
   },
 ): RpcResponse | Promise<RpcResponse> {
-  const head =
-    request.head === undefined && deps.isOpen?.() === true
-      ? withView(deps.store, (storeView) => finalizedHeadFor(body, storeView, served(storeView).position))
-      : undefined
+  const mayServe = request.head === undefined && deps.isOpen?.() === true
+  const head = mayServe
+    ? withView(deps.store, (storeView) => finalizedHeadFor(body, storeView, served(storeView).position))
+    : undefined
   const rejection = failAll(body, refusal)
   if (head === undefined) return rejection
+
   const { signal, minBlock = 0, callerKey, untilMs } = request
   const pinned = { head, signal, minBlock, callerKey, untilMs }
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
     if (outcome.kind !== 'responded') return rejection
+
     const { block: _block, verifiedNumber: _verified, ...response } = outcome.response
     const items = response.items.map((item, i) => {
-      // Later pages need the head of the first page, which the next catch-up batch drops.
+      // Reject a streamed result, because its later pages need this head, which the next commit of the catch-up drops.
+      // Reject a call that would be forwarded, because its data may still arrive, such as a snapshot's older blocks.
+      if (item.kind !== 'streamed' && item.kind !== 'forward') return item
+
       if (item.kind === 'streamed') item.stream.cancel()
-      // Data that is missing now may still arrive, such as the snapshot's older blocks.
-      else if (item.kind !== 'forward') return item
       return rejection.items[i] as ResponseItem
     })
     return { ...response, items }
@@ -165,30 +176,39 @@ async function handleAsync(
 ): Promise<RpcHandlerResult> {
   const { clock } = deps
   const untilMs = clock.nowMs() + WAIT_MS_MAX
-  // Waiting helps only if a later head may be used, and a gateway has fixed the head.
+  // Wait for a block only on behalf of a direct caller. A gateway has fixed the head, so a later one would not help.
   let mayWait = request.head === undefined
   let outcome = await first
   let changed: Promise<void> | undefined
   const backoff = new Backoff(BUSY_BACKOFF)
+
   for (let attempts = 1; ; ) {
     if (outcome.kind === 'responded') return outcome.response
     if (outcome.kind === 'late') return failAll(body, TIMED_OUT)
+
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'busy') {
-      if (request.head !== undefined) return OVERLOADED // the gateway waits, and tries other replicas meanwhile
+      // A gateway does its own waiting, and tries other replicas meanwhile.
+      if (request.head !== undefined) return OVERLOADED
+
       await clock.sleep(backoff.nextMs(), request.signal)
       if (isLate(request, deps)) return failAll(body, TIMED_OUT)
     } else if (outcome.kind === 'notHeld') {
-      // The store may still have a gateway's head, if only what the batch had read was revised or pruned.
+      // Retry a gateway's request once. The store may still have its head, if the batch was aborted only because data
+      // that it had read was revised or pruned.
       if (request.head !== undefined && attempts > 1) return outcome
-      if (attempts++ === REORG_RESTARTS_MAX) return failAll(body, REORG)
-    } else if (!mayWait) return failAll(body, notReadyError(outcome))
-    else if (changed === undefined)
-      changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
-    else {
+      if (attempts === REORG_RESTARTS_MAX) return failAll(body, REORG)
+      attempts++
+    } else if (!mayWait) {
+      return failAll(body, notReadyError(outcome))
+    } else if (changed === undefined) {
+      // Subscribe, but run the batch once more before waiting, because the head may have changed in the meantime.
+      changed = waitForChange(deps, leftMs)
+    } else {
       await changed
       changed = undefined
     }
+
     mayWait = request.head === undefined && untilMs > clock.nowMs() && !request.signal.aborted
     outcome = await runner.run(body, request, mayWait)
   }
@@ -198,6 +218,7 @@ function isLate({ untilMs }: RequestContext, { clock }: RpcHandlerDeps): boolean
   return untilMs !== undefined && clock.nowMs() >= untilMs
 }
 
+/** Returns a response in which every valid call fails with the same error. */
 function failAll({ batch, items }: Calls, why: RpcError | Retry): RpcResponse {
   const respond = (call: Call) => ('cause' in why ? retryLater(call, why) : failure(call, why))
   return {
@@ -224,6 +245,7 @@ function catchingUp(sharedStatus: SharedStatus): Retry {
   return { cause: 'early', error: retryError('catching_up', detail) }
 }
 
+/** Resolves at the next change of the store or the shared status, or after `withinMs`. */
 function waitForChange({ onceChanged, clock }: RpcHandlerDeps, withinMs: number): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   const timer = clock.after(withinMs, () => {

@@ -4,7 +4,10 @@ import type { Meter } from '#base/io/meter.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
-/** Callers can send any method name, so only names from the method table get their own series. */
+/**
+ * The label for all methods outside the method table. Callers can send any name, and each would otherwise add
+ * a series.
+ */
 const OTHER = { method: 'other' }
 const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
   Object.keys(METHODS).map((method) => [method, { method }]),
@@ -15,7 +18,10 @@ const LOOKUP_LABELS = { hit: { outcome: 'hit' }, miss: { outcome: 'miss' } } as 
 export interface CallMetrics {
   /** Records one completed call. `errorCode` is set if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
-  /** Records a trial that has missed a page. `next` says how the call continues. */
+  /**
+   * Records a run of a call that was discarded because it needed a page from disk. `next` is how the call
+   * continues.
+   */
   countTrial(next: 'trial' | 'blocking'): void
   /** Records whether a replica with partial state had all that a call read. */
   countLookup(outcome: 'hit' | 'miss'): void
@@ -45,6 +51,7 @@ export function declareCallMetrics(meter: Meter): CallMetrics {
     'State hits and misses: the calls at a replica that started without the state. A miss had to fetch state, or was passed on for lack of it.',
     { outcome: ['hit', 'miss'] },
   )
+
   return {
     countLookup: (outcome) => lookups.add(1, LOOKUP_LABELS[outcome]),
     countTrial: (next) => trials.add(1, { next }),

@@ -27,7 +27,10 @@ export class PortableResult {
   }
 }
 
-/** The methods that a replica serves, by name: the handler, and where the method table schedules it. */
+/**
+ * The methods that a replica serves, by name. `costClass` decides whether a call runs on an RPC or a compute
+ * thread.
+ */
 export type Methods = ReadonlyMap<
   string,
   { readonly handler: Handler; readonly costClass: Method['costClass'] }
@@ -35,6 +38,7 @@ export type Methods = ReadonlyMap<
 
 const GeneratorFunction = function* () {}.constructor
 
+/** Returns true if the handler is a generator function, so that its calls can run in time slices. */
 export function isResumable(handler: Handler): handler is (...given: Parameters<Handler>) => Steps<Result> {
   return handler.constructor === GeneratorFunction
 }

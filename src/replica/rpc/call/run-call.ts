@@ -63,6 +63,7 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { Spool } from '#base/io/storage/spools.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
+/** For each trace format, the methods that return null instead of an error for an unknown block or transaction. */
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
 
 export interface CallOptions extends ReplicaOptions {
@@ -82,18 +83,22 @@ export interface CallResponse {
   readonly isOwn?: true
   /** The spool file that holds the result. The item is then empty (`silent`). */
   readonly spool?: Spool
-  /** Missing state to fetch before a rerun. The item is used only if that fails. */
+  /** Missing state to fetch before the call runs again. The item is used only if the fetch fails. */
   readonly need?: StateNeed | undefined
   /** Where a paused scan resumes. The item is used only if the request ends first. */
   readonly progress?: object
+  /** The memory that `progress` holds. */
   readonly progressBytes?: number
 }
+
+/** The response to a call, or the signal that the call must wait for a block or run on a compute thread. */
 export type CallAttempt = CallResponse | BlockNotYetServed | OffloadRequired
 
 const FILTERS_UNSUPPORTED: RpcError = {
   code: CODE.methodNotFound,
   message: 'replicas do not support filters: send this request to a gateway',
 }
+/** The fallback for a call that misses state on a replica that has no way to fetch it. */
 const NO_MASTERS: Fallback = {
   reason: 'missing_state',
   error: {
@@ -122,63 +127,86 @@ export function* runCallInSteps(
 ): Steps<CallAttempt> {
   const handler = methods.get(call.method)?.handler
   if (handler === undefined) return handleNonLocal(call, context)
+
   try {
     const { holds } = context.storeView
     if (holds !== 'all' && !covers(holds, partReadBy(call.method, call.params)))
       return forwardUnstored(call, context)
-    // Its parameter is a block, whose layout may have changed with the rules.
+
+    // `debug_traceBlock` takes an encoded block, which cannot be decoded without knowing the rules of the chain's forks.
     if (call.method === 'debug_traceBlock') requireRules(context, context.head.head.number)
+
     const result = yield* invokeHandler(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.spool }
     if (result instanceof PortableResult) return portable(call, result)
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
+    // Discard the error if the run has missed a page or a key, because the error may result from a guessed value.
     context.storeView.pageCache.endIfMissed()
+
     const error = asForward(caught) ?? caught
-    if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
+      // Run the call again to get its "not found" response, which is sent if no node knows the hash either.
       const notFound = yield* runCallInSteps(call, withUnknownHashAbsent(context), methods, log)
       return forwardUnknownBlock(call, notFound)
     }
-    if (error instanceof ClientTracerRequired) return passThrough(call, error.error, context)
-    if (error instanceof ForwardRequired) return forwardCall(call, error, context)
-    if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
-    if (error instanceof ScanPaused)
-      return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
-    if (error instanceof TaggedStatePruned)
-      return retryLater(call, {
-        cause: 'early',
-        error: retryError('tagged_state_pruned', `block ${error.number}`),
-      })
-    if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
-    if (error instanceof HeadUnavailable) throw error
-    return internalFailure(call, error, log)
+    return attemptFromError(call, error, context, log)
   }
+}
+
+/**
+ * Converts what a handler has thrown into the outcome of its call.
+ *
+ * @throws HeadUnavailable if that is the error
+ */
+function attemptFromError(call: Call, error: unknown, context: RpcContext, log: Logger): CallAttempt {
+  if (error instanceof RpcFailure) return failure(call, error.error)
+  if (error instanceof ClientTracerRequired) return passThrough(call, error.error, context)
+  if (error instanceof ForwardRequired) return forwardCall(call, error, context)
+  if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
+  if (error instanceof ScanPaused)
+    return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
+  if (error instanceof TaggedStatePruned)
+    return retryLater(call, {
+      cause: 'early',
+      error: retryError('tagged_state_pruned', `block ${error.number}`),
+    })
+  if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
+  if (error instanceof HeadUnavailable) throw error
+
+  return internalFailure(call, error, log)
 }
 
 /** Builds the response to a call that this replica cannot serve. */
 export function forwardCall(call: Call, error: ForwardRequired, context: RpcContext): CallResponse {
   const { blocks } = needAt(call, context)
-  // A handler may forward a call before it has resolved the block.
+
+  // Reject `safe` or `finalized` if the chain has no such block yet. The handler may have given up before it checked that.
   const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
   if (unset !== undefined && blocks.length === 1)
     return failure(call, { code: CODE.server, message: `${unset} block not found` })
-  // No node has such a method, but another replica may have older blocks or state, or a removed branch.
+
+  // A method that no node has fails at once, unless another replica may be able to serve it, because that replica has
+  // older blocks, more state or a removed branch.
   const { reason } = error.fallback
-  const mayRefer =
+  const otherReplicaMayServe =
     ['old_block', 'old_state', 'missing_state'].includes(reason ?? '') ||
     hasTrait(call.method, 'revertsReorgs')
-  const isOwn = methodOf(call.method)?.forwarded === false && !mayRefer
+  const isUnforwardable = methodOf(call.method)?.forwarded === false && !otherReplicaMayServe
   const { need } = error
   const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
-  if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
+  if (isUnforwardable && 'error' in fallback) return { ...failure(call, fallback.error), need }
+
   return {
     ...forward(call, fallback, context, { blocks, prunedBelow: context.storeView.prunedBelow }),
     need,
   }
 }
 
-/** Converts an error of a lower layer which means that only a node can serve the call. */
+/**
+ * Converts an error of a lower layer to `ForwardRequired` if only a node can serve the call. Returns
+ * undefined otherwise.
+ */
 function asForward(error: unknown): unknown {
   if (error instanceof UnsupportedInput)
     return new ForwardRequired({ reason: 'client_only', error: error.error })
@@ -195,7 +223,10 @@ export function internalFailure(call: Call, error: unknown, log: Logger): CallRe
   return failure(call, { code: CODE.internal, message: 'internal error' })
 }
 
-/** Resolves the blocks of a call on the stored chain. It reads the parameters that a gateway would forward. */
+/**
+ * Resolves the blocks that a call selects on the stored chain. It uses the parameters as a gateway would
+ * forward them.
+ */
 function needAt({ method, params }: Call, { head, storeView, settings }: RpcContext): Need {
   const numberOf = ({ hash, by }: NamedHash): number | undefined => {
     if (by === 'block') return storeView.numberOf(hash)
@@ -204,6 +235,7 @@ function needAt({ method, params }: Call, { head, storeView, settings }: RpcCont
   return needOf({ method, params: toClientParams(method, params, settings.traceFormat) }, { head, numberOf })
 }
 
+/** Returns the number and hash of each selected block, or undefined for one that is not stored or is above the head. */
 function storedBlocks(blocks: Need['blocks'], { head, storeView }: RpcContext): ForwardItem['blocks'] {
   return blocks.map(({ number = Infinity }) => {
     const hash = number <= head.head.number ? storeView.hashAt(number) : undefined
@@ -230,6 +262,7 @@ function forwardUnknownBlock(call: Call, notFound: CallAttempt): CallAttempt {
   return { item: { kind: 'forward', reason: 'unknown_block', blocks: [], otherwise: notFound.item.json } }
 }
 
+/** Returns true if a call has missed state, and this replica has no means of fetching it. */
 function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {
   return fallback.reason === 'missing_state' && missed === undefined && supplied === undefined
 }
@@ -249,26 +282,34 @@ function unknownRules(fault: unknown): ForwardRequired {
  * @throws RpcFailure, ClientTracerRequired, and as `precheckTrace` does
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
+  // Validate the parameters here, because the call may go straight to a node without reaching another replica.
   const part = partReadBy(call.method, call.params)
-  if (part === 'all') checkParams(call.method, call.params, context.settings.traceFormat) // it may reach no other replica
+  if (part === 'all') checkParams(call.method, call.params, context.settings.traceFormat)
+
   const [tracer] = clientTracersOf({ ...call, params: toClientParams(call.method, call.params) })
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
+
   const { holds } = context.storeView
   const { blocks } = needAt(call, context)
-  const unknown = part === 'all' ? precheckTrace(call, blocks, context) : undefined
-  if (unknown !== undefined && NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method))
-    return success(call, null)
-  if (unknown !== undefined) throw failed('server', unknown)
+  const notFoundMessage = part === 'all' ? precheckTrace(call, blocks, context) : undefined
+  if (notFoundMessage !== undefined) {
+    if (NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method)) return success(call, null)
+    throw failed('server', notFoundMessage)
+  }
+
   const message = `${call.method} needs a replica with --serve ${part}: this one has --serve ${holds}`
   const error = { code: CODE.server, message }
   return forward(call, { reason: 'not_stored', error }, context, { blocks })
 }
 
+/** Forwards or rejects a call to a method for which the replica has no handler. */
 function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
   if (PASS_THROUGH.has(call.method)) return passThrough(call, methodNotFound(call.method), context)
+
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
+
   // All other methods in the table need a node, which the gateway may reach through a master.
   return forward(call, { reason: 'pending', error: NO_CLIENT }, context, { blocks: [] })
 }
@@ -284,6 +325,7 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
       : (handler(call.params, context) as Result)
   } catch (error) {
     if (!(error instanceof NonCanonicalBlock)) throw error
+
     const branch = error.context
     return isResumable(handler)
       ? yield* handler(call.params, branch)
@@ -291,18 +333,20 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
   }
 }
 
-/** What the response to a call needs of it. */
+/** The fields of a call that are needed to build its response. */
 type Addressee = Pick<Call, 'idText' | 'notification'>
 
 /** Builds the response with a result. */
 export function success({ idText, notification }: Addressee, result: Json | EncodedResult): CallResponse {
   if (!(result instanceof EncodedResult))
     return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
+
   const { bytes, free } = result
   if (notification) {
     free?.()
     return { item: SILENT }
   }
+
   const item: ResponseItem = { kind: 'encoded', parts: resultParts(idText, bytes) }
   return free === undefined ? { item } : { item, free }
 }
@@ -314,7 +358,10 @@ export function portable(call: Addressee, { outcome }: PortableResult): CallResp
   return response
 }
 
-/** The response object opens with the first page and closes with the last. */
+/**
+ * Builds the response for one page of a result. The first page opens the JSON-RPC response object, and the
+ * last closes it.
+ */
 function page({ idText }: Call, { bytes, next }: ResultPage, paging: Paging | undefined): CallResponse {
   const [open, result, close] = resultParts(idText, bytes)
   const parts = [
@@ -330,6 +377,7 @@ function jsonText(result: Json): string {
   return typeof result === 'string' && result.startsWith('0x') ? `"${result}"` : JSON.stringify(result)
 }
 
+/** Builds the response with an error. */
 export function failure(call: Addressee, error: RpcError): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
@@ -337,6 +385,7 @@ export function failure(call: Addressee, error: RpcError): CallResponse {
   return { item, errorCode: error.code }
 }
 
+/** A retryable error, with the cause by which a gateway decides where and when to retry. */
 export type Retry = Pick<RetryItem, 'cause' | 'block'> & { readonly error: RpcError }
 
 /** Builds the response for an error from `retryError`. A gateway tries another replica or the next head. */
@@ -349,6 +398,7 @@ export function retryLater(call: Call, { error, ...why }: Retry): CallResponse {
 
 const SILENT: ResponseItem = { kind: 'silent' }
 
+/** Builds the item that asks a gateway to forward a call. `otherwise` is the response if nothing else can serve it. */
 function forward(
   call: Call,
   otherwise: Fallback,
@@ -356,10 +406,13 @@ function forward(
   { blocks: selected, prunedBelow = 0 }: { readonly blocks: Need['blocks']; readonly prunedBelow?: number },
 ): CallResponse {
   if (call.notification) return { item: SILENT }
-  // A handler may give up before its last check. Without rules, it cannot decode a block.
+
+  // Validate the parameters first, because the handler may have given up before its last check. The exception is the
+  // block given to `debug_traceBlock`, which cannot be decoded without rules.
   const isOpaque = otherwise.reason === 'no_rules' && call.method === 'debug_traceBlock'
   const invalid = isOpaque ? undefined : paramsErrorOf(call.method, call.params, context.settings.traceFormat)
   if (invalid !== undefined) return failure(call, invalid)
+
   const text =
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
@@ -378,9 +431,9 @@ function forward(
 }
 
 /**
- * Returns the error message for a trace whose block or transaction is not at or below the served head.
- * A replica that stores only state or only the index (`--serve`) leaves traces to a node, which
- * may be ahead of that head.
+ * Returns the error message for a trace whose block or transaction is not at or below the served head, or
+ * undefined if the trace may be forwarded. A replica that stores only state or only the index (`--serve`)
+ * leaves traces to a node, and makes this check because the node may be ahead of that head.
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */
@@ -393,19 +446,26 @@ function precheckTrace(
   const isGethFormat = settings.traceFormat === 'geth' && hasTraceFormat(method)
   if (isGethFormat && method === 'trace_filter')
     checkGethRange(context, TRACE_PARAMS.geth.trace_filter(params))
-  for (const { param, value, number } of blocks)
+
+  // geth's tracers have their own error for an unknown block, so resolve the block as the method's handler would.
+  let find: typeof findNumber = findNumber
+  if (method.startsWith('debug_')) find = numberOf
+  else if (isGethFormat) find = findStored
+
+  for (const { param, value, number } of blocks) {
     try {
       if (param.by === 'transaction') {
-        // On an attached cluster, an unknown transaction may be older than the store.
-        const hasAll = storeView.holds === 'index' && storeView.chainFrom === 0
-        if (number === undefined ? hasAll : number > head.head.number) return 'transaction not found'
+        // An unknown transaction is absent only if the store indexes the whole chain. It may otherwise predate the store.
+        const indexesWholeChain = storeView.holds === 'index' && storeView.chainFrom === 0
+        const isAbsent = number === undefined ? indexesWholeChain : number > head.head.number
+        if (isAbsent) return 'transaction not found'
         continue
       }
-      // geth's tracers have their own error for an unknown block.
-      const find = method.startsWith('debug_') ? numberOf : isGethFormat ? findStored : findNumber
+
       if (find(context, blockSelector(value, param.index)) === undefined) return 'header not found'
     } catch (error) {
       if (!(error instanceof NonCanonicalBlock)) throw error
     }
+  }
   return undefined
 }

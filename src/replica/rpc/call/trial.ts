@@ -1,4 +1,8 @@
-/** Runs calls as trials, whose reads do not wait for the disk (base/io/storage/page-cache.ts). */
+/**
+ * Runs calls as trials. A trial does not wait for the disk: if it needs a page that is not in memory, its
+ * outcome is discarded, and the call is repeated once the page has been loaded
+ * (base/io/storage/page-cache.ts).
+ */
 import type { Trials } from '#base/io/storage/page-cache.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
@@ -24,7 +28,10 @@ export function runTrial(
   return trials
 }
 
-/** Runs a call. If it has guessed missing keys (state-fetch/guessed-keys.ts), its outcome is a request for them. */
+/**
+ * Runs a call. If the run has guessed the values of missing keys (state-fetch/guessed-keys.ts), discards its
+ * outcome and returns a request to fetch those keys.
+ */
 export function runGuessing(call: Call, context: RpcContext, run: () => CallAttempt): CallAttempt {
   const { pageCache } = context.storeView
   try {
@@ -37,6 +44,7 @@ export function runGuessing(call: Call, context: RpcContext, run: () => CallAtte
   return forwardCall(call, notSynced(context.guesses?.take()), context)
 }
 
+/** Releases the buffer and the spool file of an outcome that will not be sent. */
 function discard(attempt: CallAttempt, spools: RpcContext['spools']): void {
   if ('free' in attempt) attempt.free()
   if ('spool' in attempt) spools?.drop(attempt.spool)

@@ -1,27 +1,40 @@
 /**
- * Remembers how long recent calls of the same shape were. A small and a large quote look alike, so this is only
- * a hint for choosing a thread: a wrong one costs time, and never a second run.
+ * Remembers how many time slices recent calls of the same shape (see `shapeOf`) have needed. This is only a
+ * hint for choosing a call's thread, because calls of one shape can differ, as the quotes for a small and a
+ * large swap do. A wrong hint costs time, but never causes a call to run twice.
  */
 import { LRUCache } from 'lru-cache'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 
 /**
- * A call is long if it needs more slices than this. The way to a compute thread would add a third to a call of 3 ms.
- * Unlike time, slices do not add up while a thread is preempted.
+ * A call is long if it needs more slices than this. Shorter calls are not worth moving to a compute thread,
+ * which would add a third to the latency of a 3 ms call. The unit is slices, because unlike time they do not
+ * add up while the OS preempts the thread.
  */
 export const LONG_SLICES = 16
 const SHAPES_MAX = 4_096
-/** One bit for each of the last 30 calls, and the bits of the last 16. */
+/**
+ * Masks for a history, which has one bit for each call, newest lowest. `ALL` covers the last 30 calls,
+ * `RECENT` the last 16.
+ */
 const ALL = 2 ** 30 - 1
 const RECENT = 0xffff
+/** The lengths of an address and a function selector as hex text, with `0x`. */
 const ADDRESS_LENGTH = 42
 const SELECTOR_LENGTH = 10
 
-/** `light` calls have ended in their first slice, `medium` ones were never long, and `long` ones always. */
+/**
+ * How long the recent calls of a shape were:
+ * - `light`: all ended in their first slice.
+ * - `medium`: some were suspended, but none was long.
+ * - `mixed`: some were long.
+ * - `long`: all were long.
+ */
 export type Length = 'unknown' | 'light' | 'medium' | 'mixed' | 'long'
 
 export class CallHistory {
+  /** For each shape, the histories of which calls were suspended, and which were long. */
   readonly #shapes = new LRUCache<string, { suspended: number; long: number }>({ max: SHAPES_MAX })
 
   lengthOf(shape: string): Length {
@@ -31,25 +44,35 @@ export class CallHistory {
     return (bits.suspended & RECENT) === 0 ? 'light' : 'medium'
   }
 
+  /** Records that a call has needed this many slices. */
   record(shape: string, slices: number): void {
-    const suspended = Number(slices > 1)
-    const long = Number(slices > LONG_SLICES)
+    const suspended = slices > 1 ? 1 : 0
+    const long = slices > LONG_SLICES ? 1 : 0
+
     const bits = this.#shapes.get(shape)
-    if (bits === undefined) return void this.#shapes.set(shape, { suspended, long: long * ALL })
+    if (bits === undefined) {
+      // If the first call is long, assume that its predecessors were long too.
+      this.#shapes.set(shape, { suspended, long: long === 1 ? ALL : 0 })
+      return
+    }
+
     bits.suspended = ((bits.suspended << 1) | suspended) & ALL
     bits.long = ((bits.long << 1) | long) & ALL
   }
 }
 
 /**
- * Returns a call's method, contract, selector and order of size. It includes the caller, so that nobody can send
- * another caller's light calls to the compute queue.
+ * Returns a key that is equal for similar calls: their method, contract, function selector and order of
+ * magnitude in size. It includes the caller, so that one caller's long calls cannot send another's light
+ * calls to the compute queue.
  */
 export function shapeOf({ method, params, requestText }: Call, callerKey: CallerKey): string {
   const first: unknown = Array.isArray(params) ? params[0] : undefined
   const { to, input, data } = (first ?? {}) as Readonly<Record<string, unknown>>
   const size = Math.clz32(requestText.length)
-  // `join` copies. A concatenation would keep each request's whole text alive through its slices.
+
+  // Use `join`, which copies the parts. A concatenation would refer to the sliced strings, and so keep the
+  // whole text of the request in memory.
   return [
     callerKey,
     method,

@@ -16,13 +16,16 @@ import type { Spool } from '#base/io/storage/spools.ts'
 export type HeavyCall = Call & {
   readonly paging?: Paging | undefined
   readonly resumed?: object
-  /** The state fetches of its earlier turns. */
+  /** The number of state fetches that a resumed scan made before it paused. */
   readonly fetches?: number | undefined
-  /** Set if a gateway can send it to a complete replica instead: the time that is left for fetching its keys. */
+  /**
+   * The time that is left for fetching the call's missing keys. Set only if a gateway can send the call to a
+   * complete replica instead.
+   */
   readonly handOverAfterMs?: number | undefined
-  /** Set if it has run before, and has reported the first key that it misses. */
+  /** Set if the call has already run on an RPC thread, which has reported the first key that it missed. */
   readonly hasMissed?: true
-  /** The cached traces that may serve it. */
+  /** The cached traces that may serve the call. */
   readonly traces?: TracedBlocks | undefined
 }
 
@@ -34,22 +37,25 @@ export type OffloadOutcome =
       readonly item: ResponseItem
       readonly next?: Cursor
       readonly spool?: Spool
-      /** Holds the first part of a result, for whose rest the state could not be fetched. */
+      /**
+       * The file with the first part of a result that could not be finished for lack of state. The receiver
+       * must drop it.
+       */
       readonly unfinishedSpool?: Spool
       /** Set if a scan has paused. See `ScanPaused`. */
       readonly progress?: object
       /** The time slices that a resumable call would have needed on an RPC thread. */
       readonly slices?: number
-      /** See `FetchAccount`. */
+      /** The number of calls to nodes that were made to fetch state. Set if the call has waited for state. */
       readonly fetches?: number
-      /** Set if the item comes from the trace cache, so that no worker has counted the call. */
+      /** Set if the item comes from the trace cache. No worker has then counted the call in the metrics. */
       readonly isCached?: true
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
   /** A reorg has removed the call's head. */
   | { readonly kind: 'notHeld' }
-  /** The queue has no room for the call. */
+  /** The queue is full. */
   | { readonly kind: 'full' }
   /** The call could not start in time for its deadline. */
   | { readonly kind: 'late' }
@@ -85,7 +91,7 @@ export interface ComputeRequest {
   readonly call: HeavyCall
   readonly head: HeadContext
   readonly callerKey: CallerKey
-  /** The time until the request's deadline. Each thread has its own clock. */
+  /** The time until the request's deadline. It is a duration, because each thread has its own clock. */
   readonly timeoutMs: number
   /** The call continues a request that has done work already, so it is queued even if the queue is full. */
   readonly isAdmitted: boolean
@@ -94,7 +100,10 @@ export interface ComputeRequest {
 /** The methods that the queue serves to an RPC thread. */
 export interface QueueMethods {
   run(request: ComputeRequest): Promise<OffloadOutcome>
-  /** The caller has aborted the request. Its `run` still returns, possibly with a spool to drop. */
+  /**
+   * Cancels a request whose caller has aborted. Its `run` still resolves, possibly with a spool file that
+   * must be dropped.
+   */
   cancel(id: number): void
 }
 
@@ -104,7 +113,10 @@ export interface OffloaderMethods {
   fetching(cost: { readonly id: number; readonly units: number }): void
 }
 
-/** From the queue to a compute worker, one at a time. The queue assigns the job numbers. */
+/**
+ * A call that the queue sends to a compute worker, which gets one at a time. The queue assigns the job
+ * numbers.
+ */
 export interface ComputeJob {
   readonly job: number
   readonly call: HeavyCall
@@ -114,17 +126,22 @@ export interface ComputeJob {
   readonly timeoutMs?: number | undefined
   /** Present if missing state can be fetched for the call. */
   readonly supplied?: SuppliedState | undefined
-  /** Present if the output is for the trace cache. An `isInternal` call runs before the caller's own. */
+  /**
+   * Present if the output is for the trace cache. `isInternal` marks a call that the queue has made up to
+   * trace the whole block, and which runs before the caller's own call.
+   */
   readonly fill?: Pick<BlockTracing, 'of'> & { readonly isInternal: boolean }
-  /** See `RpcContext`. */
+  /** See `RpcContext.cachedTraces`. */
   readonly cachedTraces?: ReadonlyMap<number, Uint8Array>
 }
+
+/** A compute worker's response to a `ComputeJob`. */
 export interface ComputeJobResult {
   readonly job: number
   readonly outcome: Extract<OffloadOutcome, { kind: 'responded' | 'tooLow' | 'notHeld' }>
-  /** Missing state to fetch before a rerun. The outcome is used only if that fails. */
+  /** Missing state to fetch before the call runs again. The outcome is used only if the fetch fails. */
   readonly need?: StateNeed
-  /** Present if the output is for the trace cache. */
+  /** The position of each transaction's trace in the output. Present if the output is for the trace cache. */
   readonly spans?: Spans | undefined
 }
 

@@ -10,8 +10,9 @@
  * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
  * the request's deadline, but is stopped as soon as another caller or method needs its worker.
  *
- * A trace that the trace cache has needs no worker, and one whose block is being traced waits for that run. It does
- * not wait for a call that is only queued, because that may be behind another caller's backlog.
+ * A trace that is in the trace cache needs no worker. A trace of a block that a worker is already tracing
+ * waits for that run, as its *follower*. It does not follow a call that is only queued, because that call may
+ * be behind another caller's backlog.
  *
  * The pool has one permanent worker. Extra ones are started while all are busy, and stop when they are not needed.
  */
@@ -53,21 +54,32 @@ import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { NODE_LOST } from '#ethereum/rpc/node-load/workload.ts'
 
 const QUEUE_BYTES_MAX = replicaRpcLimits.computeQueueBytesMax.value
-/** The least that a queued call counts for, since its request waits in memory too. */
+/** The minimum size that a queued call is charged, because its request waits in memory too. */
 export const JOB_BYTES_MIN = 16 * 1024
-/** Calls that have started to fetch state. Each may hold a block's witness until it ends. */
+/**
+ * The limit on calls that have started to fetch state. Each may hold a block's witness in memory until it
+ * ends.
+ */
 const SUPPLIED_JOBS_MAX = 64
 /** Attempts for a call whose compute thread dies; then it fails with -32603. */
 const RUNS_MAX = 2
 /** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
 export const OVERRUN_MAX_MS = 2_000
-const JOBS = 2 ** 31
+/** Job numbers wrap around at this value, so that they fit in the 32-bit cancel flag. */
+const JOB_NUMBER_LIMIT = 2 ** 31
+/** The methods that may run past the EVM timeout, until the request's deadline. */
 export const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
 /** The pool grows once no worker has been idle for this long. A thread costs about half a second to start. */
 export const GROW_AFTER_MS = 100
-/** The pool grows by this many workers at a time, or doubles. A short burst is then over before it has started dozens. */
+/**
+ * In one step, the pool at most doubles, or grows by this many workers if that is more. A short burst of
+ * calls therefore ends before it has started dozens of workers.
+ */
 const GROWTH_MIN = 2
-/** An extra worker stops after it has been idle for this long. A new one needs thousands of calls to compile its code. */
+/**
+ * An extra worker stops after it has been idle for this long. The time is long because a new worker needs
+ * thousands of calls until the JIT has compiled its code.
+ */
 export const IDLE_MS_MAX = 30 * 60_000
 const PAUSE_AFTER_FAILED_START_MS = 60_000
 
@@ -83,13 +95,17 @@ export interface ComputeWorkerHandle {
   readonly cancelled: CancelFlag
   /** Terminates the worker thread. */
   kill(): void
-  /** Stops the idle worker. Present if it is an extra one. */
+  /** Stops the worker while it is idle. Only extra workers have this function. */
   readonly stop?: (() => void) | undefined
 }
 
-/** The deadlines of one request's jobs differ by the time that their messages take between threads. */
+/**
+ * Jobs whose deadlines differ by at most this much count as parts of one request. Their deadlines are not
+ * equal, because their messages take different times to reach the queue.
+ */
 const SAME_REQUEST_MS = 1_000
 
+/** One call, from its submission until its outcome is sent to the RPC thread. */
 interface Job {
   readonly number: number
   readonly call: HeavyCall
@@ -97,23 +113,32 @@ interface Job {
   readonly callerKey: CallerKey
   readonly settle: (outcome: OffloadOutcome) => void
   readonly onFetch: (units: number) => void
+  /** The size that the job is charged while it waits. */
   readonly bytes: number
   readonly untilMs: number
+  /** The attempts so far, up to `RUNS_MAX`, and the time at which the last one started. */
   runs: number
   startedMs: number
   /** True while the job runs past the EVM timeout. */
   isPreemptible?: boolean
+  /** The timeout of the job's current phase: waiting, following another job or running. */
+  timer: Timer | undefined
+
   /** Set while the job holds a permit to fetch state. */
   supply?: StateSupplier | undefined
+  /** The result of the last fetch, for the next run. */
   supplied?: SuppliedState
   account?: FetchAccount
-  /** Until then the job may fill the trace cache, or wait for that. The other half of its time is for its own run. */
+
+  /**
+   * Until this time, the job may fill the trace cache or wait for another job to do so. It is halfway to the deadline, so
+   * that the job has time left to run by itself.
+   */
   readonly fillsUntilMs: number
   /** What the job does, or waits to do, with the trace cache. */
   step?: TraceStep | undefined
-  /** See `TraceCache.plan`. */
+  /** The job fills the trace cache only for blocks above this one. Infinity means that it fills it no more. */
   filledTo?: number
-  timer: Timer | undefined
 }
 
 type ComputeQueueOptions = TraceCacheOptions & { readonly callTimeMaxMs: number }
@@ -143,30 +168,33 @@ export function createComputeQueue(options: ComputeQueueOptions, deps: ComputeQu
 }
 
 class Scheduler implements ComputeQueue {
-  /** For each caller during whose fetch a node has gone away, the deadline of that request. */
-  readonly #lostUntilMs = new Map<CallerKey, number>()
   readonly #options: ComputeQueueOptions
   readonly #deps: ComputeQueueDeps
   readonly #metrics: ReturnType<typeof declareMetrics>
-  readonly #waiting = new WaitingJobs<Job>()
   readonly #traces: TraceCache
+
+  readonly #waiting = new WaitingJobs<Job>()
   /** The jobs that wait for another one to trace their block. */
   readonly #followers = new Set<Job>()
-  /** Counts each caller's jobs that are waiting or fetching state. */
-  readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
-  readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
-  /** How long the last two calls of each method ran. A single long one says nothing about the next. */
-  readonly #lastRunsMs = new Map<string, readonly [number, number]>()
   readonly #running = new Map<ComputeWorkerHandle, Job>()
   readonly #fetching = new Map<Job, AbortController>()
-  /** In the order in which they started. */
+  #lastJob = 0
+
+  /** Limits the bytes of each caller's jobs that are waiting or fetching state. */
+  readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
+  readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
+  /** How long the last two calls of each method ran. Two are kept, because a single long call predicts little. */
+  readonly #lastRunsMs = new Map<string, readonly [number, number]>()
+  /** For each caller that has lost a node during a fetch, the deadline of the affected request. See `#accountOf`. */
+  readonly #lostUntilMs = new Map<CallerKey, number>()
+
+  /** All workers, in the order in which they started. */
   readonly #workers = new Set<ComputeWorkerHandle>()
-  /** An extra worker has the timer that stops it. */
+  /** The idle workers. For an extra worker, the value is the timer that will stop it. */
   readonly #idle = new Map<ComputeWorkerHandle, Timer | undefined>()
-  /** The extra workers that have not exited, and those of them that are still starting. */
+  /** How many extra workers have not exited, how many of them are still starting, and when the next one may start. */
   readonly #extra = { count: 0, starting: 0, pausedUntilMs: 0 }
   #growTimer: Timer | undefined
-  #lastJob = 0
 
   constructor(options: ComputeQueueOptions, deps: ComputeQueueDeps) {
     this.#options = options
@@ -178,6 +206,7 @@ class Scheduler implements ComputeQueue {
   addRpcThread(rpcThread: ChannelMailbox): () => void {
     const jobs = new Map<number, Job>()
     const channel = new Channel<QueueMethods, OffloaderMethods>(rpcThread, { run: buffersOf })
+
     const submit = (request: ComputeRequest, settle: Job['settle']): void => {
       const { id, call, head, callerKey } = request
       const bytes = Math.max(JOB_BYTES_MIN, call.requestText.length)
@@ -185,7 +214,9 @@ class Scheduler implements ComputeQueue {
         this.#metrics.calls.add(1, OUTCOME_LABELS.full)
         return settle({ kind: 'full' })
       }
-      const number = (this.#lastJob = (this.#lastJob + 1) % JOBS)
+
+      this.#lastJob = (this.#lastJob + 1) % JOB_NUMBER_LIMIT
+      const number = this.#lastJob
       const nowMs = this.#deps.clock.nowMs()
       const untilMs = nowMs + request.timeoutMs
       const job = {
@@ -202,9 +233,11 @@ class Scheduler implements ComputeQueue {
         fillsUntilMs: call.resumed === undefined ? nowMs + request.timeoutMs / 2 : 0,
         timer: undefined,
       }
+
       jobs.set(id, job)
       this.#enqueue(job)
     }
+
     channel.serve({
       run: (request) =>
         new Promise<OffloadOutcome>((settle) => submit(request, settle)).finally(() =>
@@ -215,6 +248,7 @@ class Scheduler implements ComputeQueue {
         if (job !== undefined) this.#cancel(job)
       },
     })
+
     return () => {
       for (const job of jobs.values()) this.#cancel(job)
       jobs.clear()
@@ -222,44 +256,66 @@ class Scheduler implements ComputeQueue {
   }
 
   addWorker(worker: ComputeWorkerHandle): () => void {
-    worker.box.onMessage(({ job: number, outcome, need, spans }) => {
-      const job = this.#running.get(worker)
-      if (job?.number !== number) return
-      this.#running.delete(worker)
-      this.#setIdle(worker)
-      const runMs = this.#deps.clock.nowMs() - job.startedMs
-      const fill = fillOf(job)
-      const isCancelled = worker.cancelled.is(number)
-      const { method } = fill?.call ?? job.call
-      this.#lastRunsMs.set(method, [runMs, this.#lastRunsMs.get(method)?.[0] ?? runMs])
-      if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
-      if (fill?.call && !isCancelled) this.#requeue(job)
-      else if (fill?.call) this.#end(job, { kind: 'failed' })
-      else if (need === undefined || isCancelled) this.#end(job, outcome)
-      else void this.#fetchAndRequeue(job, need, outcome)
-      this.#wakeFollowers(fill)
-      this.#dispatch()
-    })
+    worker.box.onMessage((result) => this.#onResult(worker, result))
+
     if (worker.stop !== undefined) this.#extra.starting--
     this.#workers.add(worker)
     this.#setIdle(worker)
     this.#dispatch()
-    return () => {
-      this.#workers.delete(worker)
-      const job = this.#running.get(worker)
-      this.#running.delete(worker)
-      this.#clearIdle(worker)
-      if (job === undefined) return this.#dispatch()
-      job.timer?.cancel()
-      const fill = fillOf(job)
-      if (fill) this.#traces.finish(fill)
-      if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) this.#enqueue(job)
-      else this.#end(job, { kind: 'failed' })
-      this.#wakeFollowers(fill)
-      this.#dispatch()
-    }
+
+    return () => this.#onExit(worker)
   }
 
+  /** Handles the result of a worker's job, and gives the worker its next one. */
+  #onResult(worker: ComputeWorkerHandle, { job: number, outcome, need, spans }: ComputeJobResult): void {
+    const job = this.#running.get(worker)
+    if (job?.number !== number) return
+
+    this.#running.delete(worker)
+    this.#setIdle(worker)
+
+    const runMs = this.#deps.clock.nowMs() - job.startedMs
+    const fill = fillOf(job)
+    const isCancelled = worker.cancelled.is(number)
+    const { method } = fill?.call ?? job.call
+    this.#lastRunsMs.set(method, [runMs, this.#lastRunsMs.get(method)?.[0] ?? runMs])
+    if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
+
+    if (fill?.call) {
+      // The worker has only traced the block for the cache, so the caller's own call is still to be served.
+      if (isCancelled) this.#end(job, { kind: 'failed' })
+      else this.#requeue(job)
+    } else if (need === undefined || isCancelled) {
+      this.#end(job, outcome)
+    } else {
+      void this.#fetchAndRequeue(job, need, outcome)
+    }
+
+    this.#wakeFollowers(fill)
+    this.#dispatch()
+  }
+
+  /** Removes a worker that has exited, and retries or fails the job that it was running. */
+  #onExit(worker: ComputeWorkerHandle): void {
+    this.#workers.delete(worker)
+    const job = this.#running.get(worker)
+    this.#running.delete(worker)
+    this.#clearIdle(worker)
+    if (job === undefined) return this.#dispatch()
+
+    job.timer?.cancel()
+    const fill = fillOf(job)
+    if (fill) this.#traces.finish(fill)
+
+    const mayRetry = job.runs < RUNS_MAX && !worker.cancelled.is(job.number)
+    if (mayRetry) this.#enqueue(job)
+    else this.#end(job, { kind: 'failed' })
+
+    this.#wakeFollowers(fill)
+    this.#dispatch()
+  }
+
+  /** Marks a worker as idle. An extra worker is stopped if it stays idle for `IDLE_MS_MAX`. */
   #setIdle(worker: ComputeWorkerHandle): void {
     const retire = (): void => {
       this.#idle.delete(worker)
@@ -279,13 +335,17 @@ class Scheduler implements ComputeQueue {
     return this.#extra.count < (extraWorkers?.max ?? 0) && clock.nowMs() >= this.#extra.pausedUntilMs
   }
 
-  /** Starts workers for the waiting jobs, or one for the next job, if all workers stay busy. */
+  /**
+   * Starts more workers if all of them stay busy for `GROW_AFTER_MS`: one for each waiting job, or a spare
+   * one if none waits.
+   */
   #growIfBusy(): void {
     if (this.#idle.size > 0 || this.#running.size === 0 || !this.#canGrow()) {
       this.#growTimer?.cancel()
       this.#growTimer = undefined
       return
     }
+
     this.#growTimer ??= this.#deps.clock.after(GROW_AFTER_MS, () => {
       this.#growTimer = undefined
       const wanted = Math.min(Math.max(1, this.#waiting.size), Math.max(GROWTH_MIN, this.#running.size))
@@ -293,10 +353,12 @@ class Scheduler implements ComputeQueue {
     })
   }
 
+  /** Starts an extra worker, and resolves when it has exited or has failed to start. */
   async #runExtraWorker(): Promise<void> {
     const { extraWorkers, clock, log } = this.#deps
     this.#extra.count++
     this.#extra.starting++
+
     try {
       await extraWorkers?.run()
     } catch (error) {
@@ -304,34 +366,43 @@ class Scheduler implements ComputeQueue {
       this.#extra.starting--
       this.#extra.pausedUntilMs = clock.nowMs() + PAUSE_AFTER_FAILED_START_MS
     }
+
     this.#extra.count--
     this.#dispatch()
   }
 
+  /** Ends a job, and sends its outcome to the RPC thread, together with the number of its state fetches. */
   #end(job: Job, outcome: OffloadOutcome): void {
     job.timer?.cancel()
     this.#closeSupply(job)
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
+
     const { fetches = job.call.fetches, hasLostNode } = job.account ?? {}
     if (fetches === undefined || outcome.kind !== 'responded') return job.settle(outcome)
+
+    // If a node was lost during a fetch, report that as the reason, so that the gateway does not repeat the
+    // work on another node (P11 in docs/internals/promises.md).
     let { item } = outcome
     if (item.kind === 'forward' && hasLostNode?.())
       item = { ...item, reason: 'node_lost', otherwise: errorText(job.call.idText, NODE_LOST) }
     job.settle({ ...outcome, fetches, item: fetches > 0 ? { ...item, usedClient: true } : item })
   }
 
-  /** Returns false if the job was not waiting. */
+  /** Removes a job from the waiting jobs or the followers. Returns false if it was in neither. */
   #dequeue(job: Job): boolean {
     if (!this.#waiting.remove(job) && !this.#followers.delete(job)) return false
+
     job.timer?.cancel()
     this.#quota.release(job.callerKey, job.bytes)
     this.#metrics.queued.set(this.#waiting.size)
     return true
   }
 
+  /** Queues a job until a worker is free or its deadline passes, unless the trace cache takes care of it. */
   #enqueue(job: Job): void {
     const { clock } = this.#deps
     if (this.#shareTrace(job)) return this.#dispatch()
+
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#waiting.add(job)
     if (Number.isFinite(job.untilMs))
@@ -339,6 +410,7 @@ class Scheduler implements ComputeQueue {
         this.#dequeue(job)
         this.#end(job, { kind: 'late' })
       })
+
     this.#dispatch()
   }
 
@@ -353,14 +425,24 @@ class Scheduler implements ComputeQueue {
   #shareTrace(job: Job): boolean {
     const { clock } = this.#deps
     const { call, fillsUntilMs } = job
+
     if (clock.nowMs() >= fillsUntilMs) job.filledTo = Infinity
-    const step = (job.step = call.traces && this.#traces.plan(call, call.traces, job.filledTo))
-    if (step?.kind === 'respond') this.#end(job, { kind: 'responded', item: step.item, isCached: true })
-    if (step?.kind !== 'fill') return step?.kind === 'respond'
-    if (![...this.#running.values()].some((other) => fillOf(other)?.key === step.key)) return false
+    const step = call.traces && this.#traces.plan(call, call.traces, job.filledTo)
+    job.step = step
+
+    if (step?.kind === 'respond') {
+      this.#end(job, { kind: 'responded', item: step.item, isCached: true })
+      return true
+    }
+    if (step?.kind !== 'fill') return false
+
+    const isBeingFilled = [...this.#running.values()].some((other) => fillOf(other)?.key === step.key)
+    if (!isBeingFilled) return false
+
+    // Wait for the running job, but only for a limited time. Its output may turn out too large to cache, and this job
+    // then needs time for a run of its own.
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#followers.add(job)
-    // The output may turn out too large to share, and the job then needs time for a run of its own.
     job.timer = clock.after(this.#fillTimeMs(job), () => {
       this.#dequeue(job)
       job.filledTo = Infinity
@@ -369,44 +451,59 @@ class Scheduler implements ComputeQueue {
     return true
   }
 
+  /** Returns how long a job may still spend on filling the trace cache, or on waiting for that. */
   #fillTimeMs({ fillsUntilMs }: Job): number {
     return Math.min(this.#options.callTimeMaxMs, fillsUntilMs - this.#deps.clock.nowMs())
   }
 
+  /** Queues the jobs again that have waited for this fill of the trace cache, which has ended. */
   #wakeFollowers(fill: Fill | undefined): void {
-    for (const job of fill ? [...this.#followers] : [])
-      if (fillOf(job)?.key === fill?.key && this.#dequeue(job)) this.#enqueue(job)
+    if (fill === undefined) return
+
+    // Iterate over a copy, because a job may become a follower again.
+    const followers = [...this.#followers]
+    for (const job of followers) if (fillOf(job)?.key === fill.key && this.#dequeue(job)) this.#enqueue(job)
   }
 
   /**
-   * Dequeues the job whose turn it is. Under sustained overload a caller's oldest call is always about to time
-   * out, and running such calls would complete none. So one that is unlikely to finish yields to a later one.
+   * Dequeues and returns the next job to run, or undefined if none needs a worker.
+   *
+   * A job that is unlikely to finish by its deadline is dropped if the caller has a later one of the same method. Under
+   * sustained overload, a caller's oldest job is always about to time out, so running the oldest would complete none.
    */
   #takeNext(): Job | undefined {
     const nowMs = this.#deps.clock.nowMs()
-    for (let line = this.#waiting.nextTurn(); line !== undefined; line = this.#waiting.nextTurn())
-      for (const job of line) {
-        const isDoomed = job.untilMs - nowMs < 2 * Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
-        const yields = isDoomed && line.size !== 1
+    for (let jobs = this.#waiting.nextTurn(); jobs !== undefined; jobs = this.#waiting.nextTurn()) {
+      for (const job of jobs) {
+        const expectedMs = Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
+        const isLikelyLate = job.untilMs - nowMs < 2 * expectedMs
+        const shouldDrop = isLikelyLate && jobs.size !== 1
+
         this.#dequeue(job)
         if (this.#shareTrace(job)) continue
-        if (!yields) return job
+        if (!shouldDrop) return job
         this.#end(job, { kind: 'late' })
       }
+    }
     return undefined
   }
 
+  /** Assigns waiting jobs to idle workers, and then adjusts the pool. It runs after every change of jobs or workers. */
   #dispatch(): void {
     const { clock, supply } = this.#deps
-    // The oldest worker has compiled the most code and has the warmest caches, and the others can then stop.
+
+    // Prefer the oldest workers. They have compiled the most code and have the warmest caches, and the newer
+    // ones can then become idle and stop.
     for (const worker of this.#workers) {
       if (!this.#idle.has(worker)) continue
       const job = this.#takeNext()
       if (job === undefined) break
+
       this.#clearIdle(worker)
       this.#running.set(worker, job)
       job.runs++
       job.startedMs = clock.nowMs()
+
       const timeoutMs = this.#startTimer(worker, job)
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
       worker.box.post({
@@ -419,43 +516,57 @@ class Scheduler implements ComputeQueue {
         ...this.#startTrace(job),
       })
     }
+
     this.#growIfBusy()
     this.#preempt()
+
     this.#deps.onWorkers?.(this.#idle.size, this.#idle.size + this.#running.size)
     this.#metrics.queued.set(this.#waiting.size)
     this.#metrics.threads.set(this.#running.size, BUSY)
     this.#metrics.threads.set(this.#idle.size, IDLE)
   }
 
-  /** Returns the fields in which a job for the trace cache differs from others. */
+  /**
+   * Notifies the trace cache that a job starts, and returns the fields to add to its `ComputeJob` or to
+   * override there.
+   */
   #startTrace(job: Job): Partial<ComputeJob> | undefined {
     const { traces } = job.call
     const { step } = job
     if (traces === undefined || step === undefined) return undefined
+
     const cachedTraces = this.#traces.start(traces, step)
     if (step.kind !== 'fill') return { cachedTraces }
+
     job.filledTo = step.number
     const fill = { of: traces.tracing.of, isInternal: step.call !== undefined }
     if (step.call === undefined) return { fill }
-    // Nothing is spooled or fetched for a call that the caller has not sent.
+
+    // Run the call that traces the whole block first. It may neither spool its output nor fetch state,
+    // because the caller has not sent it.
     const timeoutMs = this.#fillTimeMs(job)
     return { fill, call: { ...step.call, paging: undefined }, timeoutMs, supplied: undefined }
   }
 
-  /** Returns the time that the job may run, if that is longer than the EVM timeout. */
+  /**
+   * Starts the timer that ends a running job. Returns the time that the job may run, or undefined if the EVM
+   * timeout applies.
+   */
   #startTimer(worker: ComputeWorkerHandle, job: Job): number | undefined {
     const { callTimeMaxMs } = this.#options
     const leftMs = job.untilMs - job.startedMs
     job.isPreemptible = false
-    if (
-      !MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) ||
-      fillOf(job)?.call !== undefined ||
-      !Number.isFinite(leftMs) ||
-      leftMs <= callTimeMaxMs
-    ) {
+
+    const mayOutlast =
+      MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) &&
+      fillOf(job)?.call === undefined &&
+      Number.isFinite(leftMs) &&
+      leftMs > callTimeMaxMs
+    if (!mayOutlast) {
       this.#killAfter(callTimeMaxMs, worker, job)
       return undefined
     }
+
     job.timer = this.#deps.clock.after(callTimeMaxMs, () => {
       job.isPreemptible = true
       this.#killAfter(leftMs - callTimeMaxMs, worker, job)
@@ -464,6 +575,7 @@ class Scheduler implements ComputeQueue {
     return leftMs
   }
 
+  /** Kills the worker unless its job ends within `delayMs` and the grace period. */
   #killAfter(delayMs: number, worker: ComputeWorkerHandle, job: Job): void {
     const { clock, log } = this.#deps
     job.timer?.cancel()
@@ -473,75 +585,101 @@ class Scheduler implements ComputeQueue {
     })
   }
 
-  /** Stops a job that is past the EVM timeout and keeps another caller or method waiting, unless a worker is coming. */
+  /**
+   * Cancels one job that is past the EVM timeout and keeps another caller or method waiting. Does nothing if
+   * a worker will soon be free anyway: if the pool is growing or can grow, or a job has already been
+   * cancelled.
+   */
   #preempt(): void {
     if (this.#waiting.size === 0 || this.#extra.starting > 0 || this.#canGrow()) return
     for (const [worker, job] of this.#running) if (worker.cancelled.is(job.number)) return
+
     for (const [worker, job] of this.#running) {
       if (job.isPreemptible !== true || !this.#waiting.hasOtherThan(job)) continue
+
       job.isPreemptible = false
       worker.cancelled.set(job.number)
       return this.#killAfter(0, worker, job)
     }
   }
 
+  /** Fetches the state that a job has missed, and queues the job again. If the fetch fails, the job ends with `fallback`. */
   async #fetchAndRequeue(job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> {
     const controller = new AbortController()
     job.timer?.cancel()
     this.#fetching.set(job, controller)
     this.#quota.forceAcquire(job.callerKey, job.bytes)
+
     job.supply ??= await this.#openSupply(job, controller.signal)
     const supplied = await job.supply?.(need, controller.signal)
+
     this.#quota.release(job.callerKey, job.bytes)
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
+
     job.supplied = supplied
     job.filledTo = Infinity
     this.#requeue(job)
   }
 
-  /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
+  /**
+   * Waits for a permit to fetch state, and creates the job's supplier. The supplier is created last, because
+   * its timeout starts then. Returns undefined if the replica cannot fetch state, or the job is aborted or
+   * times out first.
+   */
   async #openSupply(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
     const { callerKey, untilMs } = job
     const { supply, clock } = this.#deps
     if (supply === undefined) return undefined
+
     const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
     const outcome = await this.#supplyPermits.acquire({ caller: callerKey, signal, deadline })
     return outcome === 'acquired' ? supply((job.account ??= this.#accountOf(job))) : undefined
   }
 
-  /** The loss of a node ends the fetches of all requests that its caller had sent by then, and so of a whole batch. */
+  /**
+   * Creates the record of a job's fetches. If a node is lost during a fetch, `hasLostNode` becomes true for
+   * this job, and for all jobs of the same caller whose deadline is not later. That stops the fetches of the
+   * job's whole batch.
+   */
   #accountOf({ callerKey, untilMs, call, onFetch }: Job): FetchAccount {
     const lost = this.#lostUntilMs
     let isLost = false
     const onLost = (): void => {
       isLost = true
+
       for (const [other, endMs] of lost) if (endMs < this.#deps.clock.nowMs()) lost.delete(other)
       if (Number.isFinite(untilMs))
         lost.set(callerKey, Math.max(untilMs + SAME_REQUEST_MS, lost.get(callerKey) ?? 0))
     }
+
     const hasLostNode = (): boolean => isLost || untilMs <= (lost.get(callerKey) ?? -Infinity)
     const { fetches = 0, handOverAfterMs } = call
     return { callerKey, untilMs, fetches, handOverAfterMs, onFetch, onLost, hasLostNode }
   }
 
+  /** Releases the job's permit to fetch state, if it has one. */
   #closeSupply(job: Job): void {
     if (job.supply !== undefined) this.#supplyPermits.release(job.callerKey)
     job.supply = undefined
   }
 
+  /** Cancels a job, whether it is fetching state, waiting or running. */
   #cancel(job: Job): void {
     this.#fetching.get(job)?.abort()
+
     if (this.#dequeue(job)) {
       this.#closeSupply(job)
       this.#metrics.calls.add(1, { outcome: 'cancelled' })
       job.settle({ kind: 'failed' })
     }
+
     // A running job stops by itself once it sees its number in the flag.
     for (const [worker, running] of this.#running) if (running === job) worker.cancelled.set(job.number)
   }
 }
 
+/** Returns the fill of the trace cache that a job runs or waits for, if any. */
 function fillOf({ step }: Job): Fill | undefined {
   return step?.kind === 'fill' ? step : undefined
 }

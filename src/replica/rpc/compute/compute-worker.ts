@@ -45,11 +45,14 @@ import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
-/** A scan over many blocks lets the next call in the queue run after this time. */
+/** A scan over many blocks pauses after this time and queues again, so that other calls get the worker. */
 const SCAN_TURN_MS = 250
 /** The longest that the search for a call's missing keys delays its forwarding. */
 const SEARCH_MS_MAX = 20
-/** The methods that run as trials here. The others read too much to start over, so they prefetch instead. */
+/**
+ * The methods that run as trials (call/trial.ts) on a compute worker. Other methods read too much data to be
+ * repeated, so they prefetch their pages instead.
+ */
 const TRIED =
   /^(eth_(call|estimateGas|createAccessList|simulate|getStorageValues)|debug_traceCall|trace_call)/
 
@@ -57,9 +60,9 @@ export interface ComputeWorkerDeps {
   /** Called on the first job. Jobs arrive only once the store exists. */
   readonly openStore: () => Store
   readonly sharedStatus: SharedStatus
-  /** See `RpcServiceDeps`. */
+  /** The chain config from the genesis file. If undefined, it is read from the store. */
   readonly config: ChainConfig | undefined
-  /** See `RpcContext`. */
+  /** See the fields of the same names in `RpcContext`. */
   readonly missed?: RpcContext['missed']
   readonly evidence?: RpcContext['evidence']
   readonly spools?: RpcContext['spools']
@@ -87,46 +90,66 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const settings = currentSettings(options, sharedStatus.settings)
   const timeMaxMs = options.callTimeMaxMs
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
+
   let store: Store | undefined
-  /** Those of the running call. */
+  /** The trials of the running call, or undefined if its reads block. */
   let trials: Trials | undefined
 
+  /** Runs a call, and repeats it whenever it has missed pages, after waiting for them. */
   const runInTrials = (call: ComputeJob['call'], context: RpcContext): CallAttempt => {
     const { pageCache } = context.storeView
-    for (trials = TRIED.test(call.method) ? new Trials() : undefined; ; ) {
+    trials = TRIED.test(call.method) ? new Trials() : undefined
+
+    for (;;) {
       const outcome = runTrial(trials, context, () => runCall(call, context, methods, log))
       if (!(outcome instanceof Trials)) return outcome
-      pageCache.endIfMissed() // it has also guessed keys, and runs again once they are fetched
+
+      // Stop here if the run has also guessed missing keys, because the call runs again once those are fetched.
+      pageCache.endIfMissed()
+
       outcome.next()
       if (!pageCache.waitFor(outcome) || !pageCache.isWorthRepeating(outcome)) trials = undefined
       metrics.countTrial(trials === undefined ? 'blocking' : 'trial')
     }
   }
 
+  /** Returns true if a call waits for its missing state to be fetched, instead of being forwarded. */
+  const mayWaitForState = ({ method, waitsForState }: ComputeJob['call']): boolean =>
+    waitsForState || method === 'drover_getLogs' || methods.get(method)?.costClass === 'compute'
+
+  /** Runs one job, and posts its outcome to the queue. */
   const run = (message: ComputeJob): void => {
     const { job, call, head, callerKey, supplied, timeoutMs = timeMaxMs, cachedTraces } = message
     const fill = message.fill && { ...message.fill, spans: [] }
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome, spans: fill?.spans }, transfer)
     store ??= deps.openStore()
+
     const runningMs = createRunningClock(clock)
     const startMs = runningMs()
     const untilMs = startMs + timeoutMs
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
+
+    /** The keys that a call with `waitsForState` has missed. */
     const awaited: MissingKeys[] = []
     const from = call.paging?.from
     const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
+
+    // On partial state, guess the values of missing keys, so that one run finds many of them. If there is a complete
+    // replica (a peer), it then supplies the keys. Otherwise the call is forwarded in any case, and this run is only a
+    // search for keys to fetch in the background.
     const lacksState = supplied !== undefined && store.hasPartialState()
     const hasPeer = lacksState && sharedStatus.hasStatePeer()
-    // Without a peer, a call that has missed a key is forwarded. This run only finds its other keys.
     const isSearch = lacksState && !hasPeer && call.hasMissed === true
     const guesses = hasPeer || isSearch ? new GuessedKeys(head, runningMs) : undefined
+
     const view = openRenewingView(head.head, { store: guesses?.over(source) ?? source, clock, revisionOf })
     const { pageCache } = view.storeView
     const isSearchOver = () => isSearch && pageCache.hasGuessedKeys && runningMs() > startMs + SEARCH_MS_MAX
-    const isAborted = (pageCache.isAborted = () =>
-      runningMs() > untilMs || cancelled.is(job) || isSearchOver())
+    const isAborted = () => runningMs() > untilMs || cancelled.is(job) || isSearchOver()
+    pageCache.isAborted = isAborted
+
     try {
       const context: RpcContext = {
         storeView: view.storeView,
@@ -137,12 +160,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         ...settings(),
         turn: { resumed: call.resumed, isOver: () => clock.nowMs() > startMs + scanTurnMs },
         options,
-        supplied:
-          call.waitsForState ||
-          call.method === 'drover_getLogs' ||
-          methods.get(call.method)?.costClass === 'compute'
-            ? supplied
-            : undefined,
+        supplied: mayWaitForState(call) ? supplied : undefined,
         missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
         guesses,
         paging: call.notification ? undefined : call.paging,
@@ -159,7 +177,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           pageCache.blockIfLong(trials)
           view.pace()
         },
-        // Only counts, so that the RPC thread learns whether this call was long.
+        // A call is never suspended on this thread. Only count its slices, so that the RPC thread learns
+        // whether it was long.
         isSliceOver() {
           const nowMs = runningMs()
           if (nowMs < sliceEndsMs) return false
@@ -168,16 +187,19 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           return false
         },
       }
+
       const attempt = runGuessing(call, context, () => runInTrials(call, context))
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
 
+      // After a search, report the keys for background fetching. The RPC thread has already reported the first one.
       const found = isSearch ? guesses?.taken : undefined
       if (found !== undefined) {
         deps.missed?.({ ...found, callerKey, keys: found.keys.slice(1) })
         return post({ kind: 'responded', item: attempt.item })
       }
 
+      // If the call needs state, ask the queue to fetch it and to run the call again.
       const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)
       const unfinishedSpool = need?.progress?.found?.spool
       if (need !== undefined)
@@ -186,8 +208,10 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           outcome: { kind: 'responded', item: attempt.item, ...(unfinishedSpool && { unfinishedSpool }) },
           need,
         })
+
       if (attempt.progress !== undefined)
         return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
+
       if (!fill?.isInternal) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
       const item = encodeIfLong(attempt.item)
       const outcome = {
@@ -197,12 +221,15 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         ...(attempt.next && { next: attempt.next }),
         ...(attempt.spool && { spool: attempt.spool }),
       } as const
+
+      // Transfer the buffers without a copy if nothing else on this thread refers to them.
       post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
     } finally {
       pageCache.isAborted = undefined
       view.release()
     }
   }
+
   queue.onMessage((message) => {
     try {
       run(message)

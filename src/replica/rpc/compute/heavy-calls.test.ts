@@ -154,9 +154,10 @@ function replica(
       ...caller,
     })
     assert.ok('items' in response)
-    const texts = response.items.map((item) =>
-      'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}',
-    )
+    const texts = response.items.map((item) => {
+      if ('json' in item) return item.json
+      return 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}'
+    })
     const answers = texts.map(
       (text) => JSON.parse(text) as { result?: string; error?: { code: number; message: string } },
     )
@@ -423,7 +424,9 @@ test('a compute worker returns long responses as bytes and short ones as text', 
     add()
     const item = await askOne('test_trace')
     assert.equal(item?.kind, kind)
-    const json = 'parts' in item ? fromUtf8(joinParts(item.parts)) : 'json' in item ? item.json : ''
+    let json = ''
+    if ('parts' in item) json = fromUtf8(joinParts(item.parts))
+    else if ('json' in item) json = item.json
     assert.equal((JSON.parse(json) as { result: string }).result, result)
   }
 })

@@ -18,22 +18,25 @@ export type Offload = (
     readonly callerKey?: CallerKey
     readonly timeoutMs?: number
     readonly onFetch?: (units: number) => void
-    /** See `ComputeRequest`. */
+    /** If true, the call is queued even if the queue is full (see `ComputeRequest`). */
     readonly isAdmitted?: boolean
   },
 ) => Promise<OffloadOutcome>
 
+/** Connects to the compute queue through `mailbox`. A result that a worker has written to `spools` is returned as a stream. */
 export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload {
   const queue = new Channel<OffloaderMethods, QueueMethods>(mailbox)
   const fetchListeners = new Map<number, (units: number) => void>()
   let lastId = 0
   queue.serve({ fetching: ({ id, units }) => fetchListeners.get(id)?.(units) })
+
   return async (
     call,
     head,
     { signal, callerKey, onFetch, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false },
   ) => {
     if (signal.aborted) return { kind: 'failed' }
+
     const id = ++lastId
     const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
     const onAbort = (): void => {
@@ -42,17 +45,20 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
     }
     signal.addEventListener('abort', onAbort)
     if (onFetch !== undefined) fetchListeners.set(id, onFetch)
+
+    // The queue responds even after an abort. Drop the spool files that nobody will read.
     void queue.request('run', { id, call, head, callerKey, timeoutMs, isAdmitted }).then((outcome) => {
       if ('unfinishedSpool' in outcome) spools?.drop(outcome.unfinishedSpool)
       if ('spool' in outcome && signal.aborted) spools?.drop(outcome.spool)
       resolve(outcome)
     })
+
     const outcome = await promise
     fetchListeners.delete(id)
     signal.removeEventListener('abort', onAbort)
-    return 'spool' in outcome && spools
-      ? { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
-      : outcome
+
+    if (!('spool' in outcome) || !spools) return outcome
+    return { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
   }
 }
 
@@ -61,6 +67,7 @@ export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload 
   return async (call, head, caller) => {
     const untilMs = clock.nowMs() + (caller.timeoutMs ?? Number.POSITIVE_INFINITY)
     let outcome = await offload(call, head, caller)
+
     while (outcome.kind === 'responded' && outcome.progress !== undefined && clock.nowMs() < untilMs) {
       const timeoutMs = untilMs - clock.nowMs()
       outcome = await offload({ ...call, resumed: outcome.progress, fetches: outcome.fetches }, head, {
@@ -73,6 +80,7 @@ export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload 
   }
 }
 
+/** Returns a response that streams a result from its spool file. */
 function spooledItem({ idText }: HeavyCall, result: ByteStream): ResponseItem {
   const [open, , close] = resultParts(idText, new Uint8Array(0))
   return { kind: 'streamed', stream: concatStreams([[open], result, [close]]) }

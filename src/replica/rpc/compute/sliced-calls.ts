@@ -3,11 +3,13 @@
  * there. A longer one is suspended and continues later, between turns of the event loop, so that the thread keeps
  * serving its sockets. A suspended call holds no store view.
  *
- * A call that has started stays on its thread. So while a call is suspended here, each new one is placed before it
- * starts: here if similar calls have been short, and otherwise on a compute thread if they were all long or one is idle.
+ * A call that has started stays on its thread. So while any call is suspended here, the thread for each new
+ * call is chosen before that call starts. It runs here if similar calls have been short, and on a compute
+ * thread if they were all long. In between, it runs on a compute thread if one is idle.
  *
- * Calls that have had only a few slices go first. The others run one after another, in the order of the compute queue:
- * if they all shared the thread, none would finish under overload.
+ * Among the suspended calls, those that have had only a few slices go first. The long ones run one after
+ * another, in the same order as in the compute queue: if they all shared the thread, none would finish under
+ * overload.
  */
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
@@ -33,24 +35,40 @@ import { MAY_OUTLAST_EVM_TIMEOUT } from './compute-queue.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.suspendedBytesMax.value
-/** The least that a suspended call counts for, and the most, so that a single one cannot turn all others away. */
+/**
+ * The bounds of the memory that a suspended call is charged. The upper one keeps a single call from using up
+ * the limit.
+ */
 export const CHARGED_BYTES_MIN = 2 * 1024 * 1024
 const CHARGED_BYTES_MAX = HELD_BYTES_MAX / 2
-/** Left free for calls that are usually light, which would otherwise queue behind their caller's heavy ones. */
-const RESERVED_BYTES = 2 * CHARGED_BYTES_MIN
-/** With this many suspended calls, the thread is saturated, and an idle compute thread helps with medium ones too. */
-const BACKLOG_CALLS = 8
-/** Long calls get at least one turn in this many. */
-const TURNS_PER_LONG_TURN = 4
 /**
- * A flood of light calls makes each turn of the event loop long. Suspended calls then get a slice for every so many
- * slices' worth of that time, because they cannot move to an idle thread.
+ * The part of the limit that is kept for calls that are usually light, so that they do not queue behind heavy
+ * ones.
+ */
+const RESERVED_BYTES = 2 * CHARGED_BYTES_MIN
+/**
+ * With this many suspended calls, the thread is saturated, and calls of medium length also go to idle compute
+ * threads.
+ */
+const BACKLOG_CALLS = 8
+/** Long calls get at least one slice in this many, so that newer calls cannot starve them. */
+const SLICES_PER_LONG_SLICE = 4
+/**
+ * The suspended calls get one slice for each time that other work has kept the thread busy for this many
+ * slices. A flood of light calls makes each turn of the event loop long, and one slice per turn would then
+ * starve the suspended calls, which cannot move to an idle thread.
  */
 const OTHER_SLICES_PER_SLICE = 3
 const SLICES_IN_A_ROW_MAX = 16
-/** Recovering this many signers takes about 2 ms. */
+/**
+ * A call with more EIP-7702 authorizations than this is offloaded. Recovering this many signers takes about 2
+ * ms.
+ */
 const AUTHORIZATIONS_MAX = 32
-/** Text of a request apart from its calldata. This much can override 2,000 accounts, which must all be read. */
+/**
+ * A call whose request is longer than this without its calldata is offloaded. So much text can override 2,000
+ * accounts, which must all be read before the call can be suspended.
+ */
 const SETUP_LENGTH_MAX = 128 * 1024
 
 export interface SlicedCallsDeps {
@@ -67,7 +85,10 @@ export interface SlicedCallsDeps {
   readonly sliceMs?: number | undefined
 }
 
-/** The part of a request that schedules its calls. `signal` is read only once a call is suspended. */
+/**
+ * The fields of a request that are needed to schedule its calls. `signal` is read only once a call is
+ * suspended.
+ */
 export interface Requester {
   readonly callerKey?: CallerKey
   readonly signal: AbortSignal
@@ -80,15 +101,20 @@ export class SlicedCalls {
   readonly #renewal: RenewalDeps
   readonly #gauge: ReturnType<Meter['additiveGauge']>
   readonly #history = new CallHistory()
-  readonly #room = new Semaphore(HELD_BYTES_MAX, { fairShare: true })
+
+  /** Limits the memory of the suspended calls. */
+  readonly #memory = new Semaphore(HELD_BYTES_MAX, { fairShare: true })
   /** Every suspended call, with the bytes that it is charged. Each is also in `#young` or `#long`. */
   readonly #suspended = new Map<SlicedCall, number>()
+  /** The suspended calls that have had fewer than `LONG_SLICES` slices, in round-robin order. */
   readonly #young = new Set<SlicedCall>()
   readonly #long = new WaitingJobs<SlicedCall>()
-  /** The view of the last call that ended in its first slice. The next call at that head takes it over. */
+
+  /** The view of the last call that ended in its first slice. The next call at the same head reuses it. */
   #spareView: RenewingView | undefined
-  #turns = 0
-  /** Set while a turn is scheduled. */
+  /** The number of slices that were assigned while a long call was waiting. */
+  #contendedSlices = 0
+  /** When `#runSlices` was scheduled, or undefined if it is not. */
   #scheduledAtMs: number | undefined
 
   constructor(deps: SlicedCallsDeps) {
@@ -101,17 +127,21 @@ export class SlicedCalls {
     )
   }
 
-  /** Returns true if a call that is quick to start runs here, whatever similar calls have been like. */
+  /**
+   * Returns true if this thread is idle enough to run a new call itself, however long similar calls have
+   * been.
+   */
   isIdle(): boolean {
-    // If the pool keeps the cores busy, a long call here would only delay the light ones.
+    // The thread does not count as idle while the compute pool keeps the cores busy, because a long call here
+    // would then only delay the light ones.
     const { sharedStatus } = this.#deps
     const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
     return this.#suspended.size === 0 && !isPoolBusy
   }
 
-  /** Returns how long a new call runs before it is suspended. If there is no room for that, it runs to its end. */
+  /** Returns how long a new call runs before it is suspended, or Infinity if the memory limit allows no suspension. */
   firstSliceMs(callerKey: CallerKey): number {
-    return this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
+    return this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
   }
 
   /** Decides whether a call that has not started should run on a compute thread. */
@@ -127,11 +157,17 @@ export class SlicedCalls {
     const length = this.#history.lengthOf(shape)
     if (this.#suspended.size === 0) return length === 'long'
 
-    const twins = [...this.#suspended.keys()].filter((other) => other.shape === shape)
-    if (length === 'light' && twins.length === 0) return !this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN)
-    if (!this.#room.isAvailable(callerKey, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
-    if (length === 'long' || (length === 'unknown' && twins.length > 0)) return true
-    const isMedium = length === 'medium' && twins.every(({ slices }) => slices < LONG_SLICES)
+    // A call that is usually light stays here, and may use the reserved memory, unless a similar call is suspended.
+    const similar = [...this.#suspended.keys()].filter((other) => other.shape === shape)
+    if (length === 'light' && similar.length === 0)
+      return !this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN)
+
+    // Offload a call that would need the reserved memory, or that is likely to be long.
+    if (!this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
+    if (length === 'long' || (length === 'unknown' && similar.length > 0)) return true
+
+    // Keep a medium call unless this thread is saturated. Offload any other call only if it need not queue.
+    const isMedium = length === 'medium' && similar.every(({ slices }) => slices < LONG_SLICES)
     if (isMedium && this.#suspended.size < BACKLOG_CALLS) return false
     return mayUseIdleThread && sharedStatus.hasIdleComputeThread()
   }
@@ -151,6 +187,7 @@ export class SlicedCalls {
     const view = this.#spareView?.isSameAs(storeView, head.head)
       ? this.#spareView
       : openRenewingView(head.head, this.#renewal, storeView)
+
     const sliced = new SlicedCall({ call, batch, request, view, trials, handler }, this.#deps)
     const outcome = this.#runSlice(sliced, this.firstSliceMs(request.callerKey))
     this.#spareView = outcome && view
@@ -166,6 +203,7 @@ export class SlicedCalls {
     return this.#deps.sliceMs ?? SLICE_MS
   }
 
+  /** Runs one slice of a call. Returns its outcome, or undefined if it has been suspended. */
   #runSlice(sliced: SlicedCall, sliceMs: number): SlicedOutcome | undefined {
     const outcome = sliced.runSlice(sliceMs)
     if (outcome === undefined) this.#suspend(sliced)
@@ -173,59 +211,80 @@ export class SlicedCalls {
     return outcome
   }
 
+  /** Updates the memory that a call is charged after a slice, and queues the call for its next one. */
   #suspend(sliced: SlicedCall): void {
     const bytes = Math.min(Math.max(sliced.heldBytes, CHARGED_BYTES_MIN), CHARGED_BYTES_MAX)
-    this.#room.forceAcquire(sliced.callerKey, bytes)
-    this.#room.release(sliced.callerKey, this.#suspended.get(sliced) ?? 0)
+    this.#memory.forceAcquire(sliced.callerKey, bytes)
+    this.#memory.release(sliced.callerKey, this.#suspended.get(sliced) ?? 0)
     this.#suspended.set(sliced, bytes)
     this.#gauge.set(this.#suspended.size)
+
+    // Move a young call to the back. A call that is already in `#long` keeps its position there.
     this.#young.delete(sliced)
     if (sliced.slices < LONG_SLICES) this.#young.add(sliced)
     else if (sliced.slices === LONG_SLICES) this.#long.add(sliced)
+
     this.#schedule()
   }
 
+  /** Removes a call from the suspended ones. Returns false if it was not suspended. */
   #remove(sliced: SlicedCall): boolean {
     const bytes = this.#suspended.get(sliced)
     if (bytes === undefined) return false
+
     this.#suspended.delete(sliced)
-    this.#room.release(sliced.callerKey, bytes)
+    this.#memory.release(sliced.callerKey, bytes)
     this.#gauge.set(this.#suspended.size)
     if (!this.#young.delete(sliced)) this.#long.remove(sliced)
     return true
   }
 
+  /** Schedules `#runSlices` for the next turn of the event loop, if any call is suspended. */
   #schedule(): void {
     if (this.#scheduledAtMs !== undefined || this.#suspended.size === 0) return
+
     const { nextTurn, clock } = this.#deps
     this.#scheduledAtMs = clock.nowMs()
-    if (nextTurn === undefined) clock.after(0, this.#turn)
-    else nextTurn(this.#turn)
+    if (nextTurn === undefined) clock.after(0, this.#runSlices)
+    else nextTurn(this.#runSlices)
   }
 
-  readonly #turn = (): void => {
+  /** Runs slices of the suspended calls. The longer the thread has been busy with other work, the more slices it runs. */
+  readonly #runSlices = (): void => {
     const nowMs = this.#deps.clock.nowMs()
-    const earned = (nowMs - (this.#scheduledAtMs ?? nowMs)) / (OTHER_SLICES_PER_SLICE * this.#sliceMs())
-    const slices = Math.min(Math.max(1, Math.floor(earned)), SLICES_IN_A_ROW_MAX)
+    const otherWorkMs = nowMs - (this.#scheduledAtMs ?? nowMs)
+    const dueSlices = Math.floor(otherWorkMs / (OTHER_SLICES_PER_SLICE * this.#sliceMs()))
+    const slices = Math.min(Math.max(1, dueSlices), SLICES_IN_A_ROW_MAX)
+
     for (const sliced of this.#suspended.keys()) if (sliced.isUnwanted(nowMs)) this.cancel(sliced)
+
     for (let i = 0; i < slices; i++) {
       const next = this.#next()
       if (next === undefined) break
+
       const outcome = this.#runSlice(next, this.#sliceMs())
       if (outcome !== undefined && this.#remove(next)) next.ending().resolve(outcome)
     }
+
     this.#scheduledAtMs = undefined
     this.#schedule()
   }
 
+  /** Chooses the call that gets the next slice. */
   #next(): SlicedCall | undefined {
-    // Over the memory limit only the largest call may grow, until it ends.
+    // Above the memory limit, run only the largest call, so that no other grows until that one has freed its memory.
     const all = [...this.#suspended.keys()]
-    if (all.reduce((sum, { heldBytes }) => sum + heldBytes, 0) > HELD_BYTES_MAX)
+    const totalBytes = all.reduce((sum, { heldBytes }) => sum + heldBytes, 0)
+    if (totalBytes > HELD_BYTES_MAX)
       return all.reduce((largest, one) => (one.heldBytes > largest.heldBytes ? one : largest))
+
+    const hasLongCall = this.#long.size > 0
+    if (hasLongCall) this.#contendedSlices++
+    const isLongCallDue = hasLongCall && this.#contendedSlices % SLICES_PER_LONG_SLICE === 0
+
     const [young] = this.#young
-    const isLongTurn = this.#long.size > 0 && ++this.#turns % TURNS_PER_LONG_TURN === 0
-    if (young !== undefined && !isLongTurn) return young
+    if (young !== undefined && !isLongCallDue) return young
+
     const [oldest] = this.#long.nextTurn() ?? []
     return oldest
   }
@@ -245,15 +304,16 @@ function lengthOf(value: unknown): number {
   return typeof value === 'string' || Array.isArray(value) ? value.length : 0
 }
 
-/** `Trials` stands for a run that has missed a page, and must be repeated. */
+/** How a call has ended. A `Trials` object means that the run has missed a page, and must be repeated. */
 export type SlicedOutcome = CallAttempt | HeadUnavailable | Trials
 
+/** What a call needs to start. */
 interface Start {
   readonly call: Call
   readonly batch: RpcContext
   readonly request: Requester
   readonly view: RenewingView
-  /** Without these, its reads block. */
+  /** The trials that the run belongs to (call/trial.ts). If undefined, the call's reads wait for the disk. */
   readonly trials: Trials | undefined
   /** Replaces the method's handler, to continue a call that has begun on the fast path. */
   readonly handler?: Handler | undefined
@@ -265,13 +325,16 @@ export class SlicedCall {
   readonly callerKey: CallerKey
   readonly shape: string
   readonly trials: Trials | undefined
+  /** The slices that the call has run, and the memory that it held after the last one. */
   slices = 0
   heldBytes = 0
+
   readonly #request: Requester
   readonly #view: RenewingView
   readonly #clock: Clock
   readonly #log: Logger
   readonly #steps: Steps<CallAttempt>
+
   #ending: PromiseWithResolvers<SlicedOutcome> | undefined
   #suspendedAtMs = 0
   #waitedMs = 0
@@ -289,15 +352,18 @@ export class SlicedCall {
     this.#view = view
     this.#clock = clock
     this.#log = log
+
+    // Time the call on a clock that stops while the call is suspended.
     const { head, announcedNumber, config, missed, cache, settings, clientTip, gasMax, options, offloadNow } =
       batch
     const runningMs = createRunningClock({ nowMs: () => clock.nowMs() - this.#waitedMs })
     const startMs = runningMs()
     const leftMs = (request.untilMs ?? startMs) - startMs
     const timeMaxMs = options.callTimeMaxMs
-    const untilMs =
-      startMs + (leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method) ? leftMs : timeMaxMs)
+    const mayOutlast = leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method)
+    const untilMs = startMs + (mayOutlast ? leftMs : timeMaxMs)
     const earlierMs = trials?.spentMs ?? 0
+
     const { pageCache } = view.storeView
     const pace: Pace = (next) => {
       pageCache.limitGuessing()
@@ -308,6 +374,7 @@ export class SlicedCall {
       view.pace()
       return clock.nowMs() >= this.#sliceEndsMs
     }
+
     const context: RpcContext = {
       storeView: view.storeView,
       callerKey: request.callerKey,
@@ -326,6 +393,7 @@ export class SlicedCall {
       isSliceOver,
       offloadNow,
     }
+
     this.#steps = runCallInSteps(
       call,
       context,
@@ -334,27 +402,34 @@ export class SlicedCall {
     )
   }
 
-  /** The outcome of a call that was suspended. */
+  /** Returns the promise for the outcome of a call that was suspended, with its resolvers. */
   ending(): PromiseWithResolvers<SlicedOutcome> {
     return (this.#ending ??= Promise.withResolvers())
   }
 
+  /** Returns true if the call's request has been aborted, or has passed its deadline. */
   isUnwanted(nowMs: number): boolean {
     return this.#request.signal.aborted || nowMs >= (this.#request.untilMs ?? Infinity)
   }
 
-  /** Returns undefined if the call is suspended. */
+  /**
+   * Runs the call for one slice, and releases its view. Returns the outcome, or undefined if the call is
+   * suspended.
+   */
   runSlice(sliceMs: number): SlicedOutcome | undefined {
     const nowMs = this.#clock.nowMs()
     const { trials } = this
     this.#sliceEndsMs = nowMs + sliceMs
+
     try {
       if (this.slices++ > 0) {
         this.#waitedMs += nowMs - this.#suspendedAtMs
         this.#view.renew()
       }
+
       const step = this.#view.storeView.pageCache.run(trials, () => this.#steps.next())
       if (step.done === true) return trials?.misses ? trials : step.value
+
       this.heldBytes = step.value ?? 0
       this.#suspendedAtMs = this.#clock.nowMs()
       return undefined
@@ -367,6 +442,7 @@ export class SlicedCall {
     }
   }
 
+  /** Ends a suspended call with a timeout error. */
   abandon(): void {
     const timedOut = failure(this.call, TIMED_OUT)
     this.#steps.return(timedOut)

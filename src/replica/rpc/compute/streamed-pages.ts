@@ -16,7 +16,10 @@ import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import { HeadUnavailable } from '#replica/rpc/view/rpc-context.ts'
 import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 
-/** A store serves no head during a commit of several transactions, and a reorg may interrupt a page. */
+/**
+ * How often a page is retried if its head is unavailable. That can be temporary: a store serves no head
+ * during a commit of several transactions, and a reorg may interrupt a page.
+ */
 const RETRIES_MAX = 50
 const RETRY_PAUSE_MS = 100
 
@@ -33,13 +36,20 @@ export function streamPages(
   const reader = new AbortController()
   let next: Cursor | undefined = first.next
   let page: ByteParts | undefined
+
   return {
     async next() {
-      if (page === undefined) return (page = first.parts)
-      // A page may be shorter than its buffer, but it is the buffer's only user.
+      if (page === undefined) {
+        page = first.parts
+        return page
+      }
+
+      // Free the previous page, which the reader has finished with. Free its whole buffer, which may be longer than the
+      // page but has no other user.
       for (const part of page) if (typeof part !== 'string') release(new Uint8Array(part.buffer))
       page = []
       if (next === undefined) return undefined
+
       let outcome = await more(next, reader.signal)
       for (let retries = 0; outcome.kind === 'notHeld' && retries < RETRIES_MAX; retries++) {
         await clock.sleep(RETRY_PAUSE_MS)
@@ -50,14 +60,19 @@ export function streamPages(
           'replica/response-aborted',
           `cannot finish streamed response: ${REASONS[outcome.kind]}`,
         )
+
       next = outcome.next
-      return (page = outcome.item.parts)
+      page = outcome.item.parts
+      return page
     },
     cancel: () => reader.abort('the reader disconnected'),
   }
 }
 
-/** Returns the source of views for one later page. They show the chain of `head`, even if a reorg has removed it. */
+/**
+ * Returns the source of store views for a page after the first. The views show the chain that ends in `head`,
+ * even if a reorg has removed that block.
+ */
 export function viewsForPage(
   head: BlockRef,
   store: Pick<Store, 'view'>,
@@ -69,7 +84,10 @@ export function viewsForPage(
       const current = store.view()
       try {
         const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
-        // A running scan has chosen the blocks to look up in the log index, where another branch may have replaced them.
+
+        // Abort the page if the log index now covers fewer of this chain's blocks than in the previous view.
+        // A running scan has already chosen the blocks to look up in the index, and a reorg may have replaced
+        // their entries.
         if (view.indexed < indexed) throw new HeadUnavailable(head)
         indexed = Math.min(view.indexed, head.number)
         return view
@@ -81,6 +99,7 @@ export function viewsForPage(
   }
 }
 
+/** The explanation in the error message, for each outcome with which a later page can fail. */
 const REASONS = {
   responded: 'its next page failed',
   tooLow: 'its block is no longer served',

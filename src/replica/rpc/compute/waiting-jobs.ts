@@ -9,48 +9,56 @@ interface Waiting {
 
 export class WaitingJobs<Job extends Waiting> {
   size = 0
-  /** One line for each caller and method. No line is empty. */
-  readonly #lines = new Map<string, Line<Job>>()
-  readonly #turns = new FairQueue<Line<Job>>()
+  /** One FIFO queue for each caller and method. None of them is empty. */
+  readonly #queues = new Map<string, MethodQueue<Job>>()
+  /** The same queues, in the order in which they are served. */
+  readonly #rotation = new FairQueue<MethodQueue<Job>>()
 
   add(job: Job): void {
-    const key = lineKey(job)
-    const line = this.#lines.get(key) ?? { callerKey: job.callerKey, jobs: new Set<Job>() }
-    if (line.jobs.size === 0) this.#turns.add(job.callerKey, line)
-    this.#lines.set(key, line)
-    line.jobs.add(job)
+    const key = queueKey(job)
+    const queue = this.#queues.get(key) ?? { callerKey: job.callerKey, jobs: new Set<Job>() }
+    if (queue.jobs.size === 0) this.#rotation.add(job.callerKey, queue)
+    this.#queues.set(key, queue)
+
+    queue.jobs.add(job)
     this.size++
   }
 
-  /** Returns false if the job is not waiting. */
+  /** Removes a job. Returns false if it was not waiting. */
   remove(job: Job): boolean {
-    const key = lineKey(job)
-    const line = this.#lines.get(key)
-    if (line?.jobs.delete(job) !== true) return false
+    const key = queueKey(job)
+    const queue = this.#queues.get(key)
+    if (queue?.jobs.delete(job) !== true) return false
+
     this.size--
-    if (line.jobs.size > 0) return true
-    this.#lines.delete(key)
-    return this.#turns.delete(job.callerKey, line)
+    if (queue.jobs.size > 0) return true
+
+    this.#queues.delete(key)
+    return this.#rotation.delete(job.callerKey, queue)
   }
 
   /** Returns true if a job of another caller or method is waiting. */
   hasOtherThan(job: Job): boolean {
-    return this.#lines.size > (this.#lines.has(lineKey(job)) ? 1 : 0)
+    return this.#queues.size > (this.#queues.has(queueKey(job)) ? 1 : 0)
   }
 
-  /** Returns the jobs of the line whose turn it is, oldest first, and moves its caller and method to the back. */
+  /**
+   * Returns the jobs of the next caller and method, oldest first, and moves that caller and method to the back of the
+   * rotation. The jobs stay queued until they are removed. Returns undefined if no job is waiting.
+   */
   nextTurn(): ReadonlySet<Job> | undefined {
-    const line = this.#turns.take()
-    if (line !== undefined) this.#turns.add(line.callerKey, line)
-    return line?.jobs
+    const queue = this.#rotation.take()
+    if (queue !== undefined) this.#rotation.add(queue.callerKey, queue)
+    return queue?.jobs
   }
 }
 
-interface Line<Job> {
+/** The waiting jobs of one caller for one method, oldest first. */
+interface MethodQueue<Job> {
   readonly callerKey: CallerKey
   readonly jobs: Set<Job>
 }
 
-function lineKey({ callerKey, call }: Waiting): string {
+function queueKey({ callerKey, call }: Waiting): string {
   return `${callerKey} ${call.method}`
 }

@@ -1,4 +1,8 @@
-/** Says how a call on the fast path runs, and what its outcome means, with trusted rules and without. */
+/**
+ * Plans a call on the fast path (fast-calls.ts): chooses its EVM environment and gas limit, and converts the
+ * EVM's outcome into a response. A call at a block without trusted rules runs as a portable call
+ * (docs/internals/portable-calls.md).
+ */
 import { assert } from '#base/lib/assert.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import { shortLived } from '#base/lib/bytes.ts'
@@ -21,19 +25,21 @@ import { conclude, isConclusive, settingFor } from '#replica/rpc/methods/portabl
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { CallSite } from './call-sites.ts'
 
+/** The highest gas cap that the fast path supports, because it passes gas to native code as a number. */
 const GAS_MAX = BigInt(Number.MAX_SAFE_INTEGER)
 const NO_OVERRIDES = new Map()
-/** A shorter result is cheaper to allocate than to pool. */
+/** The shortest result that gets a pooled buffer. A shorter one is cheaper to allocate. */
 const POOLED_LENGTH_MIN = 2_048
 
 /** The result or the error of a call. */
 export type Answer = PortableResult['outcome']
 
 export interface CallPlan extends JsonCallLimits {
-  /** Returns the answer, or undefined if the outcome does not settle it. */
+  /** Returns the call's result or error, or undefined if the outcome alone does not decide it. */
   answer(outcome: JsonOutcome, buffers: BufferPool): Answer | undefined
   /**
-   * Present for a portable call. Takes the steps that a run without an answer still needs, such as a sample.
+   * Present for a portable call. Finishes a run for which `answer` returned undefined, for example by having
+   * a node confirm what the run depended on, or by repeating the call there as a sample.
    *
    * @throws ForwardRequired
    */
@@ -56,6 +62,7 @@ export function planCall(call: ScannedCall, site: CallSite, context: RpcContext)
   return { environment, gasMax: isUncapped ? Infinity : Number(context.gasMax), answer: answerWithRules }
 }
 
+/** The `answer` of a call at a block with trusted rules. */
 function answerWithRules(this: CallPlan, outcome: JsonOutcome, buffers: BufferPool): Answer | undefined {
   switch (outcome.kind) {
     case 'output':
@@ -69,20 +76,25 @@ function answerWithRules(this: CallPlan, outcome: JsonOutcome, buffers: BufferPo
   }
 }
 
+/** Plans a call at a block without trusted rules. Returns undefined if it must take the general path. */
 function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext): CallPlan | undefined {
   if (context.evidence === undefined || context.evidence.isOff) return undefined
+
   const setting = settingFor(site, context)
   const { block, limits } = setting
 
-  // Decode the call without its input, of which the guard's conditions need only the length.
+  // Decode the call without its calldata, because the checks for a portable call need only the calldata's
+  // length.
   const { text, inputBytes } = call.withoutInput()
   const short = prepare(JSON.parse(text), block, site.view)
   const gasMax = gasCapOf(block, limits)
   if (short === undefined || gasMax > GAS_MAX) return undefined
 
-  // The EVM's default sender is the zero address.
+  // Leave a call without a sender to the general path, unless the node's default sender is the zero address,
+  // which the fast path would use.
   if (short.request.call.from === undefined && block.origin.some((byte) => byte !== 0)) return undefined
 
+  /** Checks whether a run meets the conditions for serving it as a portable call. */
   const judged = (prepared: PreparedCall, outcome: EvmOutcome) => {
     const attempt = attemptOf(prepared, block, limits)
     const message = { to: prepared.call.to, gas: attempt.gas }
@@ -108,20 +120,25 @@ function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext
       const whole = prepare((params as readonly [object])[0], block, view)
       assert(whole !== undefined, 'the input of a call does not decide whether it can be prepared')
 
-      // The call has run under the earlier profile, even if the block has its own by now.
+      // Keep the `block` under which the call has run, even if a newer profile for this block has arrived
+      // since.
       return conclude(judged(whole, outcome), { ...settingFor({ header, view }, later), block })
     },
   }
 }
 
-/** Prepares a call without overrides, which reads no state. */
+/**
+ * Prepares a call for a portable run. Returns undefined if it is not eligible. It has no overrides, so no
+ * state is read.
+ */
 function prepare(json: object, block: GuardedBlock, view: StateView): PreparedCall | undefined {
   const prepared = prepareCall({ json, call: callObject(json, 0), state: NO_OVERRIDES }, block, view)
   return prepared === undefined || 'kind' in prepared ? undefined : prepared
 }
 
+/** Encodes a call's output as a JSON string. */
 function encodeOutput(output: Uint8Array, buffers: BufferPool): EncodedResult {
-  const length = 2 * output.length + 4
+  const length = 2 * output.length + 4 // two hex digits for each byte, `0x` and the quotes
   const isPooled = length >= POOLED_LENGTH_MIN
   const bytes = isPooled ? buffers.take(length) : shortLived(length)
 

@@ -1,4 +1,8 @@
-/** Decides what depends only on a call's block once for each store view and head, instead of once for each call. */
+/**
+ * Caches the part of a call's set-up that depends only on its block: the header, the state view and the EVM
+ * environment. The fast path (fast-calls.ts) thus computes these once for each store view and head, instead
+ * of once for each call.
+ */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -9,19 +13,24 @@ import { rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import { type RpcContext, SEEKS_MAX, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 
-/** Callers choose the blocks. */
+/** The limit on cached sites. It is needed because callers can select any number of different blocks. */
 const SITES_MAX = 64
 
 /** A block at which calls run. */
 export interface CallSite {
   readonly header: Header
-  /** It reports no missing key. */
+  /**
+   * The state after the block. Unlike the view from `viewAt`, it does not report missing keys for fetching.
+   */
   readonly view: StateView
-  /** For calls with and without fees, as `seenBy` in evm/call/call.ts has them. Undefined without trusted rules. */
+  /**
+   * The EVM environments for calls with and without fees (see `seenBy` in evm/call/call.ts). Undefined
+   * without trusted rules.
+   */
   readonly environments: Readonly<Record<'priced' | 'free', EvmEnvironment>> | undefined
 }
 
-/** All that a site depends on. */
+/** All that a site depends on. The cache is cleared when any of it changes. */
 interface Basis extends Pick<RpcContext, 'storeView' | 'head' | 'announcedNumber'> {
   readonly revision: string
 }
@@ -29,9 +38,9 @@ interface Basis extends Pick<RpcContext, 'storeView' | 'head' | 'announcedNumber
 /** The sites of the last view and head of one RPC thread. */
 export class CallSites {
   readonly #revisionOf: RevisionOf
-  /** By the JSON of the block parameter. */
+  /** The cached sites, by the JSON text of the block parameter. */
   readonly #sites = new Map<string, CallSite>()
-  #of: Basis | undefined
+  #basis: Basis | undefined
 
   constructor(revisionOf: RevisionOf) {
     this.#revisionOf = revisionOf
@@ -46,11 +55,12 @@ export class CallSites {
   at(block: string, context: RpcContext): CallSite | undefined {
     const { storeView, head, announcedNumber } = context
     const revision = this.#revisionOf(storeView)
-    const of = this.#of
-    const isSameView = of?.storeView === storeView && of.revision === revision
-    if (!isSameView || of.announcedNumber !== announcedNumber || !hasSameTags(of.head, head)) {
+
+    const basis = this.#basis
+    const isSameView = basis?.storeView === storeView && basis.revision === revision
+    if (!isSameView || basis.announcedNumber !== announcedNumber || !hasSameTags(basis.head, head)) {
       this.#sites.clear()
-      this.#of = { storeView, head, announcedNumber, revision }
+      this.#basis = { storeView, head, announcedNumber, revision }
     }
 
     const site = this.#sites.get(block) ?? findSite(block, context)

@@ -2,9 +2,10 @@
  * The fast path of `eth_call` (docs/internals/fast-calls.md). Native code decodes the request, runs it and encodes its
  * output, and what depends only on the block is decided once (call-sites.ts).
  *
- * A call runs here for its first time slice, and nearly all end in it. For one that is suspended, has missed a key, or
- * still needs a check at the node, the scheduler gets a handler that continues it. Any other takes the general path from
- * its start, which alone has geth's messages for invalid requests.
+ * A call runs here for its first time slice, and nearly all calls end in it. If a call is suspended, has
+ * missed a key, or still needs a check at the node, the scheduler gets a handler that continues it. Any other
+ * call that does not end here starts over on the general path, because only that path has geth's error
+ * messages for invalid requests.
  */
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import { shortLivedUtf8 } from '#base/lib/bytes.ts'
@@ -38,7 +39,7 @@ interface Deps {
 
 /** The limits of a call's first slice. */
 interface Slice {
-  /** Without these, its reads block. */
+  /** The trials that the run belongs to (call/trial.ts). If undefined, the call's reads wait for the disk. */
   readonly trials: Trials | undefined
   readonly sliceMs: number
   /** True if the call runs only to start its reads from disk, and its response is dropped. */
@@ -73,9 +74,10 @@ export class FastCalls {
     try {
       run = context.storeView.pageCache.run(trials, () => this.#begin(call, context, slice))
     } catch {
-      // The general path meets the same error, and knows what to do about it.
+      // Ignore the error. The general path runs into it again, and converts it into the right response.
     }
 
+    // A run without an outcome has been suspended.
     if (run !== undefined && run.outcome === undefined) return this.#continuation(run, slice)
     if (trials?.misses) return trials
     if (run?.outcome === undefined) return undefined
@@ -90,6 +92,7 @@ export class FastCalls {
     return 'error' in answer ? failure(addressee, answer.error) : success(addressee, answer.result)
   }
 
+  /** Plans a call and runs its first slice. Returns undefined if the call must take the general path. */
   #begin(call: ScannedCall, context: RpcContext, { sliceMs }: Slice): FastRun | undefined {
     const site = this.#sites.at(call.text('block'), context)
     const plan = site && planCall(call, site, context)
@@ -110,7 +113,10 @@ export class FastCalls {
     if (!isLookAhead) this.#counter.add(1)
   }
 
-  /** Returns the handler that takes a run to its end, in place of that of `eth_call`. */
+  /**
+   * Returns a handler that finishes a run. It replaces the handler of `eth_call`, and falls back to it if
+   * necessary.
+   */
   #continuation(run: FastRun, slice: Slice): Handler {
     const count = (): void => this.#count(slice)
     const buffers = this.#buffers
@@ -129,6 +135,7 @@ export class FastCalls {
         count()
         return toResult(answer)
       }
+
       if (plan.conclude === undefined || !isEvmOutcome(outcome)) return yield* general(params, context)
 
       const result = yield* plan.conclude(outcome, params, context)
@@ -141,13 +148,15 @@ export class FastCalls {
 /** One run of the EVM, whose first slice the constructor runs. */
 class FastRun implements RunHost {
   readonly plan: CallPlan
-  /** The memory that it held after its first slice, if it was suspended. */
+  /** The memory that the run held after its first slice, if it was suspended. */
   readonly heldBytes: number | undefined
-  /** Undefined while it is suspended. */
+  /** The outcome of the first slice. Undefined if the run was suspended. */
   outcome: JsonOutcome | undefined
+
   state: StateView
   pace: Pace
   isSliceOver: RunHost['isSliceOver']
+
   readonly #blockNumber: number
   readonly #steps: Steps<JsonOutcome>
 
@@ -168,9 +177,13 @@ class FastRun implements RunHost {
     else this.heldBytes = first.value
   }
 
-  /** Continues the run with the view and the limits of a sliced call. Its first slice counts as that call's. */
+  /**
+   * Continues the run with the view and the limits of a sliced call. It yields before doing any work, because
+   * the slice that the constructor has run counts as that call's first.
+   */
   *finish(context: RpcContext): Steps<JsonOutcome> {
     if (this.outcome !== undefined) return this.outcome
+
     try {
       const number = this.#blockNumber
       this.state = reportingMisses(context.storeView.stateAt(number), context, number)
@@ -190,7 +203,10 @@ export function scanAgain({ method, requestText }: Call): ScannedCall | undefine
   return method === 'eth_call' ? scanCalls({ bytes: shortLivedUtf8(requestText) })[0] : undefined
 }
 
-/** Returns true if a run that has ended without an answer need not be repeated on the general path. */
+/**
+ * Returns true if a run that has ended without an answer can be finished by `#continuation`, instead of
+ * starting over.
+ */
 function needsHandler(plan: CallPlan, outcome: JsonOutcome): boolean {
   return outcome.kind === 'missing' || (plan.conclude !== undefined && isEvmOutcome(outcome))
 }
@@ -201,7 +217,11 @@ function isEvmOutcome(
   return outcome.kind !== 'declined' && outcome.kind !== 'output'
 }
 
-/** @throws RpcFailure if the answer is an error */
+/**
+ * Returns the result of an answer.
+ *
+ * @throws RpcFailure if the answer is an error
+ */
 function toResult(answer: Answer): Result {
   if ('error' in answer) throw new RpcFailure(answer.error)
   return answer.result

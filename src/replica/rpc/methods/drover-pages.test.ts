@@ -143,7 +143,9 @@ test('drover_getLogs converges on the canonical logs despite reorgs between page
 
 test('drover_getLogs accepts a cursor with a higher position once its block is finalized', () => {
   const { add, within } = replica()
-  const [first, second] = [add(logs(1)), add(logs(1)), add(logs(1))]
+  const first = add(logs(1))
+  const second = add(logs(1))
+  add(logs(1))
   const pageAt = (finalized: typeof first): Page =>
     within((context) => {
       const params = [{}, cursorText(cursorAt({ position: 99, head: second }))]
@@ -157,9 +159,13 @@ test('drover_getLogs accepts a cursor with a higher position once its block is f
 
 test('drover_getLogs resumes from a mid-reorg subscription cursor until its blocks are pruned', () => {
   const { add, undo, page, store } = replica()
-  const [, block, left] = [add(logs(1)), add(logs(2)), add(logs(1))]
+  add(logs(1))
+  const block = add(logs(2))
+  const left = add(logs(1))
   undo(2)
-  const [, head] = [add(logs(1)), add(logs(1)), add(logs(1))]
+  add(logs(1))
+  const head = add(logs(1))
+  add(logs(1))
   const cursor = {
     from: { position: 3, head: left },
     to: { position: 5, head },

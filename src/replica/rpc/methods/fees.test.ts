@@ -79,7 +79,7 @@ function rewardsOf(storeView: StoreView, number: number): string[] {
     tip: effectiveGasPrice(one, baseFee) - baseFee,
     gas: receipts[i]?.gasUsed ?? 0n,
   }))
-  paid.sort((a, b) => (a.tip < b.tip ? -1 : a.tip > b.tip ? 1 : 0))
+  paid.sort((a, b) => Number(a.tip - b.tip))
   return PERCENTILES.map((percentile) => {
     const threshold = BigInt(Math.floor((Number(header.gasUsed) * percentile) / 100))
     let sum = 0n

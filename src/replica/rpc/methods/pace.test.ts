@@ -238,9 +238,10 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
   const response = await onRpcThread(() => handler.handle(utf8(JSON.stringify(body)), { signal }))
   handler.releaseIdleView()
   assert.ok('items' in response)
-  const texts = response.items.map((item) =>
-    'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind,
-  )
+  const texts = response.items.map((item) => {
+    if ('json' in item) return item.json
+    return 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind
+  })
   return { texts, rows: rowsRead() - before, heldMs, offloaded }
 }
 

@@ -17,8 +17,10 @@ export class ApplierClient {
   readonly #channel: Channel<RpcThreadMethods, ApplierMethods>
   readonly #options: ApplierClientOptions
   readonly #opened = Promise.withResolvers<void>()
+
   readonly #onceListeners = new Set<() => void>()
   readonly #listeners = new Set<() => void>()
+
   #decided: readonly HeadContext[] = []
   #moves: readonly HeadMove[] = []
 
@@ -74,10 +76,12 @@ export class ApplierClient {
   #onCommit(decided: readonly HeadContext[], moves: readonly HeadMove[]): void {
     for (const listener of this.#onceListeners) listener()
     this.#onceListeners.clear()
+
     this.#decided = decided
     this.#moves = [...this.#moves, ...moves].slice(-RETAINED_MOVES_MAX)
     for (const listener of this.#listeners) listener()
     this.#decided = []
+
     this.#options.onCommit(moves)
   }
 }

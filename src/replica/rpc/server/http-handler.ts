@@ -27,7 +27,10 @@ export interface ReplicaHttpDeps {
   readonly log: Logger
   /** Identifies the caller. If absent, all requests count as coming from one caller. */
   readonly callerKeyOf?: (request: HttpRequest) => CallerKey
-  /** Returns the deadline of a request that has waited at the gate for this long. If absent, there is none. */
+  /**
+   * Returns the deadline of a request that has already waited this long for admission. If absent, there is no
+   * deadline.
+   */
   readonly deadlineOf?: (waitedMs?: number) => number
   /** Returns why the replica is not ready, or undefined if it is. */
   readonly notReadyReason: () => string | undefined
@@ -58,18 +61,21 @@ export function createReplicaHttpHandler({
       callerKey: callerKeyOf?.(request),
       untilMs: deadlineOf?.(request.waitedMs),
     })
+
   const endpoints: Endpoints<HttpRequest> = {
     post: (request, minBlock) =>
       post(request, contextOf(request, minBlock), { rpcHandler, log, renderResponse }),
     ready({ target }) {
       const state = /[?&]state=([^&]*)/.exec(target)?.[1]
       if (state !== undefined && state !== 'full') return text(400, 'state must be full')
-      const incomplete =
-        state && awaitsState?.() ? 'this replica does not have the full state yet' : undefined
+
+      const lacksFullState = state === 'full' && awaitsState?.()
+      const incomplete = lacksFullState ? 'this replica does not have the full state yet' : undefined
       return readyResponse(notReadyReason() ?? incomplete, condition?.())
     },
     metrics,
   }
+
   return (request) => handleHttp(request, undefined, endpoints)
 }
 
@@ -87,12 +93,14 @@ function post(
       log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
     return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))
   }
+
   try {
     const response = rpcHandler.handle(request.body, context)
-    request.releaseBody?.() // the handler only borrows it
-    return response instanceof Promise
-      ? response.then((later) => render(later, renderResponse)).catch(failed)
-      : render(response, renderResponse)
+    request.releaseBody?.() // the handler has copied the body if it still needs it
+
+    if (response instanceof Promise)
+      return response.then((later) => render(later, renderResponse)).catch(failed)
+    return render(response, renderResponse)
   } catch (error) {
     return failed(error)
   }
@@ -114,7 +122,10 @@ class HttpRequestContext implements RequestContext {
     this.minBlock = minBlock
   }
 
-  /** A getter, because a server may create the signal on first use. */
+  /**
+   * The request's abort signal. It is a getter, because the HTTP server may create the signal only on first
+   * use.
+   */
   get signal(): AbortSignal {
     return this.#request.signal
   }
@@ -135,7 +146,8 @@ function textOf(item: Exclude<ResponseItem, { kind: 'silent' }>): ResponseText {
 
 /** Returns the JSON-RPC response objects, skipping notifications. */
 export function responseTexts({ items }: Pick<RpcResponse, 'items'>): ResponseText[] {
-  const texts: ResponseText[] = [] // flatMap costs a thirtieth of a whole request
+  // Use a loop, because `flatMap` would add about 3 % to the cost of a whole request.
+  const texts: ResponseText[] = []
   for (const item of items) if (item.kind !== 'silent') texts.push(textOf(item))
   return texts
 }
@@ -145,6 +157,7 @@ function render(response: RpcHandlerResult, renderResponse: ResponseRenderer): R
     !('kind' in response),
     'only gateway requests, which specify a head, are redirected to another replica',
   )
+
   const { batch, items, block, verifiedNumber, free } = response
   const jsons = responseTexts(response)
   const retry = jsons.length > 0 && items.every(({ kind }) => kind === 'retry' || kind === 'silent')

@@ -14,7 +14,10 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
-/** The log index always lags by a few blocks, which is not worth reporting. */
+/**
+ * The lag of the log index up to which no progress is reported, because the index always lags by a few
+ * blocks.
+ */
 const INDEX_LAG_BLOCKS_MAX = 128
 
 export interface LinkStatusDeps {
@@ -39,29 +42,29 @@ export function linkStatus({
   settings,
   isShort = false,
 }: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
-  // Read before the view, so that the view may be ahead of the reported position but never behind.
+  // Read the position before opening the view, so that the view may be ahead of the reported position but
+  // never behind.
   const applied = sharedStatus.applied()
   const storeView = store.view()
+
   try {
-    const cover = sharedStatus.feedRetention()
+    const retention = sharedStatus.feedRetention()
     const head = served(storeView)
-    const seconds = cover?.seconds
+    const retainedSeconds = retention?.seconds
     const headAtMs = sharedStatus.headAtMs()
-    const copied = storeView.stateSyncMarker()
-    const history = sharedStatus.backfillProgress()
-    const base = sharedStatus.baseProgress()
+    const syncMarker = storeView.stateSyncMarker()
+    const backfill = sharedStatus.backfillProgress()
     const conditions = sharedStatus.conditions()
-    // A progress bar would suggest that waiting helps.
-    const hasSource = !conditions.includes('state-sync/no-source')
-    const state = copied
-      ? hasSource
-        ? stateSyncProgress(copied, sharedStatus)
-        : undefined
-      : base && { what: 'state', ...base }
     const repair = storeView.repairMarker()
+
+    // Do not report the state as complete while it cannot be trusted.
+    const state = stateProgress(syncMarker, conditions, sharedStatus)
+    const isCompleteButUntrusted = !isTrusted(repair) && state?.permille === 1_000
+
     // A stale replica stays available to gateways, which send it requests only while it has the served head.
     const isServing = !sharedStatus.isCatchingUp() && repair.verdict !== 'wrongRows'
     const chainFrom = Math.max(storeView.chainFrom, storeView.hasPartialState ? storeView.headersFrom + 1 : 0)
+
     return {
       kind: 'status',
       phase: isServing && storeView.catchingUpTo === undefined ? 'ready' : 'catchingUp',
@@ -73,31 +76,50 @@ export function linkStatus({
       historyFrom: storeView.historyFrom,
       chainFrom,
       backfilledFrom: storeView.chainFrom < chainFrom ? storeView.chainFrom : undefined,
-      feedFirst: cover?.first,
-      feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
+      feedFirst: retention?.first,
+      feedCoverSeconds: retainedSeconds === Number.POSITIVE_INFINITY ? undefined : retainedSeconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
       conditions: isShort ? ['memory/low', ...conditions] : conditions,
       passed: decided.filter(({ position }) => position < head.position),
-      // The wall clock may have been set back.
+      // Clamp the age at 0, because the wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasPartialState: storeView.hasPartialState,
       syncProgress: [
-        isTrusted(repair) || state?.permille !== 1_000 ? state : undefined,
+        isCompleteButUntrusted ? undefined : state,
         trieProgress(storeView, sharedStatus),
-        history && { what: 'backfill', ...history },
+        backfill && { what: 'backfill', ...backfill },
         indexProgress(storeView, sharedStatus),
-      ].filter((fill) => fill !== undefined),
+      ].filter((progress) => progress !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })
         .map(([name, value]) => `${name}=${typeof value === 'string' ? value : Number(value ?? 0)}`)
         .join(' '),
-      joinFrom: copied?.joinFrom || undefined,
+      joinFrom: syncMarker?.joinFrom || undefined,
     }
   } finally {
     storeView.release()
   }
 }
 
-/** Reports state sync. A copy from reth's database does most of its work before the marker moves. */
+/** Reports how much of the state the replica has, from state sync or from a snapshot. Undefined if there is no progress. */
+function stateProgress(
+  syncMarker: StateSyncMarker | undefined,
+  conditions: ReturnType<SharedStatus['conditions']>,
+  sharedStatus: SharedStatus,
+): SyncProgress | undefined {
+  if (!syncMarker) {
+    const base = sharedStatus.baseProgress()
+    return base && { what: 'state', ...base }
+  }
+
+  // Report nothing while state sync has no source, because a progress bar would suggest that waiting helps.
+  if (conditions.includes('state-sync/no-source')) return undefined
+  return stateSyncProgress(syncMarker, sharedStatus)
+}
+
+/**
+ * Reports the progress of state sync. A copy from reth's database does most of its work before the marker moves, so its own
+ * progress is reported while that is further along.
+ */
 function stateSyncProgress({ next, secondsLeft }: StateSyncMarker, sharedStatus: SharedStatus): SyncProgress {
   const synced = { permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
   const staged = sharedStatus.rethProgress()
@@ -121,6 +143,7 @@ export function indexProgress(
 ): SyncProgress | undefined {
   const left = head.number - indexed
   if (left <= INDEX_LAG_BLOCKS_MAX) return undefined
+
   const permille = Math.floor(1_000 * (1 - left / (head.number + 1 - chainFrom)))
   return {
     what: 'index',

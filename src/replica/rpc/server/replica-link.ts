@@ -45,6 +45,11 @@ export interface ReplicaLinkDeps {
   readonly tracer?: Tracer | undefined
 }
 
+/**
+ * Starts the link server of one RPC thread.
+ *
+ * @throws Fault replica/not-ready if the store has no identity yet
+ */
 export async function openLink(
   options: ReplicaLinkOptions,
   deps: ReplicaLinkDeps,
@@ -53,6 +58,7 @@ export async function openLink(
   const { sharedStatus, clock, memory } = deps
   const identity = store.identity()
   if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
+
   const { cluster, chainId, genesisHash, generation, feed } = identity
   const member: LinkServerOptions['member'] = {
     cluster,
@@ -67,6 +73,7 @@ export async function openLink(
     keepsTrie: store.keepsTrie(),
     isOnDemand: options.isOnDemand,
   }
+
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
   const status: LinkServerDeps['status'] = () =>
@@ -79,8 +86,13 @@ export async function openLink(
       settings: rpcHandler.settings(),
       isShort: isShort(),
     })
+
   let lastKey = ''
   let head: HeadContext | undefined
+  /**
+   * Returns true if nothing but the feed position has changed since the previous call. The link server can then delay the
+   * status until the next heartbeat.
+   */
   const isOnlyPosition = (): boolean => {
     const before = lastKey
     head = applier.decided().at(-1) ?? head
@@ -93,8 +105,11 @@ export async function openLink(
     ].join()
     return lastKey === before && applier.decided().length === 0
   }
-  // A replica on a feed from genesis may have no state sync thread, which would otherwise serve this.
+
+  // Serve the join point from this thread if there is no state sync thread to do so, as can happen on a feed
+  // from genesis.
   const joinPoints = deps.serveState ? {} : { headPoint: () => withView(store, headPoint) }
+
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {

@@ -70,21 +70,25 @@ export async function startRpcService(
   const { sharedStatus } = deps
   const isShort = (): boolean => deps.memory?.isShort() === true
   const { delayed, responsesAborted } = declareMetrics(deps.meter)
+
   const applier = new ApplierClient(deps.applier, {
     onCommit(moves) {
       if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, moves)
     },
   })
+
   const storeOpened = Promise.withResolvers<void>()
   scope.defer(() => storeOpened.resolve())
   let store: Store | undefined
   let link: LinkServer | undefined
   let draining = false
+
   const requireStore = (): Store => {
     if (store === undefined)
       throw new Fault('replica/not-ready', 'the store does not exist yet: waiting for the feed')
     return store
   }
+
   const rpcHandler = createRpcHandler(options, {
     ...deps,
     store: readOnlyStore(requireStore),
@@ -94,6 +98,7 @@ export async function startRpcService(
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
+
   const countRetry = createRetryCounter(deps.meter)
   const gate = createGate(options, {
     countRetry,
@@ -103,18 +108,24 @@ export async function startRpcService(
   })
   const deadlineOf = (waitedMs = 0): number => deps.clock.nowMs() + options.requestTimeMaxMs - waitedMs
   const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate, deadlineOf }, scope)
+
   scope.spawn('open the link', async (signal) => {
     await orAborted(applier.opened, signal)
     if (signal.aborted) return
+
     store = deps.openStore()
     scope.defer(() => rpcHandler.releaseIdleView())
     storeOpened.resolve()
+
     if (draining) return
     const port = await openLink(options, deps, { rpcHandler, store, applier })
     link = port
     scope.defer(() => port.close())
+
+    // The thread may have begun to drain while the link was opening.
     if (draining) port.drain()
   })
+
   return {
     handle: createReplicaHttpHandler({
       rpcHandler,

@@ -1,6 +1,6 @@
 /**
- * Multiplexes the channels of all RPC threads for the applier. Notifications are broadcast. A thread that joins
- * late is first notified if the store is already open.
+ * Multiplexes the channels of all RPC threads for the applier, whose notifications are broadcast to all of
+ * them. A thread that is added after the store has opened receives the `opened` notification at once.
  */
 import type { ApplierMethods, RpcThreadMethods, RpcThreads } from '#store/progress/shared-status.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
@@ -16,13 +16,16 @@ export function createRpcThreadMux(): RpcThreadMux {
   const channels = new Set<Channel<ApplierMethods, RpcThreadMethods>>()
   let applier: ApplierMethods | undefined
   let opened = false
+
   return {
     all: {
       post(update) {
         if (update.kind === 'opened') opened = true
         for (const channel of channels) channel.notify('update', update)
       },
-      serve: (methods) => void (applier = methods),
+      serve(methods) {
+        applier = methods
+      },
     },
     add(thread) {
       const channel = new Channel<ApplierMethods, RpcThreadMethods>(thread)

@@ -24,7 +24,7 @@ import { responseTexts } from './http-handler.ts'
 export interface WebSocketHandlerDeps {
   readonly rpcHandler: RpcHandler
   readonly gate: RpcGate
-  /** Returns the deadline of a request that has waited at the gate for this long. */
+  /** Returns the deadline of a request that has already waited this long for admission. */
   readonly deadlineOf: (waitedMs?: number) => number
   readonly clock: Clock
   readonly random: Random
@@ -43,6 +43,8 @@ export function createWebSocketHandler(
   scope: Scope,
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
+
+  /** Serves one request body. Resolves to undefined if the handler throws, or has no response. */
   const request = async (
     body: Uint8Array,
     signal: AbortSignal,
@@ -57,19 +59,23 @@ export function createWebSocketHandler(
       return undefined
     }
   }
+
   const response: BodyHandler = async (body, { signal, callerKey, waitedMs }) => {
     const responded = await request(body, signal, callerKey, waitedMs)
     if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: responseTexts(responded), free: responded.free }
   }
+
   const events = createChainEvents(
     { request: (body, signal, callerKey) => request(body, signal, callerKey), clock, log, metrics },
     scope,
   )
+
   return {
     deps: { handle: response, settings: rpcHandler.settings, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {
       for (const move of moves) events.addMove(move)
+
       const storeView = store.view()
       try {
         events.served(rpcHandler.served(storeView))

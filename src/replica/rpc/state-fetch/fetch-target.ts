@@ -10,7 +10,7 @@ import { ACCOUNT_BYTES, Lookup } from '#ethereum/chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
-import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { MissingKey, MissingKeys } from './missing-keys.ts'
 
@@ -23,20 +23,31 @@ interface View {
   readonly head: HeadContext
 }
 
-/** Describes a fetch at block `number`. Returns undefined if nothing can be fetched there. */
+/**
+ * Returns the block hash and the state root for a fetch at block `number`, or undefined if nothing can be
+ * fetched there.
+ */
 export function fetchTarget({ storeView }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
   if (!storeView.hasPartialState) return undefined
+
   const base = baseBlockOf(storeView)
-  // Fetched state is stored as that of the base's block, and outlives this store and its markers.
+  // Fetch nothing before the base block or inside a gap. A fetched value is stored as part of the base
+  // block's state, which outlives this store and its markers, so it must be right for that block.
   if (number < base.number || storeView.isInGap(number)) return undefined
+
   const header = storeView.header(number)
   assert(header !== undefined, 'a block whose state can be read has its header')
-  // anvil's block 0 has the empty state root, which proves nothing.
+
+  // Fetch nothing against an empty state root, which anvil reports for block 0, because no value can be
+  // proven against it.
   if (equalBytes(header.stateRoot, EMPTY_ROOT)) return undefined
   return { first: base.hash, block: header.hash, stateRoot: header.stateRoot }
 }
 
-/** Returns the block whose state the base state is: that of the store's snapshot, or else its start block. */
+/**
+ * Returns the block that the store's base state belongs to: the block of its snapshot, or else its start
+ * block.
+ */
 export function baseBlockOf(storeView: StoreView): BlockRef {
   return storeView.baseMarker()?.block ?? storeView.first()
 }
@@ -45,20 +56,27 @@ export function baseBlockOf(storeView: StoreView): BlockRef {
 export function blockToFetch(view: View, number: number, key: MissingKey): number {
   const { storeView } = view
   if (storeView.isSideChain) return number
+
   const head = view.head.head.number
   const address = fromHex(key.address)
   switch (key.kind) {
     case 'account':
       return head
     case 'slot':
+      // If a later block has cleared the account's storage, the head no longer has the slot's old value.
       return storeView.lastClearedAt > number && storeView.isCleared(keccak256(address)) ? number : head
     case 'code': {
-      const [before, now] = [number, head].map((at) => {
-        const account = new Uint8Array(ACCOUNT_BYTES)
-        const lookup = storeView.stateAt(at).account(address, account)
-        return lookup === Lookup.found ? toHex(account, CODE_HASH_AT) : lookup
-      })
+      // Fetch at the head unless the account's code has been replaced since.
+      const before = codeHashAt(storeView, number, address)
+      const now = codeHashAt(storeView, head, address)
       return now === before || now === Lookup.missing ? head : number
     }
   }
+}
+
+/** Returns the code hash of an account after block `number`, or the result of the lookup if the account is not found. */
+function codeHashAt(storeView: StoreView, number: number, address: Uint8Array): Hex | Lookup {
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  const lookup = storeView.stateAt(number).account(address, account)
+  return lookup === Lookup.found ? toHex(account, CODE_HASH_AT) : lookup
 }

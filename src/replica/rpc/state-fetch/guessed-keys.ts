@@ -1,10 +1,13 @@
 /**
- * Discovers the keys that a call lacks, so that one round of requests fetches them all. As with cold pages
- * (base/io/storage/page-cache.ts), the call goes on with a guess: a missing account or slot holds a balance, and a contract
- * whose code is missing has none. It runs again once the keys are stored, until it has guessed nothing.
+ * Discovers the keys that a call lacks, so that one round of requests fetches them all. Instead of stopping
+ * at a missing key, the call continues with a guessed value, as it does for a page that is on disk
+ * (base/io/storage/page-cache.ts). A missing account or slot is guessed to hold a balance, and a contract
+ * whose code is missing to have none. The call runs again once the keys are stored, until it has guessed
+ * nothing.
  *
  * Invariant: the outcome of a run that has guessed is discarded, whether it is a result or an error.
  */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -20,8 +23,9 @@ const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 /**
- * A missing key has not changed since the base state, so earlier blocks have its value too. These depths let a peer
- * respond at once although it is behind, or on the other side of a reorg.
+ * How far below the target block the blocks are that a complete replica may be asked for. A missing key has
+ * not changed since the base state, so it has the same value at earlier blocks. A replica that is behind, or
+ * on the other side of a reorg, can therefore respond at once.
  */
 const DEPTHS = [0, 4, 64]
 
@@ -30,10 +34,16 @@ export class GuessedKeys {
   readonly #head: HeadContext
   readonly #nowMs: () => number
   readonly #startMs: number
-  /** By the names that a complete replica takes. Code has no address if its account was not read. */
+
+  /**
+   * The guessed keys, in the order of their reads. The map's key is the form in which a complete replica is asked for one,
+   * and the value the form for a node. The value is undefined for code whose address is unknown.
+   */
   readonly #keys = new Map<Hex, MissingKey | undefined>()
+  /** The blocks at which to fetch the keys from a complete replica, and the block at which to fetch them from a node. */
   #target: (Omit<PeerKeys, 'keys'> & { readonly number: number }) | undefined
   #atNode: Omit<MissingKeys, 'keys'> | undefined
+  /** The page cache on which `hasGuessedKeys` has been set. */
   #pageCache: PageCache | undefined
   #taken: MissingKeys | undefined
 
@@ -43,7 +53,10 @@ export class GuessedKeys {
     this.#startMs = nowMs()
   }
 
-  /** Returns a store whose states guess. They throw WOULD_BLOCK once there are enough keys for a request. */
+  /**
+   * Wraps a store so that its state views guess missing values. They throw WOULD_BLOCK once the keys fill a
+   * request.
+   */
   over(store: Pick<Store, 'view'>): Pick<Store, 'view'> {
     return {
       view: () => {
@@ -53,18 +66,23 @@ export class GuessedKeys {
     }
   }
 
-  /** Returns what has been guessed, if anything, and forgets it. The caller must discard whatever rests on it. */
+  /**
+   * Returns the request for the guessed keys, or undefined if there are none, and forgets them. The caller
+   * must discard everything that was computed from the guesses.
+   */
   take(of: Subject = 'request'): StateNeed | undefined {
     const target = this.#target
     const keys = [...this.#keys.keys()]
     this.#taken = this.#atNode && {
       ...this.#atNode,
-      keys: [...this.#keys.values()].flatMap((key) => key ?? []),
+      keys: [...this.#keys.values()].filter((key) => key !== undefined),
     }
 
     this.#keys.clear()
-    this.#target = this.#atNode = undefined
+    this.#target = undefined
+    this.#atNode = undefined
     if (this.#pageCache !== undefined) this.#pageCache.hasGuessedKeys = false
+
     return target && { of, kind: 'peer', wanted: { ...target, keys }, ranMs: this.#nowMs() - this.#startMs }
   }
 
@@ -77,13 +95,14 @@ export class GuessedKeys {
     const state = storeView.stateAt(number)
     const guess = (key: MissingKey, name: Hex): boolean =>
       this.#add(storeView, { name, key }, blockToFetch({ storeView, head: this.#head }, number, key))
-    // Code is requested by its hash, so any block will do.
+    // Code is requested by its hash, so it can be fetched at the head whichever block the call reads.
     const guessCode = (hash: Uint8Array, address?: Hex): boolean =>
       this.#add(
         storeView,
         { name: toHex(hash), key: address && { kind: 'code', address } },
         this.#head.head.number,
       )
+
     return {
       account(who, out) {
         const lookup = state.account(who, out)
@@ -93,15 +112,18 @@ export class GuessedKeys {
           out.set(GUESSED_ACCOUNT)
           return Lookup.found
         }
+
+        // If the account's code is missing, present the account as having none. Never guess the code itself, because the
+        // EVM caches code by its hash.
         const hash = out.slice(CODE_HASH_AT, CODE_HASH_AT + EMPTY_CODE.length)
         const lacksCode = lookup === Lookup.found && !equalBytes(hash, EMPTY_CODE) && !state.code(hash)
-        // The EVM caches code by its hash, so the code itself is never guessed.
         if (lacksCode && guessCode(hash, toHex(who))) out.set(EMPTY_CODE, CODE_HASH_AT)
         return lookup
       },
       slot(who, key, out) {
         const lookup = state.slot(who, key, out)
         if (lookup !== Lookup.missing) return lookup
+
         const address = toHex(who)
         const slot = toHex(key)
         if (!guess({ kind: 'slot', address, slot }, `${address}${slot.slice(2)}`)) return lookup
@@ -118,17 +140,25 @@ export class GuessedKeys {
     }
   }
 
-  /** Records a key whose value is that after block `number`. Returns false if nothing can be fetched there. */
+  /**
+   * Records a missing key that is to be fetched at block `number`. Returns false if nothing can be fetched
+   * there.
+   */
   #add(
     storeView: StoreView,
     { name, key }: { readonly name: Hex; readonly key: MissingKey | undefined },
     number: number,
   ): boolean {
     const { pageCache } = storeView
-    if (pageCache.trials?.misses) return true // it may follow from the guess for a cold page, and this trial is repeated
-    // A view that was renewed during the run may have another base state.
+
+    // Skip the key if this run has missed a page, because the key may result from a guessed value. The run is repeated anyway.
+    if (pageCache.trials?.misses) return true
+
+    // End the run if the request is full, or if the view was renewed and now has another base state.
     const isRebased = this.#target !== undefined && this.#target.first !== baseBlockOf(storeView).hash
     if (this.#keys.size === PEER_KEYS_MAX || isRebased) throw WOULD_BLOCK
+
+    // Fetch all keys at the oldest block that any of them needs.
     if (this.#target === undefined || number < this.#target.number) {
       const atNode = fetchTarget({ storeView, head: this.#head }, number)
       if (atNode === undefined) return false
@@ -137,6 +167,7 @@ export class GuessedKeys {
       this.#atNode = atNode
       this.#target = { first, number, feed: storeView.identity().feed, blocks: blocksUpTo(number, storeView) }
     }
+
     this.#keys.set(name, key ?? this.#keys.get(name))
     this.#pageCache = pageCache
     pageCache.hasGuessedKeys = true
@@ -144,10 +175,15 @@ export class GuessedKeys {
   }
 }
 
+/** Returns the readable blocks at `DEPTHS` below `newest`, newest first. None is older than the base block. */
 function blocksUpTo(newest: number, storeView: StoreView): PeerKeys['blocks'] {
   const base = baseBlockOf(storeView)
-  return [...new Set(DEPTHS.map((depth) => Math.max(base.number, newest - depth)))].flatMap((number) => {
+  const numbers = new Set(DEPTHS.map((depth) => Math.max(base.number, newest - depth)))
+
+  const blocks: BlockRef[] = []
+  for (const number of numbers) {
     const hash = storeView.hashAt(number)
-    return hash === undefined || storeView.isInGap(number) ? [] : { number, hash }
-  })
+    if (hash !== undefined && !storeView.isInGap(number)) blocks.push({ number, hash })
+  }
+  return blocks
 }

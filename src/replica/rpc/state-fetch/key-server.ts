@@ -1,6 +1,7 @@
 /**
- * Serves state keys to the replicas that lack them (state-peers.ts). It runs on an RPC thread, because every replica
- * has one, so its reads are trials that never wait for the disk (base/io/storage/page-cache.ts).
+ * Serves state keys to the replicas that lack them (state-peers.ts). It runs on an RPC thread, because every
+ * replica has one. Its reads must not block that thread, so they run as trials: a read that needs a page from
+ * disk is repeated once the page has been loaded (base/io/storage/page-cache.ts).
  *
  * Invariant: all values of a response are those after the one block that the request names.
  */
@@ -20,6 +21,7 @@ import { PEER_KEY_BYTES, PEER_KEYS_MAX } from './missing-keys.ts'
 export const CODE_BYTES_MAX = 2 * 1024 * 1024
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
+/** The value that is sent for an absent key, and for a code hash, whose code is sent separately. */
 const NOTHING = new Uint8Array(0)
 
 /**
@@ -30,11 +32,14 @@ export function createKeyServer(
   store: Pick<Store, 'view'>,
   sharedStatus: SharedStatus,
 ): NonNullable<StateHandlers['values']> {
+  /** The last commit that was checked for a mismatch between masters. */
   let checkedSequence: number | undefined
+
   return async ({ feed, block, keys }) => {
     if (keys.length > PEER_KEYS_MAX || keys.some(({ length }) => !KEY_LENGTHS.includes(length)))
       throw new Fault('state-sync/malformed', 'request has too many keys, or one of the wrong length')
     if (!sharedStatus.isReady()) throw notReady('replica is catching up')
+
     const reads = new KeyReads(keys)
     const trials = new Trials()
     for (;;) {
@@ -42,10 +47,12 @@ export function createKeyServer(
         const { heads, pageCache, sequence, historyFrom, catchingUpTo } = storeView
         requireComplete(storeView, sharedStatus)
         if (storeView.identity().feed !== feed) throw notReady('replica follows another feed')
-        // This check decodes the fork choice, so it runs once for each commit.
+
+        // Check for a mismatch only once for each commit, because the check decodes the fork choice state.
         if (sequence !== checkedSequence && hasMismatch(storeView))
           throw notReady('masters differ about a block, so its state may be wrong')
         checkedSequence = sequence
+
         const hasBlock =
           catchingUpTo === undefined &&
           block.number >= historyFrom &&
@@ -54,6 +61,7 @@ export function createKeyServer(
         const isCold = hasBlock && reads.advance(storeView, block.number, trials)
         return { head: heads.head.number, pageCache, isCold }
       })
+
       if (!isCold || trials.discarded === TRIALS_MAX) return { head, ...reads.result() }
       trials.next()
       await pageCache.loaded(trials)
@@ -63,16 +71,24 @@ export function createKeyServer(
 
 const KEY_LENGTHS: readonly number[] = Object.values(PEER_KEY_BYTES)
 
+/** @throws Fault state-sync/not-ready unless the store has the full state, and that state can be trusted */
 function requireComplete(storeView: StoreView, sharedStatus: SharedStatus): void {
   requireTrusted(storeView)
   if (hasWrongBase(sharedStatus)) throw notReady('its state does not match the state root')
-  const mark = storeView.stateSyncMarker()
-  // A store has no marker while its head moves in several transactions. It has no block to read then either.
-  const hasBase = storeView.baseMarker()
-    ? sharedStatus.baseProgress()?.permille === 1_000
-    : storeView.catchingUpTo !== undefined || (mark !== undefined && isEnd(mark.next))
-  if (storeView.holds === 'index' || (storeView.hasPartialState && !hasBase))
-    throw notReady('replica does not have the full state')
+
+  const lacksState = storeView.hasPartialState && !hasWholeBase(storeView, sharedStatus)
+  if (storeView.holds === 'index' || lacksState) throw notReady('replica does not have the full state')
+}
+
+/** Returns true if the base state is complete, because the snapshot has been restored or state sync has finished. */
+function hasWholeBase(storeView: StoreView, sharedStatus: SharedStatus): boolean {
+  if (storeView.baseMarker()) return sharedStatus.baseProgress()?.permille === 1_000
+
+  // A store has no marker during a commit of several transactions. Accept it, because it serves no block then anyway.
+  if (storeView.catchingUpTo !== undefined) return true
+
+  const marker = storeView.stateSyncMarker()
+  return marker !== undefined && isEnd(marker.next)
 }
 
 /** The reads of one request. A value that has been read is kept while others wait for the disk. */
@@ -90,9 +106,12 @@ class KeyReads {
   advance(storeView: StoreView, number: number, trials: Trials): boolean {
     const state = storeView.stateAt(number)
     const missesBefore = trials.totalMisses
+
     storeView.pageCache.run(trials, () => {
       for (const [i, key] of this.#keys.entries()) {
         if (this.#codeBytes > CODE_BYTES_MAX && i > 0) break
+
+        // Run each key as a trial of its own, so that one miss does not discard the values of the other keys.
         trials.misses = 0
         try {
           const value = this.#values[i] ?? this.#read(state, key)
@@ -102,6 +121,7 @@ class KeyReads {
         }
       }
     })
+
     return trials.totalMisses > missesBefore
   }
 
@@ -111,21 +131,27 @@ class KeyReads {
     return { values: this.#values.slice(0, count) as Uint8Array[], codes: [...this.#codes.values()] }
   }
 
+  /** Reads one key, and adds the code that belongs to it to the response. Returns undefined if the store lacks either. */
   #read(state: StateView, key: Uint8Array): Uint8Array | undefined {
     if (key.length === PEER_KEY_BYTES.code) return this.#addCode(state, key) ? NOTHING : undefined
+
     const address = key.subarray(0, PEER_KEY_BYTES.account)
     const slot = key.subarray(PEER_KEY_BYTES.account)
     const value = new Uint8Array(slot.length > 0 ? 32 : ACCOUNT_BYTES)
     const lookup = slot.length > 0 ? state.slot(address, slot, value) : state.account(address, value)
+
     if (lookup !== Lookup.found) return lookup === Lookup.absent ? NOTHING : undefined
     return slot.length > 0 || this.#addCode(state, value.subarray(CODE_HASH_AT)) ? value : undefined
   }
 
+  /** Adds code to the response, unless it is empty or already there. Returns false if the store lacks it. */
   #addCode(state: StateView, hash: Uint8Array): boolean {
     const name = toHex(hash)
     if (name === EMPTY_CODE_HASH || this.#codes.has(name)) return true
+
     const code = state.code(hash)
     if (code === undefined) return false
+
     this.#codes.set(name, Uint8Array.from(code))
     this.#codeBytes += code.length
     return true

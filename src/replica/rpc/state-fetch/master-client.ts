@@ -1,11 +1,13 @@
 /**
  * A replica's link client for querying nodes through the masters, used to read data that predates the
- * feed. It connects to a master when it first needs it, and stays with the one that last had a result. If a
+ * feed. It connects to a master when it first needs it, and prefers the one that last had a result. If a
  * master does not respond, or its node lacks the method or the data, the request goes to the next one. While
- * the master in use is far away, the others are measured now and then, and a nearer one takes its place.
+ * the preferred master has a high round-trip time, the others are measured now and then, and a nearer one
+ * replaces it.
  *
- * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the silence, so
- * fetches fail quickly during a long one. A heavy call that a node may have run goes to no other (P11).
+ * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the stall, so
+ * fetches fail quickly during a long one. A heavy call that a node may already have run is not sent to
+ * another node (P11 in docs/internals/promises.md).
  */
 import { LRUCache } from 'lru-cache'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -28,6 +30,7 @@ import type { RoomCheck } from '#base/io/memory-guard.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
+/** The same for a trace of a whole block. */
 const BLOCK_TRACE_DEADLINE_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Delay before the masters are asked again, if the node of one has stalled. */
 const STALL_RETRY_MS = 250
@@ -35,7 +38,7 @@ const STALL_RETRY_MS = 250
 const REDIAL_WAIT_MS = 500
 /** The shortest interval between two searches for a nearer master. */
 const MEASURE_EVERY_MS = 60_000
-/** More masters than any cluster has. */
+/** The limit on the remembered statuses of masters. No cluster has this many masters. */
 const STATUSES_MAX = 256
 
 export interface MasterClientDeps extends DialDeps {
@@ -60,41 +63,56 @@ export function createMasterClient(
   },
   deps: MasterClientDeps,
 ): ExecutionClientRpc {
+  /** The open and opening links, by address. */
   const links = new Map<string, Promise<Link | undefined>>()
+  /** The index of the master that is tried first. */
   let preferred = 0
   let inFlight = 0
+  /** The masters whose rejection of the handshake has been logged as a warning. */
   const reported = new Set<string>()
+  /** The time of the last search for a nearer master. */
   let measuredMs = Number.NEGATIVE_INFINITY
   /** When each master or its node was first found silent. The master's next healthy status removes the entry. */
   const silentSinceMs = new Map<string, number>()
 
-  /** The last status of each master. It outlasts the link. */
+  /** The last status of each master. It is kept after the link has closed. */
   const statuses = new LRUCache<string, MasterStatus>({ max: STATUSES_MAX })
 
-  /** An idle replica keeps only its link to the preferred master, and those that will report the end of a silence. */
+  /**
+   * Closes the links that are not needed while no request is in flight. It keeps the link to the preferred
+   * master, and the links to silent masters, over which their recovery will be reported.
+   */
   const closeSpareLinks = (): void => {
     if (inFlight > 0) return
+
     for (const [address, opened] of links) {
       if (address === options.masters[preferred]) continue
       if (silentSinceMs.has(address) && options.masters.includes(address)) continue
+
       silentSinceMs.delete(address)
       links.delete(address)
       void opened.then((link) => link?.close())
     }
   }
+
   const endSilence = (address: string): void => {
     if (silentSinceMs.delete(address)) closeSpareLinks()
   }
+
   const markSilent = (address: string, sinceMs = deps.clock.nowMs()): void => {
     if (!silentSinceMs.has(address)) silentSinceMs.set(address, sinceMs)
   }
+
   const silentMs = (address: string): number =>
     Math.max(0, deps.clock.nowMs() - (silentSinceMs.get(address) ?? Infinity))
+
   const onStatus = ({ address, member }: Link, status: Status): void => {
     if (status.kind === 'masterStatus' && !member.isDevNode) statuses.set(address, status)
     if (status.kind === 'masterStatus' && status.client.state === 'silent') markSilent(address)
     else endSilence(address)
   }
+
+  /** Connects to a master. Resolves to undefined if that fails. `onEnded` is called on failure, or when the link ends. */
   const open = async (address: string, onEnded: () => void): Promise<Link | undefined> => {
     const startMs = deps.clock.nowMs()
     try {
@@ -109,7 +127,8 @@ export function createMasterClient(
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       if (deps.clock.nowMs() - startMs > REDIAL_WAIT_MS) markSilent(address, startMs)
-      // A rejected handshake is a configuration error, which no retry will fix.
+
+      // Warn once about a rejected handshake, because it is a configuration error that no retry will fix.
       const level = error.code.startsWith('handshake/') && !reported.has(address) ? 'warn' : 'debug'
       if (level === 'warn') reported.add(address)
       for (const former of reported) if (!options.masters.includes(former)) reported.delete(former)
@@ -117,16 +136,23 @@ export function createMasterClient(
         address,
         reason: messageOf(error),
       })
+
       onEnded()
       return undefined
     }
   }
+
+  /**
+   * Sends a call to one master. Resolves to `lost` if the call was sent but got no response, so that the node may have run
+   * it, and to undefined if it failed in any other way. `onStalled` is called if the master reports that its node is stalled.
+   */
   const send = async (
     address: string,
     call: {
       readonly body: Uint8Array
       readonly deadlineMs: number
       readonly callerKey: CallerKey
+      /** The minimum time to wait for the response once the call has been sent. */
       readonly awaitedMs: number
       readonly responseBytesMax: number
     },
@@ -135,6 +161,8 @@ export function createMasterClient(
     const opening: Promise<Link | undefined> =
       links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
+
+    // Wait for the connection. For a silent master, wait only for what is left of the timeout.
     const link = await new Promise<Link | undefined>((resolve, reject) => {
       const waitMs = Math.max(REDIAL_WAIT_MS, call.deadlineMs - silentMs(address))
       const timer = silentSinceMs.has(address)
@@ -142,6 +170,8 @@ export function createMasterClient(
         : undefined
       void opening.then(resolve, reject).finally(() => timer?.cancel())
     })
+
+    // Count the timeout from the time at which the link fell silent.
     const deadlineMs = call.deadlineMs - (link?.silentMs?.() ?? 0)
     const outcome =
       deadlineMs > 0
@@ -151,36 +181,45 @@ export function createMasterClient(
           )
         : undefined
     if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
+
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.cause === 'stalled') onStalled()
-    if (
-      outcome?.kind === 'lost' ||
-      outcome?.kind === 'late' ||
-      outcome?.kind === 'silent' ||
-      (item?.kind === 'retry' && item.cause === 'lost')
-    )
-      return 'lost'
+
+    const isMasterLost = outcome?.kind === 'lost' || outcome?.kind === 'late' || outcome?.kind === 'silent'
+    const isNodeLost = item?.kind === 'retry' && item.cause === 'lost'
+    if (isMasterLost || isNodeLost) return 'lost'
     if (outcome?.kind !== 'response') return undefined
+
     const limits = { responseBytesMax: call.responseBytesMax, hasRoom: deps.hasRoom }
     return (await parseResponse(outcome.response, limits)) as ClientResponse | undefined
   }
+
+  /** If the preferred master is far away, measures the round-trip times of the others, and prefers the nearest. */
   const preferNearer = async (): Promise<void> => {
     const { masters, name, secret } = options
     const current = masters[preferred] as string
     let nearest = (await links.get(current))?.roundTrip
     if (distanceMs(nearest) <= SAME_DISTANCE_MS || deps.clock.nowMs() < measuredMs + MEASURE_EVERY_MS) return
     measuredMs = deps.clock.nowMs()
+
     const measure = async (address: string, index: number): Promise<void> => {
       const other =
         address === current ? undefined : await measureMaster({ address, name, secret }, deps, deps.signal)
-      if (isFarther(nearest, other)) [nearest, preferred] = [other, index]
+      if (isFarther(nearest, other)) {
+        nearest = other
+        preferred = index
+      }
     }
     await Promise.all(masters.map(measure))
   }
+
+  /** Tries the masters in order, starting with the preferred one, until one of them has a final response. */
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
     const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, cause = 'fetch' } = caller
     const heavy = isHeavy({ method, params })
-    // Witnesses and prestates consist of long strings, which take less memory than objects.
+
+    // Allow larger responses to `debug_` methods. Witnesses and prestates consist of long strings, which take
+    // less memory than objects once they are parsed.
     const responseBytesMax =
       replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
@@ -195,21 +234,28 @@ export function createMasterClient(
         cause,
       }),
     )
+
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const first = preferred
     const untilMs = deps.clock.nowMs() + deadlineMs
+    /** The number of passes over all masters. */
     let rounds = 1
     const responses = new NodeResponses(needOf({ method, params }), (address) => statuses.get(address))
+
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
       if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
       const address = masters[index] as string
+
+      // If the master's node has only just stalled, make another pass after this one, in case it recovers.
       const onStalled = (): void => {
         markSilent(address)
         if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
       }
+
       if (heavy && hasLostNode?.()) break
+      // Wait for a heavy call until the caller's deadline, because it cannot be repeated on another node.
       const awaitedMs =
         heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
       const sent = await send(
@@ -217,22 +263,26 @@ export function createMasterClient(
         { body, deadlineMs, callerKey, awaitedMs, responseBytesMax },
         onStalled,
       )
+
       const response = sent === 'lost' ? undefined : sent
       if (response !== undefined && responses.add(address, response)) {
         if (index !== first) preferred = index
         void preferNearer()
         return response.result
       }
+
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
       const isLost = sent === 'lost' && heavy
       if (isLost) onLost?.()
       if (isLost || deps.clock.nowMs() >= untilMs) break
     }
+
     const end = responses.conclude(masters)
     if (end !== 'unavailable') return end.result
     onUnavailable?.()
     return undefined
   }
+
   return async (...call) => {
     inFlight++
     try {

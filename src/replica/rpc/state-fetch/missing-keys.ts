@@ -13,21 +13,26 @@ export interface MissingKeys {
   readonly block: BlockHash
   /** The state root of `block`. */
   readonly stateRoot: Uint8Array
-  /** The caller whose call has missed them. */
+  /** The caller whose call has missed the keys. */
   readonly callerKey?: CallerKey
   readonly keys: readonly MissingKey[]
 }
 
 /** The lengths of the keys in a request to a complete replica: an address, an address and a slot, or a code hash. */
 export const PEER_KEY_BYTES = { account: 20, slot: 52, code: 32 }
-/** The keys in one such request. Reading them takes the other replica about one time slice of a batch. */
+/**
+ * The most keys in one such request. Reading them takes the complete replica about as long as one time slice
+ * of a batch.
+ */
 export const PEER_KEYS_MAX = 2_048
 
 /** Keys to fetch from a complete replica. */
 export interface PeerKeys extends Pick<MissingKeys, 'first'> {
   /** The identity of the store's feed. */
   readonly feed: string
-  /** Blocks after each of which the keys have the wanted values, newest first. */
+  /**
+   * The blocks at which the keys may be read, newest first. The keys have the same values after each of them.
+   */
   readonly blocks: readonly BlockRef[]
   readonly keys: readonly Hex[]
 }

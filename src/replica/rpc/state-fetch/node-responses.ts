@@ -1,6 +1,8 @@
 /**
- * Weighs the responses of several nodes to one call of a replica. That data does not exist, or is pruned, counts only
- * from a node at the feed's head, and only if no unheard node may keep more (docs/internals/routing.md#whose-verdict-counts).
+ * Combines the responses of several nodes to one call that a replica has sent through the masters. A response
+ * that data does not exist, or is pruned, is accepted only from a node at the feed's head. It is also
+ * accepted only if no node that failed to respond may keep older data
+ * (docs/internals/routing.md#whose-verdict-counts).
  */
 import { hasHead, keepsMore, lookupOf, oldestAt, type Read } from '#cluster/link/client-data.ts'
 import type { ClientStatus, HistoryMark, MasterStatus } from '#cluster/link/codec/master-status.ts'
@@ -9,6 +11,7 @@ import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
 
+/** A node's JSON-RPC response, with the fields that its master adds. */
 export interface ClientResponse {
   readonly result?: unknown
   readonly error?: RpcError
@@ -16,6 +19,7 @@ export interface ClientResponse {
   readonly history?: HistoryMark
 }
 
+/** A node's response that it lacks the requested data. */
 interface Report {
   readonly result: unknown
   readonly client: ClientStatus | undefined
@@ -28,9 +32,9 @@ export class NodeResponses {
   readonly #need: Need
   readonly #statusOf: (address: string) => MasterStatus | undefined
   readonly #responded = new Set<string>()
-  /** Set once a node that could have known has responded. */
-  #isHeard = false
-  /** A result from a node that may have pruned the data. It counts only if all the others have responded. */
+  /** Set once a node has responded that is not too far behind to judge the call. */
+  #hasCurrentResponse = false
+  /** A result from a node that may have pruned some of the data. It is used only if all other masters have responded. */
   #incomplete: unknown
   /** The last report that a node lacks the data. */
   #missing: Report | undefined
@@ -48,13 +52,19 @@ export class NodeResponses {
     const isBehind = client !== undefined && (head ? !hasHead(client, head.head) : client.behind > 0)
     const isFound = result != null && history !== 'incomplete'
     this.#responded.add(address)
+
+    // Ignore a node that is behind if its lag may explain the response: it found nothing, or the call depends on the head.
     if (isBehind && kind !== 'unsupported' && (!isFound || this.#need.isOpen)) return false
-    this.#isHeard = true
+    this.#hasCurrentResponse = true
+
     if (history === 'incomplete') this.#incomplete = result
     if (history === 'incomplete' || kind === 'unsupported') return false
-    const isDenial = result === null || error?.message.includes('not found') === true
-    if (!isDenial && !isMissingData(kind)) return true
-    const read = isDenial && this.#need.named ? lookupOf(this.#need) : this.#need
+
+    const isNotFound = result === null || error?.message.includes('not found') === true
+    if (!isNotFound && !isMissingData(kind)) return true
+
+    // The node lacks the data. That is final only if it reported "not found", and keeps such data back to genesis.
+    const read = isNotFound && this.#need.named ? lookupOf(this.#need) : this.#need
     this.#missing = {
       result,
       client,
@@ -64,23 +74,30 @@ export class NodeResponses {
     return !isMissingData(kind) && oldestAt(client, read) === 0
   }
 
-  /** Returns the result once no node has had a final one, or `unavailable` if one of these masters still may. */
+  /**
+   * Returns the call's result if `add` has accepted no response as final. Returns `unavailable` if a master that has not
+   * responded might have had a better one.
+   */
   conclude(masters: readonly string[]): { readonly result: unknown } | 'unavailable' {
-    const unheard = masters.filter((address) => !this.#responded.has(address))
+    const unresponsive = masters.filter((address) => !this.#responded.has(address))
+
     const incomplete = this.#incomplete
-    // A list does not show what it lacks.
-    if (incomplete !== undefined)
-      return unheard.length > 0
-        ? 'unavailable'
-        : { result: Array.isArray(incomplete) ? undefined : incomplete }
-    return !this.#isHeard || unheard.some((address) => this.#mayKeepMore(address))
-      ? 'unavailable'
-      : { result: this.#missing?.result }
+    if (incomplete !== undefined) {
+      if (unresponsive.length > 0) return 'unavailable'
+      // Drop an incomplete list, because its reader could not tell that entries are missing.
+      return { result: Array.isArray(incomplete) ? undefined : incomplete }
+    }
+
+    if (!this.#hasCurrentResponse) return 'unavailable'
+    if (unresponsive.some((address) => this.#mayKeepMore(address))) return 'unavailable'
+    return { result: this.#missing?.result }
   }
 
+  /** Returns true if this master's node may have the data that another node has reported as missing. */
   #mayKeepMore(address: string): boolean {
     const missing = this.#missing
     const other = this.#statusOf(address)
+
     if (missing === undefined) return false
     if (missing.isUnknownBlock) return true
     if (oldestAt(missing.client, missing.read) === 0) return false

@@ -26,6 +26,7 @@ export class PartialStateView implements StateView {
     const found = this.#view.account(address, out)
     if (found === Lookup.missing) this.#report({ kind: 'account', address: toHex(address) })
     if (found !== Lookup.found) return found
+
     const codeHash = copyOf(out, CODE_HASH_AT, EMPTY_CODE.length)
     if (!equalBytes(codeHash, EMPTY_CODE))
       this.#contracts.push({ address: copyOf(address, 0, address.length), codeHash })
@@ -41,6 +42,7 @@ export class PartialStateView implements StateView {
   code(codeHash: Hash32): Uint8Array | undefined {
     const code = this.#view.code(codeHash)
     if (code !== undefined) return code
+
     const owner = this.#contracts.find((contract) => equalBytes(contract.codeHash, codeHash))
     if (owner !== undefined) this.#report({ kind: 'code', address: toHex(owner.address) })
     return undefined

@@ -1,10 +1,12 @@
 /**
  * Supplies the keys that a call has guessed (guessed-keys.ts) from complete replicas, within the limits of one call.
  *
- * A round of fetching costs a complete replica about as much as two short calls. So a call that a gateway can send
- * there instead is handed over, unless its fetch pays (P12 in docs/internals/promises.md):
- * - the call runs for longer than its rounds take there, or
- * - it misses a key again, which later calls will then find. These rounds have a fixed budget.
+ * One round of fetching costs a complete replica about as much as serving two short calls. So if a gateway
+ * can send the call to a complete replica instead, the call is handed back to the gateway. Its keys are
+ * fetched only in two cases (P12 in docs/internals/promises.md):
+ * - The call runs for longer than its rounds of fetching take the complete replica.
+ * - The call misses a key that was missed before, so later calls will probably read it too. These rounds have
+ *   a fixed budget.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
@@ -17,19 +19,22 @@ import type { StatePeers } from './state-peers.ts'
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 const ROUNDS_MAX = replicaRpcLimits.peerFetchRoundsMax.value
 const BYTES_MAX = replicaRpcLimits.peerFetchBytesMax.value
-/** A caller pays one cost unit for each round, and one more for so many keys or bytes. */
+/** A caller is charged one cost unit for each round, and one more for this many keys or bytes. */
 const PER_UNIT = { keys: 64, bytes: 256 * 1024 }
-/** What an account or a slot counts for, with its key. */
+/** The size that a fetched account or slot is charged, including its key. */
 const VALUE_BYTES = 96
-/** The run time of a call that pays for one round. */
+/** The run time of a call that justifies one round of fetching. */
 const RUN_MS_PER_ROUND = 1
-/** The other rounds, where 64 keys count as one more. They cost the complete replicas about 2 % of a core. */
+/**
+ * The budget for rounds that fetch keys which were missed repeatedly. Every 64 keys count as one more round.
+ * The whole budget costs the complete replicas about 2 % of a core.
+ */
 export const UNPAID_ROUNDS = { perSecond: 50, burst: 512 }
 
 export interface PeerSupplierDeps {
   readonly peers: Pick<StatePeers, 'fetch' | 'isAvailable'>
   readonly fetcher: Pick<StateFetcher, 'store'>
-  /** Creates the supplier of all other needs. */
+  /** Creates the supplier for all needs other than keys from a complete replica. It fetches from a node. */
   readonly fromNode: (account: FetchAccount) => StateSupplier
   readonly isDiskLow?: () => boolean
   readonly clock: Clock
@@ -47,7 +52,8 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
 
     let isRepeated = false
     const isWorthFetching = ({ wanted: { keys }, ranMs }: PeerNeed, round: number): boolean => {
-      // The keys of later rounds depend on a repeated one, so they are likely to be read again too.
+      // Once one key was missed before, treat the call's later rounds as repeated too. Their keys depend on
+      // that key, so they are likely to be read again as well.
       for (const key of keys) if (misses.isRepeated(key)) isRepeated = true
 
       const extraRounds = Math.floor(keys.length / PER_UNIT.keys)
@@ -58,7 +64,10 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
   }
 }
 
-/** Creates the supplier of one call. If the last peer is lost, the call runs again, and then turns to the node. */
+/**
+ * Creates the supplier of one call. If a fetch fails because the last complete replica has become
+ * unavailable, the call runs again, and then fetches from a node.
+ */
 function createPeerSupplier(
   account: FetchAccount,
   isWorthFetching: (need: PeerNeed, round: number) => boolean,
@@ -68,34 +77,51 @@ function createPeerSupplier(
   const fromNode = deps.fromNode(account)
   const timeMaxMs = account.handOverAfterMs ?? TIME_MAX_MS
   const untilMs = Math.min(clock.nowMs() + timeMaxMs, account.untilMs ?? Number.POSITIVE_INFINITY)
+
+  /** The rounds for the current subject, such as one block of a trace, and the bytes for the whole call. */
   let rounds = 0
   let bytes = 0
   let subject: Subject | undefined
-  /** The next run may still need what the node has supplied, such as the pending block. */
+  /** What a node last supplied. It is kept because the next run may still need it, as with the pending block. */
   let supplied: SuppliedState | undefined
+
   return async (need, signal) => {
-    if (need.kind !== 'peer') return (supplied = await fromNode(need, signal))
-    if (need.of !== subject) [subject, rounds] = [need.of, 0]
+    if (need.kind !== 'peer') {
+      supplied = await fromNode(need, signal)
+      return supplied
+    }
+
+    if (need.of !== subject) {
+      subject = need.of
+      rounds = 0
+    }
     if (!isWorthFetching(need, rounds + 1)) return undefined
 
+    // Charge the caller for this round and for the discarded run, then check the limits.
     const { wanted, ranMs, progress } = need
     account.onFetch?.(1 + Math.floor(wanted.keys.length / PER_UNIT.keys + ranMs / DISCARDED_MS_PER_UNIT))
-    if (++rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() >= untilMs || deps.isDiskLow?.())
+    rounds++
+    if (rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() >= untilMs || deps.isDiskLow?.())
       return undefined
 
     const fetched = peers.fetch(wanted, account.callerKey)
     const mayHandOver = account.handOverAfterMs !== undefined
     const found = await (mayHandOver ? beforeDeadline(fetched, untilMs, clock) : fetched)
     if (found === 'late') return undefined
-    if (found === undefined ? peers.isAvailable : !fetcher.store(wanted.first, found, 'replica'))
-      return undefined
+
+    // Give up if the available replicas lack the keys. If none is left, let the call run again and use a node.
+    if (found === undefined && peers.isAvailable) return undefined
+    if (found !== undefined && !fetcher.store(wanted.first, found, 'replica')) return undefined
+
     const size = (found ?? []).reduce((sum, one) => sum + ('code' in one ? one.code.length : VALUE_BYTES), 0)
     bytes += size
     if (size >= PER_UNIT.bytes) account.onFetch?.(Math.floor(size / PER_UNIT.bytes))
+
     return { kind: 'nothing', ...supplied, ...(progress && { progress }) }
   }
 }
 
+/** Resolves as `pending` does, or to `late` at the deadline. */
 async function beforeDeadline<T>(pending: Promise<T>, untilMs: number, clock: Clock): Promise<T | 'late'> {
   const late = Promise.withResolvers<'late'>()
   const timer = clock.after(untilMs - clock.nowMs(), () => late.resolve('late'))

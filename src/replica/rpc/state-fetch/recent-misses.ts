@@ -4,18 +4,18 @@
  * doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017, section 3.4.2), as a table of fingerprints.
  */
 
-/** 4 MiB. A key is remembered for about a million misses. */
+/** The size of the table, which takes 4 MiB. A key is remembered for about a million further misses. */
 const ENTRIES = 2 ** 20
 
 /** Remembers keys that were missed once. A collision only delays a fetch, or causes one. */
 export class RecentMisses {
   #fingerprints: Int32Array | undefined
 
-  /** Records a miss, and returns whether it is the key's second. The one after that counts as a first again. */
+  /** Records a miss, and returns whether it is the key's second. A third miss counts as a first one again. */
   isRepeated(key: string): boolean {
     const fingerprints = (this.#fingerprints ??= new Int32Array(ENTRIES))
-    const index = hashOf(key, 0x01000193) >>> 12
-    const fingerprint = hashOf(key, 0x5bd1e995) | 1
+    const index = hashOf(key, 0x01000193) >>> 12 // the top 20 bits
+    const fingerprint = hashOf(key, 0x5bd1e995) | 1 // never 0, which marks an empty entry
 
     // Forget a repeated key, so that the calls which miss it during its fetch do not each start another.
     const isRepeated = fingerprints[index] === fingerprint
@@ -24,6 +24,7 @@ export class RecentMisses {
   }
 }
 
+/** Returns a fast, non-cryptographic 32-bit hash. Each multiplier gives a different hash function. */
 function hashOf(text: string, multiplier: number): number {
   let hash = 0
   for (let i = 0; i < text.length; i++) {

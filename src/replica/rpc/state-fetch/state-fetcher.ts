@@ -1,5 +1,6 @@
 /**
- * Fetches missing state from a node if no complete replica has it (state-peers.ts), verifies its Merkle proofs, and writes it to the base state.
+ * Fetches missing state from a node, verifies its Merkle proofs, and writes it to the base state. It is used
+ * if no complete replica is available to fetch from (state-peers.ts).
  *
  * The call that missed the state does not wait: it is forwarded to a master's node. A key that is missed again is
  * fetched in the background, so that later calls are served locally. A value is stored only from a block at which its key was
@@ -17,7 +18,10 @@ import { RecentMisses } from './recent-misses.ts'
 import type { FetchCaller } from './state-need.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
-/** Missing accounts queued for fetching. The oldest are dropped, because the node may have pruned their block by then. */
+/**
+ * The limit on queued accounts. Above it the oldest are dropped, because the node may soon prune their block
+ * anyway.
+ */
 const ACCOUNTS_MAX = 256
 /** Concurrent fetches of missing accounts. */
 const FETCHES_MAX = 8
@@ -27,9 +31,14 @@ const SLOTS_MAX = 1_024
 export interface FetchOptions extends FetchCaller {
   /** Called if no node has responded, so that a retry may succeed. */
   readonly onUnavailable?: () => void
-  /** A node whose trace_* has another format counts as lacking those methods. */
+  /**
+   * The format in which `trace_*` results are needed. A node with another format counts as lacking those
+   * methods.
+   */
   readonly traceFormat?: TraceFormat | undefined
-  /** The master's budget that pays for the call (master/forwarding/extra-requests.ts). Default: `fetch`. */
+  /**
+   * The master's budget that the call is charged to (master/forwarding/extra-requests.ts). Default: `fetch`.
+   */
   readonly cause?: 'prefetch' | 'fetch'
 }
 
@@ -44,16 +53,20 @@ type KeySource = 'node' | 'replica'
 
 export interface StateFetcher {
   /**
-   * Queues the keys that an earlier call has missed too, for background fetching. Keys above the limit are dropped,
-   * and a later call reports them again.
+   * Queues keys for fetching in the background, but only those that an earlier call has also missed. Keys
+   * above the limit of the queue are dropped, until a later call reports them again.
    */
   enqueue(missing: MissingKeys): void
-  /** Fetches keys immediately through the `request` of a waiting trace. Resolves to false if some were not stored. */
+  /**
+   * Fetches keys at once for a call that waits for them, using `request`. Resolves to false if some were not
+   * stored.
+   */
   fetch(missing: MissingKeys, request: ExecutionClientRpc): Promise<boolean>
   /** Stores state that is already verified, or from a complete replica. Returns false if the base state cannot be written. */
   store(first: MissingKeys['first'], found: readonly FetchedValue[], source?: KeySource): boolean
 }
 
+/** The missing keys of one account, which one eth_getProof fetches. */
 interface AccountFetch extends Omit<MissingKeys, 'keys'> {
   readonly address: Hex
   readonly slots: Set<Hex>
@@ -74,21 +87,30 @@ export function createStateFetcher({
   readonly base: BaseStore
   readonly request: ExecutionClientRpc
   readonly log: Logger
+  /** Counts the stored accounts and slots. */
   readonly kept: LabelledCounter<{ source: readonly KeySource[] }>
 }): StateFetcher {
   /** Queued fetches by address. The newest request decides the block, because nodes prune old state. */
   const waiting = new Map<Hex, AccountFetch>()
   let running = 0
   const misses = new RecentMisses()
-  /** The requests for code that are in flight, by its hash. Many contracts are clones. */
+  /**
+   * The requests for code that are in flight, by code hash. They are shared, because many contracts have the
+   * same code.
+   */
   const codes = new Map<Hex, Promise<FetchedValue | undefined>>()
 
+  /** Logs a fault and returns false. Any other error is a bug, and is thrown again. */
   const failed = (error: unknown, address?: Hex): false => {
     if (faultCode(error) === undefined) throw error
-    if (faultCode(error) === 'store/disk-low') return false // callers could fill the log, and the status reports it
+
+    // Do not log a low disk, because callers could flood the log with it, and the status already reports it.
+    if (faultCode(error) === 'store/disk-low') return false
+
     log.warn('cannot verify or store fetched state', { address, reason: messageOf(error) })
     return false
   }
+
   const store: StateFetcher['store'] = (first, found, source = 'node') => {
     try {
       base.insert(first, found)
@@ -98,6 +120,8 @@ export function createStateFetcher({
     kept.add(found.filter(({ kind }) => kind !== 'code').length, { source })
     return true
   }
+
+  /** Fetches an account's code. Resolves to undefined if the base state already has it, or the fetch fails. */
   const fetchUnknownCode = async (
     { first, block, address }: AccountFetch,
     codeHash: Hex,
@@ -114,25 +138,35 @@ export function createStateFetcher({
     codes.set(codeHash, pending)
     return pending
   }
+
+  /** Fetches, verifies and stores the missing keys of one account. Resolves to false if that fails. */
   const fetch = async (wanted: AccountFetch, send: ExecutionClientRpc): Promise<boolean> => {
     const { first, block, stateRoot, address, slots, isAccountMissed, isCodeMissed } = wanted
     const slotList = [...slots]
+
     try {
       const proof = await send('eth_getProof', [address, slotList, { blockHash: block }])
       if (proof === undefined) return false
+
       const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })
       const needsCode = codeHash !== undefined && (isAccountMissed || isCodeMissed)
       const code = needsCode ? await fetchUnknownCode(wanted, codeHash, send) : undefined
+
+      // Store the account itself only if it was missing. Otherwise a block may have changed it since the base
+      // state.
       const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
       return store(first, code ? [...missed, code] : missed)
     } catch (error) {
       return failed(error, address)
     }
   }
+
+  /** Starts queued fetches, up to the limit on concurrent ones. */
   const next = (): void => {
     while (running < FETCHES_MAX) {
       const [wanted] = waiting.values()
       if (wanted === undefined) return
+
       waiting.delete(wanted.address)
       running++
       void fetch(wanted, (method, params) =>
@@ -143,16 +177,20 @@ export function createStateFetcher({
       })
     }
   }
+
   return {
     store,
     async fetch({ keys, ...target }, send) {
       // Fetch in chunks, so that no account exceeds the slot limit.
       for (let at = 0; at < keys.length; at += SLOTS_MAX) {
-        const part = new Map<Hex, AccountFetch>()
-        addTo(part, { ...target, keys: keys.slice(at, at + SLOTS_MAX) })
-        for (const left = [...part.values()]; left.length > 0; ) {
-          const some = left.splice(0, FETCHES_MAX).map((one) => fetch(one, send))
-          if ((await Promise.all(some)).includes(false)) return false
+        const accounts = new Map<Hex, AccountFetch>()
+        addTo(accounts, { ...target, keys: keys.slice(at, at + SLOTS_MAX) })
+
+        const remaining = [...accounts.values()]
+        while (remaining.length > 0) {
+          const fetches = remaining.splice(0, FETCHES_MAX).map((wanted) => fetch(wanted, send))
+          const results = await Promise.all(fetches)
+          if (results.includes(false)) return false
         }
       }
       return true
@@ -165,10 +203,12 @@ export function createStateFetcher({
   }
 }
 
+/** Returns a string that identifies a key. */
 function nameOf(key: MissingKey): string {
   return key.kind === 'slot' ? key.address + key.slot : key.address + key.kind
 }
 
+/** Adds keys to the fetches of their accounts. An account's earlier fetch is replaced if it is for another block. */
 function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): void {
   for (const key of keys) {
     const { address } = key
@@ -184,6 +224,7 @@ function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): v
   }
 }
 
+/** Requests code with eth_getCode. Resolves to undefined unless the result has the expected hash. */
 async function fetchCode(
   request: ExecutionClientRpc,
   params: readonly unknown[],
@@ -191,6 +232,7 @@ async function fetchCode(
 ): Promise<FetchedValue | undefined> {
   const text = await request('eth_getCode', params)
   if (typeof text !== 'string' || !/^0x([0-9a-f]{2})*$/.test(text)) return undefined
+
   const code = fromHex(text)
   const hash = keccak256(code)
   return toHex(hash) === codeHash ? { kind: 'code', hash, code } : undefined

@@ -9,22 +9,26 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
 
-/** What is being traced: a block by its number, calls, or whatever the request selects. `branch` is a cursor's side chain. */
+/**
+ * What state is being fetched for: a block (by its number), the caller's own `calls`, whatever the `request`
+ * selects, or the `branch` of a log cursor that a reorg has removed.
+ */
 export type Subject = number | 'calls' | 'request' | 'branch'
 
+/** A JSON-RPC call to a node. */
 export type ClientCall = readonly [method: string, params: readonly unknown[]]
 
-/** Returns the key of a call's response. */
+/** Returns the key under which a call's response is stored in `SuppliedState`. */
 export function callKey(call: ClientCall): string {
   return JSON.stringify(call)
 }
 
 /** Where trace_filter resumes after a fetch. */
 export interface FilterProgress {
-  /** The blocks that remain. */
+  /** The first and the last of the blocks that remain. */
   readonly next: number
   readonly last: number
-  /** The matching traces so far, including skipped ones. */
+  /** The number of matching traces so far, including skipped ones. */
   readonly matched: number
   /** The JSON of the result so far. */
   readonly found?: SpillState
@@ -46,10 +50,10 @@ export type StateNeed = { readonly of: Subject } & Resumable &
         readonly first: BlockHash
         readonly found: readonly FetchedValue[]
       }
-    /** The parameters of one debug_traceCall for each call. */
+    /** The prestates of calls. `calls` has the parameters of one debug_traceCall for each. */
     | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
     | { readonly kind: 'keys'; readonly cold: MissingKeys }
-    /** Keys from a complete replica. `ranMs` is the time of the discarded run that has found them. */
+    /** Keys from a complete replica. `ranMs` is the duration of the discarded run that found them. */
     | { readonly kind: 'peer'; readonly wanted: PeerKeys; readonly ranMs: number }
     | {
         readonly kind: 'responses'
@@ -58,7 +62,10 @@ export type StateNeed = { readonly of: Subject } & Resumable &
       }
   )
 
-/** Requests the keys that a call has missed, as far as they are fetched at the same block as the first. */
+/**
+ * Returns the request for the keys that a call has missed, or undefined if there are none. It includes only
+ * the keys that are fetched at the same block as the first.
+ */
 export function stateNeedOf(missed: readonly MissingKeys[]): StateNeed | undefined {
   const [first] = missed
   if (first === undefined) return undefined
@@ -74,28 +81,34 @@ export type SuppliedState = { readonly of?: Subject } & Resumable &
     /** The node has no witness for the block. It retains state from block `oldestState` on. */
     | { readonly kind: 'noWitness'; readonly oldestState: number }
     | { readonly kind: 'prestates'; readonly jsons: readonly unknown[] }
-    /** The results of all calls for this subject, by `callKey`. That of a failed call is undefined. */
+    /** The results of all calls for this subject, by `callKey`. The result of a failed call is undefined. */
     | { readonly kind: 'responses'; readonly responses: ReadonlyMap<string, unknown> }
   )
 
 /** The caller for whom a call to a node is made. */
 export interface FetchCaller {
-  /** Its share of a master's permits is used. */
+  /** The caller whose share of a master's permits the call uses. */
   readonly callerKey?: CallerKey
-  /** The deadline of its request. A heavy call is awaited until then, because it may go to no other node. */
+  /**
+   * The deadline of the caller's request. A heavy call is awaited until then, because it may not be repeated
+   * on another node.
+   */
   readonly untilMs?: number
   /** Called if a heavy call was sent, and got no response. */
   readonly onLost?: () => void
-  /** Returns true once that has happened to any call of the request. */
+  /** Returns true once a heavy call for the same request has got no response. */
   readonly hasLostNode?: () => boolean
 }
 
 /** What the fetches of one call have cost. Its supplier updates it. */
 export interface FetchAccount extends FetchCaller {
-  /** The calls to nodes. A proof counts once more for each 16 slots. */
+  /** The number of calls to nodes. A proof counts once more for every 16 slots. */
   fetches: number
   readonly onFetch?: (units: number) => void
-  /** See `HeavyCall`. */
+  /**
+   * The time that may be spent on fetching. Set only if a gateway can send the call to a complete replica
+   * instead.
+   */
   readonly handOverAfterMs?: number | undefined
 }
 

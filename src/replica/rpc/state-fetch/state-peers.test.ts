@@ -206,7 +206,8 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
     assert.deepEqual(errors, [])
     assert.ok(item !== undefined && (!item.usedClient || counts.node > 0 || !peers.isAvailable))
     if (item.kind === 'forward') return item.reason
-    return 'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind
+    if ('json' in item) return item.json
+    return 'parts' in item ? fromUtf8(joinParts(item.parts)) : item.kind
   }
   /** Sends a batch as a gateway does, and returns how many of its calls are handed over. */
   const handedOver = async (...calls: Call[]): Promise<number> => {

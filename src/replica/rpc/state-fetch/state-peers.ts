@@ -1,6 +1,7 @@
 /**
- * Fetches missing keys from complete replicas (key-server.ts). Their values have no proofs: a member has the cluster
- * secret, and is trusted as it is for a copy of its state.
+ * Fetches missing keys from complete replicas, called peers here (key-server.ts). The values come without
+ * proofs. A peer knows the cluster secret, so it is trusted here just as it is when its whole state is
+ * copied.
  *
  * A peer that fails, refuses or stays behind is suspended until it passes a probe. While any other peer is left, the
  * replica asks no node for state.
@@ -19,12 +20,18 @@ import type { StateRequester, ValuesRequest, ValuesResponse } from '#cluster/lin
 import type { FetchedValue } from '#store/base-state/base.ts'
 import { PEER_KEY_BYTES, type PeerKeys } from './missing-keys.ts'
 
-/** Requests in flight. Each needs its own connection. */
+/** The limit on requests in flight. Each needs its own connection. */
 const REQUESTS_MAX = 4
-/** A peer is given up as soon as a gateway would give it up, unless it is the last. */
+/**
+ * The timeout of a request. It matches a gateway's timeout for a replica, and is longer for the last
+ * available peer.
+ */
 export const PEER_TIMEOUT_MS = { last: 3_000, other: 400 }
-/** How long a fetch waits for a peer that has none of its blocks yet, and how often it asks again. */
+/**
+ * How long a fetch waits for a peer that has none of the requested blocks yet, and how often it asks again.
+ */
 export const BEHIND = { waitMs: 1_000, pollMs: 25 }
+/** How often a suspended peer is probed. */
 export const PROBE_INTERVAL_MS = 500
 
 export interface StatePeersDeps {
@@ -71,8 +78,12 @@ export class StatePeers {
 
   /** Replaces the list of peers. A new one counts as complete until it refuses a request. */
   update(addresses: readonly string[]): void {
-    for (const [address, { removed }] of this.#peers)
-      if (!addresses.includes(address) && this.#peers.delete(address)) removed.abort()
+    for (const [address, { removed }] of this.#peers) {
+      if (addresses.includes(address)) continue
+      this.#peers.delete(address)
+      removed.abort()
+    }
+
     for (const address of addresses.filter((one) => !this.#peers.has(one)))
       this.#peers.set(address, {
         address,
@@ -81,33 +92,49 @@ export class StatePeers {
         isSuspended: false,
         fastestMs: 0,
       })
+
     this.#deps.onChange(this.isAvailable)
   }
 
-  /** Fetches the first keys of a list, or all of them. Resolves to undefined if no peer has the first one. */
+  /**
+   * Fetches the keys of a list. A peer may return only the first few. Resolves to undefined if no peer has
+   * even the first.
+   */
   async fetch(wanted: PeerKeys, caller: CallerKey): Promise<FetchedValue[] | undefined> {
     const { clock, random } = this.#deps
     await this.#permits.acquire({ caller })
+
     try {
-      // The random factor spreads the load over the peers that are about equally near.
+      // Try the fastest peers first. The random factor spreads the load over peers that are about equally fast.
       const ranked = [...this.#peers.values()].map((peer) => ({ peer, rank: peer.fastestMs * random.unit() }))
       let peers = ranked.sort((a, b) => a.rank - b.rank).map(({ peer }) => peer)
-      for (const untilMs = clock.nowMs() + BEHIND.waitMs; ; await clock.sleep(BEHIND.pollMs)) {
+
+      // Ask each peer once, then poll those that are behind until they catch up or the wait is over.
+      const untilMs = clock.nowMs() + BEHIND.waitMs
+      for (;;) {
         const behind: Peer[] = []
         for (const peer of peers) {
           const outcome = peer.isSuspended ? undefined : await this.#ask(peer, wanted)
           if (Array.isArray(outcome)) return outcome
-          if (outcome === 'behind' && clock.nowMs() < untilMs) behind.push(peer)
-          else if (outcome === 'behind') this.#suspend(peer, wanted, 'it is behind this replica')
+          if (outcome !== 'behind') continue
+
+          if (clock.nowMs() < untilMs) behind.push(peer)
+          else this.#suspend(peer, wanted, 'it is behind this replica')
         }
         if (behind.length === 0) return undefined
+
         peers = behind
+        await clock.sleep(BEHIND.pollMs)
       }
     } finally {
       this.#permits.release()
     }
   }
 
+  /**
+   * Asks one peer for the keys, at each of the wanted blocks until it has one. Resolves to `behind` if the peer has not
+   * reached even the oldest block, and to undefined if it lacks the keys or has failed. A peer that fails is suspended.
+   */
   async #ask(peer: Peer, wanted: PeerKeys): Promise<FetchedValue[] | 'behind' | undefined> {
     const keys = wanted.keys.map((key) => fromHex(key))
     let isBehind = false
@@ -125,14 +152,17 @@ export class StatePeers {
     }
   }
 
+  /** Stops using a peer, and probes it until it responds and has reached the oldest of the wanted blocks. */
   #suspend(peer: Peer, { feed, blocks }: PeerKeys, reason: string): void {
     const { clock, log, onChange, signal } = this.#deps
     const block = blocks.at(-1)
     if (peer.isSuspended || block === undefined) return
+
     const setSuspended = (isSuspended: boolean): void => {
       peer.isSuspended = isSuspended
       onChange(this.isAvailable)
     }
+
     const probe = async (): Promise<void> => {
       if (signal.aborted || peer.removed.signal.aborted) return
       const response = await this.#send(peer, { feed, block, keys: [] }).catch((error: unknown) => {
@@ -141,12 +171,17 @@ export class StatePeers {
       if (response !== undefined && response.head >= block.number) setSuspended(false)
       else clock.after(PROBE_INTERVAL_MS, () => void probe())
     }
+
     log.info('cannot fetch state keys from a replica', { address: peer.address, reason })
     setSuspended(true)
     clock.after(PROBE_INTERVAL_MS, () => void probe())
   }
 
-  /** @throws Fault net/*, handshake/*, chain/* */
+  /**
+   * Sends one request, on an idle connection if there is one.
+   *
+   * @throws Fault net/*, handshake/*, chain/*
+   */
   async #send(peer: Peer, request: ValuesRequest): Promise<ValuesResponse> {
     const { clock } = this.#deps
     const reused = peer.idle.pop()
@@ -160,13 +195,16 @@ export class StatePeers {
       const pending = connection.opened.then((send) => send('values', request))
       const response = await orAborted(pending, connection.signal)
       if (response === undefined) throw new Fault('net/timeout', `${peer.address} did not respond in time`)
+
       peer.idle.push(connection)
       peer.fastestMs = Math.min(peer.fastestMs || Number.POSITIVE_INFINITY, clock.nowMs() - startMs)
       return response
     } catch (error) {
       if (faultCode(error) === 'net/request-rejected') peer.idle.push(connection)
       else connection.closed.abort()
-      // The peer may have restarted while the connection was idle.
+
+      // Retry if a reused connection was lost, because the peer may have restarted while the connection was
+      // idle.
       if (reused !== undefined && faultCode(error) === 'net/lost') return this.#send(peer, request)
       throw error
     } finally {
@@ -181,19 +219,28 @@ export class StatePeers {
   }
 }
 
-/** @throws Fault state-sync/malformed */
+/**
+ * Pairs the values of a response with the requested keys. An empty value stands for an absent account or a slot of zero.
+ *
+ * @throws Fault state-sync/malformed
+ */
 function fetchedValues(keys: readonly Uint8Array[], { values, codes }: ValuesResponse): FetchedValue[] {
-  const found = values.flatMap((value, i): FetchedValue | [] => {
+  const found: FetchedValue[] = []
+  for (const [i, value] of values.entries()) {
     const key = keys[i]
     const valueBytes = key?.length === PEER_KEY_BYTES.account ? ACCOUNT_BYTES : 32
     if (key === undefined || (value.length > 0 && value.length !== valueBytes))
       throw new Fault('state-sync/malformed', 'response has too many values, or one of the wrong length')
-    if (key.length === PEER_KEY_BYTES.code) return []
+    if (key.length === PEER_KEY_BYTES.code) continue
+
     const address = key.subarray(0, PEER_KEY_BYTES.account)
     const slot = key.subarray(PEER_KEY_BYTES.account)
-    return slot.length > 0
-      ? { kind: 'slot', address, slot, value: value.length > 0 ? value : new Uint8Array(32) }
-      : { kind: 'account', address, account: value.length > 0 ? value : undefined }
-  })
-  return [...found, ...codes.map((code): FetchedValue => ({ kind: 'code', hash: keccak256(code), code }))]
+    const isPresent = value.length > 0
+    if (slot.length > 0)
+      found.push({ kind: 'slot', address, slot, value: isPresent ? value : new Uint8Array(32) })
+    else found.push({ kind: 'account', address, account: isPresent ? value : undefined })
+  }
+
+  for (const code of codes) found.push({ kind: 'code', hash: keccak256(code), code })
+  return found
 }

@@ -9,7 +9,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { Fault, unlessFault } from '#base/lib/fault.ts'
 import type { StoreView } from '#store/store-view.ts'
 
-/** The part of an `RpcContext` that decides about rules. */
+/** The fields of an `RpcContext` that decide whether a block has trusted rules. */
 interface View {
   readonly storeView: StoreView
   readonly head: HeadContext
@@ -29,24 +29,25 @@ export function rulesOfBlock(context: View, number: number, timestamp: number): 
 }
 
 /**
- * Checks that the master had trusted rules for a block. One that is not stored counts like the nearest stored one.
- * No master has executed the start block of a feed, a rebase or a snapshot, so it has no rules while its child is on the way.
+ * Checks that the master had trusted rules for a block. A block that is not stored counts like the nearest
+ * stored one.
+ *
+ * The start block of a feed, a rebase or a snapshot has no rules between the announcement of its child and
+ * the child's arrival, because no master has executed the start block itself.
  *
  * @throws Fault chain/unknown-fork
  */
 export function requireRules(context: View, number: number): void {
-  if (lacksRules(context, number))
-    throw new Fault(
-      'chain/unknown-fork',
-      noRulesMessage(Math.min(Math.max(number, context.storeView.chainFrom), context.head.head.number)),
-    )
+  if (!lacksRules(context, number)) return
+
+  const nearestStored = Math.min(Math.max(number, context.storeView.chainFrom), context.head.head.number)
+  throw new Fault('chain/unknown-fork', noRulesMessage(nearestStored))
 }
 
 /** Like `rulesOfBlock`, but returns undefined if there are none. */
 export function rulesIfTrusted(context: View, { number, timestamp }: Header): Rules | undefined {
-  return lacksRules(context, number)
-    ? undefined
-    : unlessFault(() => context.config.rulesAt(number, timestamp))
+  if (lacksRules(context, number)) return undefined
+  return unlessFault(() => context.config.rulesAt(number, timestamp))
 }
 
 export function noRulesMessage(number: number): string {
@@ -54,11 +55,12 @@ export function noRulesMessage(number: number): string {
 }
 
 function lacksRules({ storeView, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
-  const stored = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
-  const isOnItsWay = stored > storeView.heads.head.number && stored <= announcedNumber
-  // Until a store has a block, it has only what its join point says about the start block.
-  return (
-    isOnItsWay ||
-    (!usesNearestRules && storeView.isWithoutRules(Math.min(stored, storeView.heads.head.number)))
-  )
+  // The nearest block is above the store's head only if the store has nothing but its start block. If that block's
+  // child has been announced, the rules are unknown until it arrives.
+  const nearest = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
+  const isAnnouncedOnly = nearest > storeView.heads.head.number && nearest <= announcedNumber
+  if (isAnnouncedOnly) return true
+
+  // Without an announced child, such a store uses what its join point records about the start block.
+  return !usesNearestRules && storeView.isWithoutRules(Math.min(nearest, storeView.heads.head.number))
 }

@@ -10,6 +10,7 @@ export function currentSettings(options: SettingsOptions, shared: SharedSettings
   const clientTip: RpcContext['clientTip'] = (block) => shared.suggestedTip(block)
   let revision: number | undefined
   let current: ReturnType<CurrentSettings>
+
   return () => {
     if (revision !== shared.revision()) {
       revision = shared.revision()

@@ -29,7 +29,10 @@ export interface RenewingView {
    * @throws HeadUnavailable
    */
   renew(): void
-  /** Returns true if it reads from this view at this head, as a new one that borrows the view would. */
+  /**
+   * Returns true if this view can be reused, because opening a new one with `borrowed` and `head` would give
+   * the same.
+   */
   isSameAs(borrowed: StoreView, head: BlockRef): boolean
 }
 
@@ -56,23 +59,28 @@ export function openRenewingView(
   let isHeld = borrowed === undefined
   let untilMs = clock.nowMs() + VIEW_MS_MAX
   const storeView = facade(underlying)
+
   const release = (): void => {
     if (isHeld) underlying.current.release()
     isHeld = false
   }
+
   const renew = (): void => {
     const fresh = openAt(store, head)
     if (revisionOf(fresh) !== revision) {
       fresh.release()
       throw new HeadUnavailable(head)
     }
+
     release()
     isHeld = true
+
     if (fresh !== underlying.current) Object.assign(storeView, facade(underlying, fresh))
     underlying.current = fresh
     underlying.chainFrom = Math.min(underlying.chainFrom, fresh.chainFrom)
     untilMs = clock.nowMs() + VIEW_MS_MAX
   }
+
   return {
     storeView,
     pace() {
@@ -89,20 +97,27 @@ export function openRenewingView(
   }
 }
 
+/** Opens a store view that can serve `head`. @throws HeadUnavailable */
 function openAt(store: Pick<Store, 'view'>, head: BlockRef): StoreView {
   const storeView = store.view()
   if (canServeHead(storeView, head)) return storeView
+
   storeView.release()
   throw new HeadUnavailable(head)
 }
 
+/** The state that a renewing view shares with its facade. */
 interface Underlying {
   current: StoreView
   /** The oldest block that the call may have found in the store. */
   chainFrom: number
-  /** Reads in progress that call `pace`. Their transaction must stay open. */
+  /**
+   * The number of reads in progress that may call `pace`. The view is not renewed meanwhile, because they
+   * still use it.
+   */
   activeReads: number
   readonly head: BlockRef
+  /** The cached state view of the head. */
   headState?: StateView
 }
 
@@ -110,10 +125,11 @@ interface Underlying {
  * Delegates each method to the view that is current at call time. There is no spread, so that a new
  * `StoreView` member fails to compile until it is added here.
  *
- * @param fields supplies the plain fields. V8 would allocate getters in the old generation, where they retain each
- *   call's garbage.
+ * @param fields the view whose plain fields are copied. They are not getters, because V8 would allocate those
+ *   in the old generation, where they would retain each call's garbage.
  */
 function facade(underlying: Underlying, fields = underlying.current): StoreView {
+  /** Runs a read during which the view must not be renewed. */
   const reading = <T>(read: (from: StoreView) => T): T => {
     underlying.activeReads++
     try {
@@ -122,12 +138,17 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
       underlying.activeReads--
     }
   }
-  /** A block that has been pruned since the call started would read as absent, or as having no logs. */
+
+  /**
+   * Returns `number`, or throws HeadUnavailable if that block has been pruned since the call started. The block would
+   * otherwise read as absent, or as having no logs.
+   */
   const kept = (number: number): number => {
     if (number >= underlying.chainFrom && number < underlying.current.chainFrom)
       throw new HeadUnavailable(underlying.head)
     return number
   }
+
   return {
     sequence: fields.sequence,
     heads: fields.heads,
@@ -156,10 +177,11 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     joinPoint: () => underlying.current.joinPoint(),
     machine: () => underlying.current.machine(),
     nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
-    stateAt: (number) =>
-      number === underlying.head.number
-        ? (underlying.headState ??= stateAt(underlying, number))
-        : stateAt(underlying, number),
+    stateAt(number) {
+      if (number !== underlying.head.number) return stateAt(underlying, number)
+      underlying.headState ??= stateAt(underlying, number)
+      return underlying.headState
+    },
     isInGap: (number) => underlying.current.isInGap(number),
     provenance: (number) => underlying.current.provenance(number),
     seeksAt: (number) => underlying.current.seeksAt(number),
@@ -172,6 +194,7 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     proofsAt(number, pace) {
       const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
       if (proofs() === undefined) return undefined
+
       const read = <T>(prove: (from: NonNullable<ReturnType<typeof proofs>>) => T): T =>
         reading(() => prove(requireTrie(underlying, proofs())))
       return {
@@ -217,6 +240,7 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
   }
 }
 
+/** Returns the state after block `number`, which reads from whichever view is current. */
 function stateAt(underlying: Underlying, number: number): StateView {
   const view = derived(underlying, (from) => from.stateAt(requireRetained(underlying, number)))
   return {
@@ -234,7 +258,8 @@ function derived<T>(underlying: Underlying, derive: (from: StoreView) => T): () 
   let found = derive(from)
   return () => {
     if (from !== underlying.current) {
-      // In this order: the EVM may read again after `derive` has thrown, and the old view is released.
+      // Update `from` only after `derive` has succeeded. The EVM may read again after `derive` has thrown,
+      // and must not get the value from the old view, which has been released.
       found = derive(underlying.current)
       from = underlying.current
     }

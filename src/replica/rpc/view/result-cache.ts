@@ -10,7 +10,10 @@ import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 export type Cacheable = Uint8Array | { readonly heldBytes: number }
 
 export interface ResultCache {
-  /** The value cached under `key`, or else the result of `make`. Undefined is not cached. */
+  /**
+   * Returns the value cached under `key`, or else calls `make` and caches its result. Undefined is not
+   * cached.
+   */
   get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined
   /** Like `get`, for an encoded result. If the result is not cached, its buffer may be a borrowed one. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
@@ -44,6 +47,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     lookups.add(1, found === undefined ? MISS : HIT)
     return found
   }
+
   return {
     set(key, value) {
       if (fits(key, value)) insert(key, value)
@@ -55,6 +59,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined {
       const found = find(key)
       if (found !== undefined) return found as T
+
       const value = make()
       if (value !== undefined && fits(key, value)) insert(key, value)
       return value
@@ -62,6 +67,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     encoded(key, make) {
       const found = find(key)
       if (found !== undefined) return new EncodedResult(found as Uint8Array)
+
       const value = make()
       if (value === undefined || !fits(key, value.bytes)) return value
       const owned = value.detach()
@@ -70,11 +76,13 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     },
   }
 }
+
 const HIT = { outcome: 'hit' } as const
 const MISS = { outcome: 'miss' } as const
 
 /**
- * Includes the key, which can be larger than its entry: a fee history key contains the caller's percentiles.
+ * Returns the memory that an entry takes. It includes the key, which can be larger than the value: a fee
+ * history key contains the caller's percentiles.
  */
 function sizeOf(key: string, entry: Cacheable): number {
   return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)

@@ -3,15 +3,19 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { ResultCache } from './result-cache.ts'
 
-/** Two views with the same revision agree about every block that both have. */
+/**
+ * Returns a view's revision. Two views with the same revision serve the same results for every block that
+ * both have.
+ */
 export type RevisionOf = (storeView: Revised) => string
 type Revised = Pick<StoreView, 'sequence' | 'repairMarker'>
 
 /**
  * Returns a function that reads a view's revision, once per commit.
  *
- * A block's hash does not fix everything that is served for it. A repair withdraws or replaces the state below it, and a hard fork may be
- * announced after its first block, which changes the rules of calls and the blob fees.
+ * A block's hash does not determine everything that is served for it. A repair withdraws or replaces the
+ * state that the block builds on, and a hard fork may be announced after its first block, which changes the
+ * rules of calls and the blob fees. Either event changes the revision.
  */
 export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
   let last = { sequence: -1, forks: 0, revision: '' }

@@ -5,7 +5,7 @@
  * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
  * signals that a call must wait, be forwarded or be offloaded.
  */
-import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
+import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -37,10 +37,16 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { BlockTracing, Spans, TracedBlocks } from './trace-cache.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
-/** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
+/**
+ * The most history seeks per key that a call may need on an RPC thread. `finalized` on a 200 ms chain needs
+ * about 400.
+ */
 export const SEEKS_MAX = 512
 
-/** Why a call is forwarded, and the response if that fails. An error must be final unless a retry can succeed here. */
+/**
+ * Why a call is forwarded, and the response to send if forwarding fails. That response may be a retryable
+ * error only if a retry can succeed on this replica.
+ */
 export type Fallback = { readonly reason?: ForwardReason; readonly awaitsEvidence?: boolean } & (
   | { readonly result: Json }
   | { readonly error: RpcError }
@@ -60,6 +66,7 @@ export class ForwardRequired extends Error {
   }
 }
 
+/** The error for a call that needs a node, if it cannot be forwarded to one. */
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
   message: 'this request needs a node: send it to a gateway that has --masters',
@@ -98,18 +105,19 @@ export function noTrie(
   { storeView }: Pick<RpcContext, 'storeView'>,
   needed: 'proofs' | 'state roots',
 ): ForwardRequired {
-  const from = storeView.proofsFrom()
-  const problem =
-    from !== undefined
-      ? `has only from block ${from} on`
-      : storeView.trieStatus().kind === 'none'
-        ? 'does not store'
-        : 'has not finished building'
+  const problem = trieProblem(storeView)
   const remedy = storeView.hasPartialState
     ? 'they need a gateway that has --masters, and a node that serves them'
     : 'see --trie'
   const message = `${needed} require the state trie, which this replica ${problem} (${remedy})`
   return new ForwardRequired({ reason: 'no_trie', error: { code: CODE.server, message } })
+}
+
+/** Describes what is wrong with the replica's state trie, for the message of `noTrie`. */
+function trieProblem(storeView: StoreView): string {
+  const from = storeView.proofsFrom()
+  if (from !== undefined) return `has only from block ${from} on`
+  return storeView.trieStatus().kind === 'none' ? 'does not store' : 'has not finished building'
 }
 
 /** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
@@ -131,8 +139,9 @@ export class OffloadRequired extends Error {
 }
 
 /**
- * Thrown by a scan over many blocks at the end of its turn. The call queues again and resumes from `progress`, so
- * only the request's deadline limits it, and it cannot keep other callers from the compute worker.
+ * Thrown by a scan over many blocks when its `Turn` is over. The call queues again and resumes from
+ * `progress`, so only the request's deadline limits it, and it cannot keep other callers from the compute
+ * worker.
  */
 export class ScanPaused extends Error {
   override name = 'ScanPaused'
@@ -150,8 +159,9 @@ export class ScanPaused extends Error {
 /** Largest partial result that waits in the queue. A scan with more must finish within the EVM timeout. */
 export const PAUSED_BYTES_MAX = 4 * 1024 * 1024
 
+/** The period for which a scan may run without interruption. When it is over, the scan throws `ScanPaused`. */
 export interface Turn {
-  /** The progress with which the call's previous turn ended. */
+  /** The `progress` with which the scan last paused. Undefined in its first turn. */
   readonly resumed: object | undefined
   isOver(): boolean
 }
@@ -162,8 +172,9 @@ export class DeadlineExceeded extends Error {
 }
 
 /**
- * Thrown by a handler if the state of the served safe or finalized block is pruned because this replica has
- * finalized a later one. The next served head has that one.
+ * Thrown by a handler if the state of the served safe or finalized block is pruned, because this replica has
+ * already finalized a later block. The call can be retried at the next served head, whose tags point to that
+ * later block.
  */
 export class TaggedStatePruned extends Error {
   override name = 'TaggedStatePruned'
@@ -199,32 +210,37 @@ export class NonCanonicalBlock extends Error {
 }
 
 /**
- * Thrown by a handler if no stored block has a hash. A node may still have it: the feed lacks the side
- * chains from before its start, and those that were reorged out before a master saw them.
+ * Thrown by a handler if no stored block has the requested hash. A node may still have the block: the feed
+ * lacks the side chains from before its start, and those that were reorged out before a master saw them.
  */
 export class UnknownBlockHash extends Error {
   override name = 'UnknownBlockHash'
 }
 
+/** All that a method handler may use to serve one call. */
 export interface RpcContext {
   readonly storeView: StoreView
   readonly head: HeadContext
+  /** The highest block that a master has announced. A call for a block up to this one waits until it is served. */
   readonly announcedNumber: number
   /** If true, an unknown block hash is reported as not found, instead of being forwarded to a node. */
   readonly treatsUnknownHashAsAbsent?: boolean
   /** True in the condition `head/stale`. */
   readonly isHeadStale?: boolean
+
   readonly config: ChainConfig
   /** If true, `config` also applies to blocks for which the master had no trusted rules. */
   readonly usesNearestRules?: boolean
+
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined
   /** What the nodes have confirmed for calls at blocks without trusted rules. */
   readonly evidence?: Evidence | undefined
-  /** Present if the call may wait for missing state. */
+  /** The result of the call's last request for state. Present only if the call may wait for missing state. */
   readonly supplied?: SuppliedState | undefined
   /** Present if the states of `storeView` guess missing keys, which a complete replica then supplies. */
   readonly guesses?: Pick<GuessedKeys, 'take'> | undefined
+
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
@@ -233,11 +249,13 @@ export interface RpcContext {
   readonly fill?: (Pick<BlockTracing, 'of'> & { readonly spans: Spans }) | undefined
   /** The JSON of the flat traces that the call would otherwise replay, by block number. */
   readonly cachedTraces?: ReadonlyMap<number, Uint8Array> | undefined
+
   readonly callerKey?: CallerKey
   readonly cache: ResultCache
   readonly settings: RpcSettings
   /** Returns the priority fee that the nodes suggested at a block, if masters announce it. */
   readonly clientTip?: ((block: BlockRef) => number | undefined) | undefined
+
   /** Present if a long scan can pause, and continue on a compute worker. */
   readonly turn?: Turn | undefined
   /** Gas cap of one call. */
@@ -248,6 +266,7 @@ export interface RpcContext {
   readonly nowMs: () => number
   /** Present if a large result may be split into pages. */
   readonly paging?: Paging | undefined
+
   /**
    * Cooperative checkpoint: call it in each iteration of every loop over blocks, transactions, keys, slots or
    * logs. It may renew the view, so finish reading borrowed rows first.
@@ -273,19 +292,9 @@ export interface RpcContext {
  * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock, UnknownBlockHash
  */
 export function findNumber(context: RpcContext, selector: BlockSelector): number | undefined {
-  const { head } = context.head
   switch (selector.kind) {
-    case 'hash': {
-      const { storeView } = context
-      const number = storeView.numberOf(selector.hash)
-      if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
-      const branch = branchTo(selector.hash, head, context)
-      if (branch === undefined && storeView.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
-      if (branch === undefined && context.treatsUnknownHashAsAbsent !== true) throw new UnknownBlockHash()
-      if (branch === undefined) return undefined
-      if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
-      throw new NonCanonicalBlock(inBranch(context, branch))
-    }
+    case 'hash':
+      return findNumberByHash(context, selector)
     case 'number':
       return withinHead(context, selector.number)
     case 'tag':
@@ -293,8 +302,31 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
   }
 }
 
+/** Resolves a block hash as `findNumber` does. */
+function findNumberByHash(
+  context: RpcContext,
+  selector: Extract<BlockSelector, { kind: 'hash' }>,
+): number | undefined {
+  const { storeView } = context
+  const { head } = context.head
+
+  const number = storeView.numberOf(selector.hash)
+  if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
+
+  const branch = branchTo(selector.hash, head, context)
+  if (branch === undefined) {
+    // If the store does not reach back to genesis, the block may be older than all stored ones.
+    if (storeView.chainFrom > 0) throw prunedHistory(context)
+    if (context.treatsUnknownHashAsAbsent !== true) throw new UnknownBlockHash()
+    return undefined
+  }
+
+  if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
+  throw new NonCanonicalBlock(inBranch(context, branch))
+}
+
 /**
- * Passes a block number through.
+ * Returns `number` after checking that the block is stored.
  *
  * @throws ForwardRequired if it is below the oldest stored block
  */
@@ -313,6 +345,7 @@ export function withNearestRules(context: RpcContext, config: ChainConfig): RpcC
   return { ...withUnknownHashAbsent(context), config, usesNearestRules: true, evidence: undefined }
 }
 
+/** Returns a context that reads from a branch, and reports unknown block hashes as not found. */
 function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext {
   const { config, cache, gasMax, options, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, hasRoom, callerKey, offloadNow, isSliceOver, settings, clientTip } = context
@@ -342,6 +375,7 @@ function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext 
   }
 }
 
+/** Resolves a block number as `findNumber` does. */
 function withinHead(context: RpcContext, number: number): number | undefined {
   const { head, announcedNumber } = context
   if (number <= head.head.number) return requireStored(context, number)
@@ -451,13 +485,17 @@ export function viewAt(context: RpcContext, selector: BlockSelector): StateView 
   return viewOf(context, stateNumber(context, selector))
 }
 
-/** The accounts that are fetched in the background for a call that is forwarded. Its own cost covers so many. */
+/**
+ * The most accounts that are fetched in the background for one forwarded call. The call's own cost covers
+ * this many.
+ */
 const PREFETCHED_ACCOUNTS_MAX = 4
 
+/** Returns the state after block `number`. If it is too slow to read on this thread, its first read offloads the call. */
 function viewOf(context: RpcContext, number: number): StateView {
   const { storeView, offloadNow } = context
-  // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
-  // until then the call may still be forwarded.
+  // Offload the call if reading one key takes many seeks, because `pace` cannot interrupt such a read. Do so
+  // at the first read rather than now, because until then the call may still be forwarded.
   if (offloadNow !== undefined && number < context.head.head.number && storeView.seeksAt(number) > SEEKS_MAX)
     return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
   return reportingMisses(storeView.stateAt(number), context, number)
@@ -471,15 +509,24 @@ export function reportingMisses(view: StateView, context: RpcContext, number: nu
   const head = context.head.head.number
   let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
-    storeView.pageCache.endIfMissed() // the key may follow from a guess
+    // Report nothing if the run has guessed a value, because this key may result from the guess.
+    storeView.pageCache.endIfMissed()
+
+    // On a side chain, a key that must be fetched below the head has to wait for the next head. Offloading achieves
+    // that: a compute thread serves no removed head, so the gateway retries the call at the next one.
     const at = blockToFetch(context, number, key)
-    // The key can be fetched at the next head. A compute thread serves no removed head, so the gateway waits for that.
     if (at < head && storeView.isSideChain) offloadNow?.()
+
+    // Limit the accounts that are prefetched for a forwarded call. A call that waits for its state has a budget instead.
     const target = fetchTarget(context, at)
-    // A call that waits for its state has a budget instead.
-    const isWanted =
-      context.supplied || (accounts ??= new Set()).add(key.address).size <= PREFETCHED_ACCOUNTS_MAX
+    let isWanted = true
+    if (!context.supplied) {
+      accounts ??= new Set()
+      accounts.add(key.address)
+      isWanted = accounts.size <= PREFETCHED_ACCOUNTS_MAX
+    }
     if (target !== undefined && isWanted) missed({ ...target, callerKey: context.callerKey, keys: [key] })
+
     if (at < head) throw lostState(number, key)
   })
 }
@@ -500,6 +547,7 @@ function oldState(number: number, reason: string): ForwardRequired {
   return new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
 }
 
+/** Resolves a selector to a block whose state this replica can read. @throws as `viewAt` does */
 function stateNumber(context: RpcContext, selector: BlockSelector): number {
   if (selector.kind === 'tag' && selector.tag === 'pending') {
     throw new ForwardRequired({
@@ -507,15 +555,19 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
       error: { code: -32000, message: 'pending state is not available' },
     })
   }
+
   const number = startNumber(context, selector) ?? findNumber(context, selector)
   if (number === undefined) {
     throw failed('server', selector.kind === 'hash' ? 'header for hash not found' : 'header not found')
   }
+
   const { storeView, head } = context
   if (number < storeView.historyFrom) {
-    const isOutdated = storeView.heads.finalized.number >= storeView.historyFrom
-    if (selector.kind === 'tag' && selector.tag !== 'earliest' && isOutdated)
+    // If this replica still has the state of its own finalized block, a tag below the history is only outdated.
+    const isTagOutdated = storeView.heads.finalized.number >= storeView.historyFrom
+    if (selector.kind === 'tag' && selector.tag !== 'earliest' && isTagOutdated)
       throw new TaggedStatePruned(number)
+
     const range = `${storeView.historyFrom} to ${head.head.number}`
     const reason =
       storeView.historyFrom > head.head.number
@@ -523,6 +575,7 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
         : `this replica holds the state of blocks ${range}`
     throw oldState(number, reason)
   }
+
   if (storeView.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
   requireTrustedState(storeView)
   return number
@@ -533,13 +586,19 @@ export function requireTrustedState(storeView: StoreView): void {
   if (!isTrusted(storeView.repairMarker())) throw notSynced()
 }
 
-/** Resolves the block of a restored snapshot or the start block, whose state is available without its body. */
+/**
+ * Returns the number of the store's start block, or of its snapshot's block, if the selector names that
+ * block. Its state is available although its body is not stored. Returns undefined for any other block.
+ */
 function startNumber({ storeView, missed, head }: RpcContext, given: BlockSelector): number | undefined {
   if (storeView.historyFrom >= storeView.chainFrom) return undefined
-  // An on-demand replica starts at the head, and the next block may take a whole slot.
+
+  // Accept `latest` too. An on-demand replica starts at the head, and may have to wait a whole slot for its
+  // first full block.
   const selector: BlockSelector =
     given.kind === 'tag' && given.tag === 'latest' ? { kind: 'number', number: head.head.number } : given
   if (selector.kind === 'tag') return undefined
+
   const number = selector.kind === 'number' ? selector.number : storeView.numberOf(selector.hash)
   const isAvailable = missed !== undefined || number === storeView.baseMarker()?.block.number
   return number === storeView.historyFrom && isAvailable ? number : undefined
@@ -549,11 +608,9 @@ function startNumber({ storeView, missed, head }: RpcContext, given: BlockSelect
 export function canServeHead(storeView: StoreView, head: BlockRef): boolean {
   if (storeView.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
   if (sameBlock(storeView.heads.head, head)) return true
-  // This head's state is pruned. Forwarding "latest" instead would return a result at the node's own head.
-  if (head.number < storeView.historyFrom) return false
-  return head.number < storeView.heads.head.number && hashIs(storeView.hashAt(head.number), head.hash)
-}
 
-function hashIs(found: BlockHash | undefined, wanted: BlockHash): boolean {
-  return found === wanted
+  // Refuse a head whose state is pruned. Forwarding `latest` instead would return a result at the node's own
+  // head.
+  if (head.number < storeView.historyFrom) return false
+  return head.number < storeView.heads.head.number && storeView.hashAt(head.number) === head.hash
 }

@@ -1,5 +1,6 @@
 /**
- * Derives the latest, safe and finalized heads to serve from a store view. They are those of its commit.
+ * Derives the latest, safe and finalized heads to serve from a store view. They are the heads of the commit
+ * that it shows.
  *
  * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
  * but the heads reported for a feed position must never change.
@@ -27,6 +28,7 @@ function servedHeads(storeView: StoreView): HeadContext {
   const { head, safe, finalized } = plan?.from ?? storeView.heads
   const state = storeView.machine()
   const position = plan?.decidedAt ?? (state === undefined ? 0 : decodeFeedProgress(state).decidedAt)
+
   const capped = (block: BlockRef): BlockRef => (block.number > head.number ? head : block)
   return { position, head, safe: capped(safe), finalized: capped(finalized) }
 }

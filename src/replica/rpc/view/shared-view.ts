@@ -14,7 +14,10 @@ import type { Store } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
-/** Age up to which new requests share a view. With VIEW_MS_MAX it stays under one second. */
+/**
+ * The age up to which new requests share a view. A request keeps it for `VIEW_MS_MAX` more, which is under a
+ * second in all.
+ */
 const SHARED_MS_MAX = 250
 const MEMOIZED_BLOCKS_MAX = 64
 
@@ -25,8 +28,10 @@ export interface SharedViews {
   releaseIdle(): void
 }
 
+/** A store view with its reference count. */
 interface Shared {
   readonly storeView: StoreView
+  /** What requests receive: the view with memoized reads, whose `release` only drops one reference. */
   readonly facade: StoreView
   users: number
 }
@@ -45,9 +50,12 @@ export function createSharedViews(
     current = undefined
     if (retired?.users === 0) retired.storeView.release()
   }
+
   const release = (shared: Shared): void => {
-    if (--shared.users === 0 && shared !== current) shared.storeView.release()
+    shared.users--
+    if (shared.users === 0 && shared !== current) shared.storeView.release()
   }
+
   const renew = (): Shared => {
     releaseIdle()
     const shared = share(store.view(), () => release(shared))
@@ -55,6 +63,7 @@ export function createSharedViews(
     timer = clock.after(SHARED_MS_MAX, releaseIdle)
     return shared
   }
+
   return {
     releaseIdle,
     acquire() {
@@ -65,10 +74,12 @@ export function createSharedViews(
   }
 }
 
+/** Wraps a view for sharing. */
 function share(storeView: StoreView, release: () => void): Shared {
   let lastState: { readonly number: number; readonly view: StateView } | undefined
   let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
   let repairMarker: RepairMarker | undefined
+
   const facade: StoreView = {
     ...storeView,
     repairMarker: () => (repairMarker ??= storeView.repairMarker()),
@@ -88,11 +99,13 @@ function share(storeView: StoreView, release: () => void): Shared {
   return { storeView, facade, users: 0 }
 }
 
+/** Memoizes a read by block number, for the first `MEMOIZED_BLOCKS_MAX` blocks that are read. */
 function memoized<T>(read: (number: number) => T): (number: number) => T {
   const values = new Map<number, T>()
   return (number) => {
     const known = values.get(number)
     if (known !== undefined) return known
+
     const value = read(number)
     if (values.size < MEMOIZED_BLOCKS_MAX) values.set(number, value)
     return value

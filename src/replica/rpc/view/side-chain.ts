@@ -31,8 +31,8 @@ export interface Branch {
 /**
  * Builds a view of the side chain that ends in the given block.
  *
- * @returns undefined if the branch is not stored, or has yet to be
- *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
+ * @returns undefined if the branch is not stored, or is not served yet. A block above the served head is
+ *   served only if a reorg to a shorter chain has removed it.
  */
 export function branchTo(
   hash: BlockHash,
@@ -43,19 +43,27 @@ export function branchTo(
   const frames = framesTo(hash, served.number, reads, blocksMax)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
+
   const base = startingAt((frames[0] as Frame).block.header, reads.storeView)
   return { storeView: branchView(base, frames, reads.pace), head: refOf(last.block.header) }
 }
 
-/** Builds a view of one block of a side chain, for a caller that walks the branch. See {@link branchTo}. */
+/**
+ * Builds a view of a single block of a side chain, for code that walks the branch block by block. See {@link
+ * branchTo}.
+ */
 export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext): StoreView | undefined {
   const branch = branchTo(block.hash, served, reads, 1)
   return branch?.head.number === block.number ? branch.storeView : undefined
 }
 
-/** Hides the canonical chain, as if it were pruned, unless it has the parent of this block. */
+/**
+ * Returns the view on which to build a branch that starts with this block. If the block's parent is not
+ * canonical, the view hides the canonical chain as if it were pruned.
+ */
 function startingAt({ number, parentHash }: Header, storeView: StoreView): StoreView {
   if (storeView.numberOf(parentHash) === number - 1) return storeView
+
   const nothing = () => undefined
   return {
     ...storeView,
@@ -70,8 +78,9 @@ function startingAt({ number, parentHash }: Header, storeView: StoreView): Store
 }
 
 /**
- * Builds a view of the chain as it was before a reorg removed `head`. A gateway group serves that head until each of
- * its gateways has left it, which takes a whole read lease if one has just failed.
+ * Builds a view of the chain as it was before a reorg removed `head`. A gateway group keeps serving that head
+ * until all of its gateways have moved to the next one, which takes a whole read lease if one of them has
+ * just failed.
  *
  * @returns undefined if no reorg has removed the head, its branch is long, or the state below it is pruned
  */
@@ -82,11 +91,16 @@ export function chainBeforeReorg(
 ): StoreView | undefined {
   const last = lastViews.get(storeView)
   if (last?.heads.head.hash === head.hash) return last
+
+  // Find the removed branch, and check that the store has the state at its fork point.
   if (storeView.catchingUpTo !== undefined || !wasRemoved(storeView, head.hash)) return undefined
+
   const frames = framesTo(head.hash, head.number, { storeView, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
   if (frames === undefined) return undefined
+
   const fork = { number: head.number - frames.length, hash: (frames[0] as Frame).block.header.parentHash }
   if (fork.number < storeView.historyFrom || storeView.numberOf(fork.hash) !== fork.number) return undefined
+
   const branch = branchView(storeView, frames)
   const { heads } = branch
   const states = new Map<number, StateView>()
@@ -103,11 +117,15 @@ export function chainBeforeReorg(
       return branch.trieRows(number, pace)
     },
   }
+
   lastViews.set(storeView, view)
   return view
 }
 
-/** All requests of a gateway ask for the same head, so those that share a store view share its branch and its states. */
+/**
+ * The last result of `chainBeforeReorg` for each store view. All requests of a gateway ask for the same head,
+ * so requests that share a store view can also share its branch and the branch's states.
+ */
 const lastViews = new WeakMap<StoreView, StoreView>()
 
 interface ReadContext {
@@ -120,7 +138,11 @@ interface ReadContext {
 /** Size of a frame in memory, as a multiple of its packed size. */
 const UNPACKED_FACTOR = 4
 
-/** Loads the branch's last frames, oldest first, back to the block whose parent is canonical or up to `blocksMax`. */
+/**
+ * Loads the frames of the branch that ends in `hash`, oldest first. It goes back to the block whose parent is
+ * canonical, but loads at most `blocksMax`. Returns undefined if the branch is not stored, or is not served
+ * yet.
+ */
 function framesTo(
   hash: BlockHash,
   headNumber: number,
@@ -131,18 +153,23 @@ function framesTo(
   for (let at = hash; frames.length < blocksMax; ) {
     pace()
     const bytes = storeView.side(fromHex(at)) ?? removedFrame(storeView, at)
-    // A reset of the store leaves removed blocks without their ancestors.
-    if (bytes === undefined)
-      return frames.length > 0 && wasRemoved(storeView, hash) ? frames.reverse() : undefined
+    if (bytes === undefined) {
+      // Accept a removed branch whose older blocks are missing, because a reset of the store drops those.
+      const isPartlyStored = frames.length > 0 && wasRemoved(storeView, hash)
+      return isPartlyStored ? frames.reverse() : undefined
+    }
+
     if (frames.length === INLINE_BLOCKS_MAX) offloadNow?.()
     const cached = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, storeView.compress, 'covered'),
       heldBytes: UNPACKED_FACTOR * bytes.length,
     }))
     const frame = cached?.frame as Frame
+
     const { number, parentHash } = frame.block.header
     if (number > headNumber && !wasRemoved(storeView, at)) return undefined
     frames.push(frame)
+
     if (storeView.numberOf(parentHash) === number - 1)
       return number > headNumber ? undefined : frames.reverse()
     at = parentHash
@@ -150,6 +177,7 @@ function framesTo(
   return frames.reverse()
 }
 
+/** Returns true if a reorg has removed this block from the canonical chain, and its frame is still stored. */
 function wasRemoved(storeView: StoreView, hash: BlockHash): boolean {
   return storeView.numberOf(hash) === undefined && removedFrame(storeView, hash) !== undefined
 }

@@ -2,9 +2,10 @@
  * The trace cache: keeps the output of a tracer for a whole block, with the position of each transaction's part. A
  * replica has one, in its compute queue, which asks it what each trace call should do next.
  *
- * A request for a block *fills* the cache as it runs. The first request for only a part of a block runs by itself,
- * because it may be the only one. The second one traces the whole block. If that fails, or its output is too large,
- * the requests for that block run by themselves for a while, and meet their own errors.
+ * A request for a whole block *fills* the cache as it runs. The first request for only a part of a block,
+ * such as one transaction, runs without the cache, because no other may follow. The second such request
+ * traces the whole block. If that fails, or the output is too large, the requests for that block run without
+ * the cache for a while, so that each gets its own result or error.
  *
  * A key contains the block's hash, so a reorg invalidates nothing.
  */
@@ -19,11 +20,15 @@ import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 
 /** The number of blocks for which the cache remembers an earlier request or a failure. */
 const MARKS_MAX = 256
-/** A failure may be due to the load or to one caller's deadline, so the block is tried again after this time. */
+/**
+ * The delay before a block whose fill has failed is tried again. The failure may be due to load or to one
+ * caller's deadline.
+ */
 export const RETRY_AFTER_MS = 10_000
 /**
- * Each response is a copy, and a burst of hits would fill the memory with them. Above 256 MB a second, calls with
- * long responses wait for a worker like any other.
+ * The rate limit for copying responses out of the cache. Each response is a copy, so a burst of hits could
+ * fill the memory. Above 256 MB a second, calls wait for a worker like any other. Responses of up to
+ * `freeBytesMax` are exempt.
  */
 const COPIES = { bytesPerMs: 256_000, burstMs: 250, freeBytesMax: 64 * 1024 }
 const OPEN = utf8('[')
@@ -43,8 +48,11 @@ export interface TracedBlocks {
   readonly blocks: readonly { readonly number: number; readonly key: string }[]
   readonly tracing: BlockTracing
   /**
-   * The result is the block's output, one transaction's part of it, or that part in brackets. With `input`, the call
-   * still runs, and reads the lists of traces instead of replaying their blocks.
+   * How the call uses the cached output:
+   * - `block`: its result is the whole output.
+   * - `transaction`: its result is one transaction's part.
+   * - `list`: its result is that part in brackets.
+   * - `input`: it still runs, but reads the cached lists of traces instead of replaying their blocks.
    */
   readonly use: 'block' | 'transaction' | 'list' | 'input'
   /** The position of the transaction, if the call has one. */
@@ -54,14 +62,19 @@ export interface TracedBlocks {
 /** Where the trace of each transaction starts and ends in the output, in bytes: two numbers for each. */
 export type Spans = number[]
 
+/** The step of tracing a whole block, whose output is then cached. */
 export interface Fill {
   readonly kind: 'fill'
   readonly key: string
   readonly number: number
-  /** Runs before the caller's own call. Undefined if that call traces the block itself. */
+  /**
+   * The call that traces the block, and runs before the caller's own. Undefined if the caller's call traces
+   * the whole block.
+   */
   readonly call: Call | undefined
 }
 
+/** What a trace call does next: respond from the cache, fill the cache, or run without filling it. */
 export type TraceStep =
   | { readonly kind: 'respond'; readonly item: ResponseItem }
   | Fill
@@ -84,6 +97,8 @@ export class TraceCache {
   readonly #clock: Clock
   readonly #entryBytesMax: number
   readonly #metrics: ReturnType<typeof declareMetrics>
+
+  /** The time until which the copies so far have used up the rate limit (see `COPIES`). */
   #copiedUntilMs = 0
 
   constructor(
@@ -99,7 +114,8 @@ export class TraceCache {
   /**
    * Decides what a call does next.
    *
-   * @param filledTo the call fills no block up to this one, so that it traces none twice
+   * @param filledTo the last block that the call has filled. Blocks up to it are skipped, so that the call
+   * traces none twice.
    */
   plan(call: Call, { blocks, tracing, use, index }: TracedBlocks, filledTo = 0): TraceStep {
     for (const { number, key } of blocks) {
@@ -110,11 +126,17 @@ export class TraceCache {
         const result = use === 'list' ? listOf(entry, index) : partOf(entry, index).slice()
         return { kind: 'respond', item: { kind: 'encoded', parts: resultParts(call.idText, result) } }
       }
-      const fromMs = this.#marks.get(key)
-      if (entry !== undefined || (fromMs ?? 0) > this.#clock.nowMs() || number <= filledTo) continue
+
+      // Skip a block that is cached, whose fill has recently failed, or that this call has already filled.
+      const fillableFromMs = this.#marks.get(key)
+      if (entry !== undefined || (fillableFromMs ?? 0) > this.#clock.nowMs() || number <= filledTo) continue
+
       if (use === 'block') return { kind: 'fill', key, number, call: undefined }
+
+      // For a part of a block, trace the whole block only if it has been requested before.
+      const wasRequested = fillableFromMs !== undefined
       const whole = { ...call, method: tracing.method, params: [quantityText(number), ...tracing.options] }
-      if (fromMs !== undefined) return { kind: 'fill', key, number, call: whole }
+      if (wasRequested) return { kind: 'fill', key, number, call: whole }
     }
     return { kind: 'run' }
   }
@@ -124,6 +146,7 @@ export class TraceCache {
     const lists = new Map<number, Uint8Array>()
     for (const { number, key } of blocks) {
       if (step.kind === 'fill' && step.key !== key) continue
+
       const entry = this.#entries.peek(key)
       if (entry !== undefined && use === 'input') lists.set(number, listOf(entry, index))
       else if (!this.#marks.has(key)) this.#marks.set(key, 0)
@@ -132,31 +155,40 @@ export class TraceCache {
     return lists
   }
 
-  /** Keeps a copy of the output of a fill. Without spans, the fill has failed. */
+  /** Caches a copy of the output of a fill. If the fill has failed or its output is too large, pauses fills of that block. */
   finish({ key }: Fill, item?: ResponseItem, spans?: Spans): void {
     const output = item?.kind === 'encoded' ? item.parts[1] : undefined
-    if (spans === undefined || !(output instanceof Uint8Array) || output.length > this.#entryBytesMax)
-      return void this.#marks.set(key, this.#clock.nowMs() + RETRY_AFTER_MS)
+    if (spans === undefined || !(output instanceof Uint8Array) || output.length > this.#entryBytesMax) {
+      this.#marks.set(key, this.#clock.nowMs() + RETRY_AFTER_MS)
+      return
+    }
+
     const entry = { bytes: output.slice(), spans: Uint32Array.from(spans) }
     this.#entries.set(key, entry, { size: ENTRY_BYTES + key.length + output.length + entry.spans.byteLength })
     this.#marks.delete(key)
     this.#metrics.size.set(this.#entries.calculatedSize)
   }
 
+  /** Returns whether the rate limit allows a response of this size, and charges it if so. */
   #mayCopy(bytes: number): boolean {
     const nowMs = this.#clock.nowMs()
     if (bytes <= COPIES.freeBytesMax) return true
     if (this.#copiedUntilMs > nowMs + COPIES.burstMs) return false
+
     this.#copiedUntilMs = Math.max(this.#copiedUntilMs, nowMs) + bytes / COPIES.bytesPerMs
     return true
   }
 }
 
+/** Returns the part of an entry for the transaction at `index`, or the whole entry if there is no index. */
 function partOf({ bytes, spans }: Entry, index: number | undefined): Uint8Array {
   return index === undefined ? bytes : bytes.subarray(spans[2 * index], spans[2 * index + 1])
 }
 
-/** In a flat list of traces, a transaction's part begins with the comma that follows its predecessor's. */
+/**
+ * Like `partOf`, but returns a transaction's part as a JSON list. In a flat list of traces, that part begins
+ * with the comma that separates it from the previous part, which is dropped here.
+ */
 function listOf(entry: Entry, index: number | undefined): Uint8Array {
   const part = partOf(entry, index)
   return index === undefined ? part : concatBytes(OPEN, part.subarray(part[0] === COMMA ? 1 : 0), CLOSE)

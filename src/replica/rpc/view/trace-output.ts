@@ -3,8 +3,9 @@
  * once the trace is complete, so an oversized trace fails with an error that states the limit instead of
  * being truncated.
  *
- * The trace of a caller's own call has fixed limits. That of a mined transaction has only --max-response-size: the
- * data of its frames spills to a second file, and if the rest does not fit in memory, the call goes to a node.
+ * The trace of a caller's own call has fixed limits. The trace of a mined transaction is limited only by
+ * --max-response-size: the inputs and outputs of its call frames spill to a second file, and if the rest does
+ * not fit in memory, the call goes to a node.
  */
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import type { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
@@ -17,12 +18,12 @@ import type { Spool } from '#base/io/storage/spools.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
-/** Finished trace output held in memory; the rest is spooled to a file. */
+/** The most finished trace output that is held in memory. The rest is spooled to a file. */
 const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
 /** The same for the inputs and outputs of one transaction's frames, and the size of the writes that spill them. */
 const UNSPOOLED_DATA_BYTES_MAX = 8 * 1024 * 1024
 const DATA_WRITE_BYTES = 1024 * 1024
-/** Shorter data takes less memory than the getter that would replace it. */
+/** The estimated memory of the getter that replaces spilled data. Data up to this size is not spilled. */
 const GETTER_BYTES = 512
 /** How much a tracer may grow between two checks of the free memory. */
 const CHECK_EVERY_BYTES = 16 * 1024 * 1024
@@ -50,6 +51,7 @@ export interface TraceOutput {
 /** A result whose JSON is in a spool file. */
 export class SpooledResult {
   readonly spool: Spool
+
   constructor(spool: Spool) {
     this.spool = spool
   }
@@ -80,6 +82,7 @@ export function writeTrace(
   const check = (length: number): void => requireAtMost(length, spools?.responseBytesMax ?? HELD_BYTES_MAX)
   const buffer = new SpillBuffer({ spools, callerKey, check, heldBytesMax: UNSPOOLED_BYTES_MAX }, resumed)
   const budget = of === 'mined' ? createSpillingBudget(context) : createTraceBudget()
+
   try {
     write({ out: buffer.out, budget }, buffer)
     const { spool, rest } = buffer.finish()
@@ -96,36 +99,58 @@ export function writeTrace(
 export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceBudget {
   let held = 0
   let steps = 0
-  const reserve = (bytes: number): void => requireAtMost((held += bytes), heldBytesMax)
+  const reserve = (bytes: number): void => {
+    held += bytes
+    requireAtMost(held, heldBytesMax)
+  }
+
   return {
     reserve,
-    hold: (owner, key) => reserve(2 * owner[key].length),
-    recordOutput: (bytes) => requireAtMost((steps += bytes), STEPS_BYTES_MAX),
-    endTransaction: () => void (held = steps = 0),
+    hold: (owner, key) => reserve(2 * owner[key].length), // the data is written as hex
+    recordOutput(bytes) {
+      steps += bytes
+      requireAtMost(steps, STEPS_BYTES_MAX)
+    },
+    endTransaction() {
+      held = 0
+      steps = 0
+    },
   }
 }
 
+/** Creates the budget for mined transactions. It spills large data to disk, and lets a tracer grow while memory is free. */
 function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBudget {
   if (spools === undefined) return createTraceBudget()
+
+  /** The memory that the tracer holds, and how much it may hold before the free memory is checked again. */
   let held = 0
   let granted = HELD_BYTES_MAX
+  /** The total size of the frames' inputs and outputs, whether spilled or not. */
   let dataBytes = 0
   let spilled: SpillBuffer | undefined
+
   const reserve = (bytes: number): void => {
-    if ((held += bytes) <= granted) return
-    // Writing the result takes memory in proportion to what the tracer holds.
+    held += bytes
+    if (held <= granted) return
+
+    // Require free memory in proportion to what the tracer holds, because writing the result will need that much.
     if (!hasRoom?.(held / 2))
       throw new ForwardRequired({ reason: 'low_memory', error: traceTooLarge(granted).error })
     granted = held + CHECK_EVERY_BYTES
   }
+
   return {
     reserve,
     hold(owner, key) {
       const { length } = owner[key]
-      requireAtMost(2 * (dataBytes += length), spools.responseBytesMax)
+      dataBytes += length
+      requireAtMost(2 * dataBytes, spools.responseBytesMax) // the data is written as hex
       if (length <= GETTER_BYTES || dataBytes <= UNSPOOLED_DATA_BYTES_MAX) return reserve(length)
+
+      // Move the data to disk, and replace the property with a getter that reads it back.
       reserve(GETTER_BYTES)
-      const data = (spilled ??= new SpillBuffer({ spools, callerKey, heldBytesMax: DATA_WRITE_BYTES }))
+      spilled ??= new SpillBuffer({ spools, callerKey, heldBytesMax: DATA_WRITE_BYTES })
+      const data = spilled
       const offset = data.length
       data.out.raw(owner[key])
       Object.defineProperty(owner, key, { get: () => data.readAt(offset, length) })
@@ -133,7 +158,10 @@ function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBud
     recordOutput() {},
     endTransaction() {
       spilled?.drop()
-      ;[held, granted, dataBytes, spilled] = [0, HELD_BYTES_MAX, 0, undefined]
+      spilled = undefined
+      held = 0
+      granted = HELD_BYTES_MAX
+      dataBytes = 0
     },
   }
 }
