@@ -18,9 +18,10 @@ import type {
 import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#base/lib/schema.ts'
 
-/** Only usage reports and their replies are longer than a few kilobytes. */
+/** The size limit of one message. Only usage reports and their replies are longer than a few kilobytes. */
 export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 48 * 1024
 
+/** A gateway's message to the coordinator, together with the sender's current view of its replicas and nodes. */
 export interface FromGateway {
   /** The original sender. Another gateway may relay the message. */
   readonly from: Peer
@@ -30,29 +31,40 @@ export interface FromGateway {
    * it resigns.
    */
   readonly ready: number | undefined
-  /** The sender's part of `ReplicasView.load`. */
+  /** The sender's share of the group's load (`ReplicasView.load`). */
   readonly load?: number
-  /** True if the sender could long have followed a node. A coordinator that reaches no such node resigns. */
+  /**
+   * True if one of the sender's nodes has been ahead of the leased head for so long that the head should
+   * follow it. A coordinator that reaches no such node resigns.
+   */
   readonly isHeld?: boolean
   /** The feeds that the sender could serve. An operator's feed switch waits for all gateways. */
   readonly feeds: readonly ServableFeed[]
 }
 
+/** The coordinator's message to one gateway. Another gateway may relay it. */
 export interface FromCoordinator {
   /** The id of the final recipient. */
   readonly to: string
-  /** A withdrawal is sent back as its acknowledgement. */
+  /** The coordinator acknowledges a `Withdrawal` by sending it back. */
   readonly message: ToHolder | Heartbeat | Transfer | Withdrawal | UsageReply
 }
 
-/** Passes the coordinator's role to the holder of `record`, without the control store (A9). */
+/**
+ * Passes the coordinator's role to `record.holder`, without the control store (rule A9 in
+ * `head/leases/README.md`).
+ */
 export interface Transfer extends Partial<Pick<Handover, 'held' | 'holders'>> {
   readonly kind: 'transfer'
   readonly record: HeadRecord
-  /** The stored record may not allow for longer leases. */
+  /**
+   * The sender's lease duration. The recipient must not issue longer leases, because the stored record may
+   * not allow for them.
+   */
   readonly leaseDurationMs: number
 }
 
+/** A feed that a gateway could serve from its own replicas. */
 export interface ServableFeed {
   readonly feed: string
   /** Block number of the feed's head. */
@@ -72,6 +84,7 @@ export interface HeadRecord extends Term, Election {
   readonly doubters: readonly Doubter[]
 }
 
+/** A gateway that has marked the head record because it cannot reach the coordinator. */
 export interface Doubter extends Peer {
   /** The number of gateways that would follow it, including itself. */
   readonly support: number
@@ -182,6 +195,7 @@ export function decodeFromCoordinator(bytes: Uint8Array): FromCoordinator {
   return decode(bytes, fromCoordinator) as FromCoordinator
 }
 
+/** Parses and validates one message. Any failure becomes the fault handshake/protocol. */
 function decode(bytes: Uint8Array, shape: Schema): unknown {
   try {
     return parse(shape, JSON.parse(fromUtf8(bytes)), (problem) => new TypeError(`the message${problem}`))

@@ -23,25 +23,33 @@ import {
 import { HEAD_SWITCH_VERSIONS } from '#cluster/net/versions.ts'
 import type { GroupSettings } from './options.ts'
 
-/** Send queue to another gateway; further messages are dropped. */
+/** The limit of the send queue to another gateway. While the queue is full, messages are dropped. */
 const PEER_QUEUE_BYTES_MAX = 64 * 1024
-/** Messages about usage are dropped earlier, so that they leave room for those about leases. */
+/** The lower limit for usage messages, which reserves the rest of the queue for lease messages. */
 const USAGE_QUEUE_BYTES_MAX = 8 * 1024
 
 export interface GroupConnectionsDeps extends DialDeps {
   readonly log: Logger
 }
 
-/** `via` is the gateway at the other end of the connection, which may be relaying the message. */
+/**
+ * The handlers of a group's connections. `via` is the gateway at the other end of the connection, which may
+ * only be relaying the message.
+ */
 export interface ConnectionEvents {
   fromGateway(via: string, sent: FromGateway): void
+  /** Called when an inbound connection is lost. */
   acceptedLost(id: string): void
   fromCoordinator(via: string, sent: FromCoordinator): void
+  /** Called when an outbound connection is established. */
   dialledUp(): void
+  /** Called when an outbound connection is lost, unless this gateway has closed it. */
   dialledLost(id: string): void
+  /** Called when an attempt to connect to a gateway fails. */
   failed(id: string, fault: Fault): void
 }
 
+/** A gateway to which this one keeps a connection. */
 interface Outbound {
   /** The incarnation that was dialled, or the one that has responded in its place. */
   id: string
@@ -52,16 +60,22 @@ interface Outbound {
 
 export class GroupConnections {
   readonly #settings: GroupSettings
-  readonly #deps: GroupConnectionsDeps & ConnectionEvents
+  readonly #deps: GroupConnectionsDeps
+  readonly #events: ConnectionEvents
   readonly #scope: Scope
+
   readonly #inbound = new Map<string, PeerConnection>()
-  /** By durable id, so that a connection is reopened to a gateway that has restarted. */
+  /**
+   * The outbound connections. They are keyed by durable id, so that a gateway that has restarted is dialled
+   * again.
+   */
   readonly #outbound = new Map<string, Outbound>()
   #isClosed = false
 
-  constructor(settings: GroupSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
+  constructor(settings: GroupSettings, deps: GroupConnectionsDeps, events: ConnectionEvents, scope: Scope) {
     this.#settings = settings
     this.#deps = deps
+    this.#events = events
     this.#scope = scope
   }
 
@@ -78,44 +92,28 @@ export class GroupConnections {
       services: { 'head-switch': { versions: HEAD_SWITCH_VERSIONS, secret } },
       about: () => new Uint8Array(),
     }
+
     return listenForServices(listen, identity, {
       ...deps,
       logger: deps.log,
-      take: (connection, { name }) => {
-        this.#inbound.get(name)?.close()
-        if ([id, ...this.#inbound.keys()].some((other) => other !== name && nameOf(other) === nameOf(name)))
-          deps.log.warn(
-            'two gateways have the same id, unless one has just restarted: give each its own --id',
-            {
-              id: nameOf(name),
-            },
-          )
-        this.#inbound.set(name, connection)
-        connection.onMessage(
-          (bytes) => deps.fromGateway(name, decodeFromGateway(bytes)),
-          'borrowed',
-          HEAD_SWITCH_MESSAGE_BYTES_MAX,
-        )
-        connection.onLost(() => {
-          if (this.#inbound.get(name) !== connection) return
-          this.#inbound.delete(name)
-          deps.acceptedLost(name)
-        })
-      },
+      take: (connection, { name }) => this.#accept(connection, name),
     })
   }
 
   /** Keeps a connection to each of these gateways, and closes those to all others. */
   keep(peers: readonly Peer[]): void {
     if (this.#isClosed) return
+
     for (const [key, { address, end }] of this.#outbound) {
       if (peers.find(({ id }) => durableIdOf(id) === key)?.address === address) continue
       this.#outbound.delete(key)
       end.abort()
     }
+
     for (const { id, address } of peers) {
       const key = durableIdOf(id)
       if (key === durableIdOf(this.#settings.id) || this.#outbound.has(key)) continue
+
       const outbound = { id, address, end: new AbortController() }
       this.#outbound.set(key, outbound)
       this.#scope.spawn('dial another gateway', () => this.#keepConnected(outbound, address))
@@ -130,13 +128,13 @@ export class GroupConnections {
 
   /** Sends a message to a gateway that this one has dialled, or to itself. */
   toDialled(id: string, sent: FromGateway): void {
-    if (id === this.#settings.id) soon(() => this.#deps.fromGateway(id, sent))
+    if (id === this.#settings.id) soon(() => this.#events.fromGateway(id, sent))
     else send(this.#outbound.get(durableIdOf(id))?.connection, sent)
   }
 
   /** Sends a message to a gateway that has dialled this one, or to itself. */
   toAccepted(id: string, sent: FromCoordinator): void {
-    if (id === this.#settings.id) soon(() => this.#deps.fromCoordinator(id, sent))
+    if (id === this.#settings.id) soon(() => this.#events.fromCoordinator(id, sent))
     else send(this.#inbound.get(id), sent)
   }
 
@@ -153,15 +151,44 @@ export class GroupConnections {
     for (const connection of this.#inbound.values()) connection.close()
   }
 
+  /** Starts to use an inbound connection, which replaces any earlier one from the same gateway. */
+  #accept(connection: PeerConnection, name: string): void {
+    this.#inbound.get(name)?.close()
+
+    const known = [this.#settings.id, ...this.#inbound.keys()]
+    const isDuplicate = known.some((other) => other !== name && nameOf(other) === nameOf(name))
+    if (isDuplicate) {
+      this.#deps.log.warn(
+        'two gateways have the same id, unless one has just restarted: give each its own --id',
+        { id: nameOf(name) },
+      )
+    }
+
+    this.#inbound.set(name, connection)
+    connection.onMessage(
+      (bytes) => this.#events.fromGateway(name, decodeFromGateway(bytes)),
+      'borrowed',
+      HEAD_SWITCH_MESSAGE_BYTES_MAX,
+    )
+    connection.onLost(() => {
+      if (this.#inbound.get(name) !== connection) return
+
+      this.#inbound.delete(name)
+      this.#events.acceptedLost(name)
+    })
+  }
+
+  /** Dials a gateway, and dials it again after each failure, until `outbound.end` is aborted. */
   #keepConnected(outbound: Outbound, address: string): Promise<void> {
     const { id: name, secret } = this.#settings
     const call = { role: 'gateway', service: 'head-switch', versions: HEAD_SWITCH_VERSIONS } as const
+
     return keepConnected(
       () => ({ ...call, address, peerRole: 'gateway', name, secret }),
       {
         ...this.#deps,
         take: (connection, host) => this.#begin(outbound, connection, host),
-        onFailure: (fault) => this.#deps.failed(outbound.id, fault),
+        onFailure: (fault) => this.#events.failed(outbound.id, fault),
       },
       outbound.end.signal,
     )
@@ -169,36 +196,44 @@ export class GroupConnections {
 
   /** Starts to use a new outbound connection. The promise resolves when it is lost. */
   #begin(outbound: Outbound, connection: PeerConnection, host: ServerInfo): Promise<void> {
-    const deps = this.#deps
+    const events = this.#events
     if (durableIdOf(host.name) !== durableIdOf(outbound.id))
       throw new Fault(
         'net/unreachable',
         `expected gateway ${outbound.id} at this address, but found ${host.name}`,
       )
+
     outbound.id = host.name
+
     const lost = Promise.withResolvers<void>()
     const receive = (bytes: Uint8Array): void =>
-      deps.fromCoordinator(outbound.id, decodeFromCoordinator(bytes))
+      events.fromCoordinator(outbound.id, decodeFromCoordinator(bytes))
     connection.onMessage(receive, 'borrowed', HEAD_SWITCH_MESSAGE_BYTES_MAX)
     connection.onLost(() => {
       outbound.connection = undefined
       lost.resolve()
-      if (!outbound.end.signal.aborted) deps.dialledLost(outbound.id)
+      if (!outbound.end.signal.aborted) events.dialledLost(outbound.id)
     })
+
     outbound.connection = connection
-    deps.dialledUp()
+    events.dialledUp()
     return lost.promise
   }
 }
 
+/** Sends a message, or drops it if there is no connection or its queue is full. */
 function send(connection: Connection | undefined, message: FromGateway | FromCoordinator): void {
   const { kind } = message.message
   const bytesMax = kind === 'usage' || kind === 'usageReply' ? USAGE_QUEUE_BYTES_MAX : PEER_QUEUE_BYTES_MAX
+
   if (connection !== undefined && connection.queuedBytes() < bytesMax)
     connection.send(encodeHeadSwitch(message))
 }
 
-/** Defers a message to this process itself until the step that sent it has finished. */
+/**
+ * Delivers a message that this gateway sends to itself in a microtask, so that the sending step finishes
+ * first.
+ */
 function soon(deliver: () => void): void {
   void Promise.resolve().then(deliver)
 }

@@ -11,9 +11,15 @@ import type { FromGateway, HeadRecord } from './codec.ts'
 import type { GroupConnections } from './connections.ts'
 import { type GroupSettings, type LeaseTimings, leaseTimings } from './options.ts'
 
-/** Number of voters to dial. All gateways choose the same ones, so that support is not spread thin. */
+/**
+ * The number of voters to dial. All gateways choose the same ones, so that their support goes to few
+ * candidates.
+ */
 const VOTERS_DIALLED_MAX = 4
-/** Connections to peers stay open for this many lease durations, because a fault that comes and goes needs them again. */
+/**
+ * Connections to peers stay open for this many lease durations after the direct connection has recovered,
+ * because the fault may be intermittent.
+ */
 const LINGER_LEASES = 3
 
 export interface CoordinatorRouteDeps {
@@ -25,14 +31,19 @@ export class CoordinatorRoute {
   coordinator: Peer | undefined
   /** The coordinator's last heartbeat, or that of an earlier coordinator. */
   heartbeat: Heartbeat | undefined
+  /** The group's timers, derived from the round trip in the last heartbeat. */
   times: LeaseTimings
+
   readonly #settings: GroupSettings
   readonly #deps: CoordinatorRouteDeps
+
   /** The direct connection counts as working until this time. */
   #directUntilMs = -Infinity
   /** The gateway that delivered the last heartbeat, which may be the coordinator. */
   #via: { readonly id: string; readonly untilMs: number } | undefined
+  /** The peers to dial besides the coordinator, and until when to stay connected to them. */
   #peers: { readonly all: readonly Peer[]; readonly untilMs: number } = { all: [], untilMs: -Infinity }
+  /** The gateways that send their messages here because they have lost the coordinator, by id. */
   readonly #supporters = new Map<string, { readonly peer: Peer; readonly untilMs: number }>()
 
   constructor(settings: GroupSettings, deps: CoordinatorRouteDeps) {
@@ -44,6 +55,7 @@ export class CoordinatorRoute {
   /** Makes this gateway the coordinator's follower. Does nothing if it already is. */
   follow(coordinator: Peer | undefined): void {
     if (coordinator?.id === this.coordinator?.id) return
+
     this.coordinator = coordinator
     this.#via = undefined
     this.#directUntilMs = this.#deps.clock.nowMs() + this.times.silenceMs
@@ -55,10 +67,18 @@ export class CoordinatorRoute {
     this.follow(heartbeat.coordinator)
     this.heartbeat = heartbeat
     this.times = leaseTimings(this.#settings.leaseDurationMs, heartbeat.roundTripMs)
+
     const untilMs = this.#deps.clock.nowMs() + this.times.silenceMs
-    if (via === heartbeat.coordinator.id) this.#directUntilMs = untilMs
-    else if (this.#via === undefined) this.#directUntilMs = -Infinity
-    else if (this.#isDirect()) return
+    if (via === heartbeat.coordinator.id) {
+      this.#directUntilMs = untilMs
+    } else if (this.#via === undefined) {
+      // The first heartbeat came through a relay, so stop assuming that the direct connection works.
+      this.#directUntilMs = -Infinity
+    } else if (this.#isDirect()) {
+      // Keep using the direct connection while it works.
+      return
+    }
+
     this.#via = { id: via, untilMs }
   }
 
@@ -78,24 +98,34 @@ export class CoordinatorRoute {
     return this.isReached() && this.#via?.id !== this.coordinator?.id ? this.#via?.id : undefined
   }
 
+  /** Sends a message to the coordinator, directly or through the relay. Without either, the peers get it too. */
   send(sent: FromGateway): void {
     const { connections } = this.#deps
     const relay = this.relay()
     if (relay !== undefined) return connections.toDialled(relay, sent)
+
     const { coordinator } = this
     if (coordinator !== undefined) connections.toDialled(coordinator.id, sent)
+
+    // Also send it to the peers if the direct connection is down, or if this gateway is the coordinator and
+    // has dialled the gateways that cannot reach it.
     if (this.#isDirect() && coordinator?.id !== this.#settings.id) return
     for (const { id } of this.#peers.all) if (id !== coordinator?.id) connections.toDialled(id, sent)
   }
 
-  /** Handles a message that the gateway `via` sent to this one, which is not the coordinator. */
+  /**
+   * Handles a message that the gateway `via` sent to this one, which is not the coordinator. Counts the
+   * sender as a supporter, and relays the message if this gateway reaches the coordinator directly.
+   */
   forward(via: string, sent: FromGateway): void {
     const { from, message } = sent
     if (from.id !== via || from.id === this.#settings.id) return
+
     const untilMs = this.#deps.clock.nowMs() + this.times.promiseMs
     if (message.kind === 'leave' || message.kind === 'withdrawal') this.#supporters.delete(via)
     else if (this.#supporters.has(via) || this.#supporters.size < GATEWAYS_MAX - 1)
       this.#supporters.set(via, { peer: from, untilMs })
+
     const { coordinator } = this
     if (coordinator !== undefined && coordinator.id !== via && this.#isDirect())
       this.#deps.connections.toDialled(coordinator.id, sent)
@@ -110,18 +140,26 @@ export class CoordinatorRoute {
   tick(known: readonly Peer[], doubters: readonly Peer[] = []): void {
     const nowMs = this.#deps.clock.nowMs()
     for (const [id, { untilMs }] of this.#supporters) if (nowMs >= untilMs) this.#supporters.delete(id)
+
     if (!this.#isDirect()) {
       const voters = known.filter(({ id }) => id !== this.coordinator?.id)
       this.#choosePeers([...acrossHosts(voters).slice(0, VOTERS_DIALLED_MAX), ...doubters])
-    } else if (nowMs >= this.#peers.untilMs) this.#peers = { all: [], untilMs: Infinity }
+    } else if (nowMs >= this.#peers.untilMs) {
+      this.#peers = { all: [], untilMs: Infinity }
+    }
+
     this.#dial()
   }
 
-  /** Lets a coordinator support the gateways that cannot reach it. If it can reach them, it could follow one of them. */
+  /**
+   * Makes the coordinator dial the gateways that cannot reach it. If that succeeds, it counts as their
+   * supporter, because it could follow one of them.
+   */
   dialDoubters({ doubters }: HeadRecord): void {
     this.#choosePeers(doubters)
   }
 
+  /** Sets the peers to dial, leaving out this gateway and its earlier incarnations. */
   #choosePeers(peers: readonly Peer[]): void {
     const { id, leaseDurationMs } = this.#settings
     const all = distinct(peers).filter((peer) => !continues(id, peer.id))
@@ -142,7 +180,7 @@ export class CoordinatorRoute {
 function acrossHosts(peers: readonly Peer[]): Peer[] {
   const hosts = Map.groupBy(peers, ({ address }) => address.slice(0, address.lastIndexOf(':')))
   return [...hosts.values()]
-    .flatMap((some) => some.map((peer, rank) => ({ peer, rank })))
+    .flatMap((ofHost) => ofHost.map((peer, rank) => ({ peer, rank })))
     .sort((a, b) => a.rank - b.rank)
     .map(({ peer }) => peer)
 }

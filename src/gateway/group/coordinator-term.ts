@@ -1,7 +1,7 @@
 /**
  * One term of this gateway as the group's coordinator. It drives the coordinator state machine
  * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have, and with the authority that its
- * followers' promises confer.
+ * followers' promises confer. Rule numbers such as T3 refer to `head/leases/README.md`.
  */
 import type { SwitchOrder } from './store.ts'
 import {
@@ -31,28 +31,33 @@ import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
 export type CoordinatorTermDeps = FeedSwitcherDeps & FollowersDeps
 
 export interface CoordinatorTermSettings extends GroupSettings, FollowersSettings, Handover {
-  /** No earlier term has leased a later head (T3). */
+  /** An upper bound for the heads that earlier terms have leased, if this gateway knows one (T3). */
   readonly ceiling: GroupHead | undefined
 }
 
 export class CoordinatorTerm {
-  /** Read-only outside this class. */
+  /** The state machine's state. Only this class may change it. */
   readonly state: Coordinator
   readonly followers: Followers
+
   readonly #deps: CoordinatorTermDeps
   readonly #switcher: FeedSwitcher
   readonly #usage: GroupUsage
   readonly #ceiling: GroupHead | undefined
   readonly #record: HeadRecord
+
   /** The voters of the last write, and the step in which they changed. */
   #written: Required<Pick<HeadRecord, 'voters' | 'votersStep'>>
+  /** The load that each gateway has last reported, by id. */
   readonly #loads = new Map<string, number>()
   /** True if another gateway reaches a node that the head should follow, and this one does not. */
   #lacksNode = false
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
+  /** True once a gateway has sent a message of a later term than this one. */
   #isOutranked = false
   #ticks = 0
+  /** When the served head is next due to be written to the control store as the floor (C10). */
   #floorDueMs = -Infinity
 
   constructor(term: HeadRecord, settings: CoordinatorTermSettings, deps: CoordinatorTermDeps) {
@@ -64,13 +69,16 @@ export class CoordinatorTerm {
     this.#usage = new GroupUsage(settings.self.id, deps.clock)
     this.#ceiling = settings.ceiling
     this.#switcher = new FeedSwitcher(this.state, settings, deps)
+
     deps.feeds.readEndsAgain()
     deps.log.info('became coordinator of the gateway group', { term: Math.floor(term.term) })
     deps.metrics.isCoordinator.set(1)
+
     this.#updateAuthority()
     this.followers.sendHeartbeats()
   }
 
+  /** Applies one input to the state machine, and sends the resulting messages. */
   step(input: CoordinatorInput): void {
     for (const { to, message } of stepCoordinator(this.state, input, this.#deps.clock.nowMs()))
       this.followers.send(to, message)
@@ -84,7 +92,9 @@ export class CoordinatorTerm {
   isSteady(): boolean {
     const { phase, ledger, gateways } = this.state
     if (phase.kind !== 'open' || this.isWriting() || !this.followers.areAllVoting()) return false
-    if (this.#deps.feeds.summaries().length > 1) return false // a failover advances with each tick
+    // With several feeds, a failover may be under way, and it advances only on ticks.
+    if (this.#deps.feeds.summaries().length > 1) return false
+
     return gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
   }
 
@@ -97,14 +107,20 @@ export class CoordinatorTerm {
     )
   }
 
-  /** @param isSlow true after a pause of more than one tick */
+  /**
+   * Sends the heartbeats that are due, and advances the state machine's timeouts.
+   *
+   * @param isSlow true after a pause of more than one tick
+   */
   tick(isSlow = false): void {
     const { tickMs, heartbeatMs, closeTimeoutMs } = this.followers.times
     this.#ticks = isSlow ? 0 : this.#ticks + 1
     if (this.#ticks % Math.round(heartbeatMs / tickMs) === 0) this.followers.sendHeartbeats()
+
     this.#usage.sweep()
     for (const from of this.followers.silent()) this.step({ kind: 'lost', from })
-    // The first tick may follow the `close` at once.
+
+    // Allow one more tick for a reply to `close`, because the first tick may follow that message at once.
     this.step({ kind: 'tick', timeoutTicks: Math.round(closeTimeoutMs / tickMs) + 1 })
   }
 
@@ -113,18 +129,27 @@ export class CoordinatorTerm {
     const { message, ready = -1, feeds } = sent
     const from = sent.from.id
     if (message.kind === 'usage') return this.#addUsage(via, from, message)
+
     this.followers.receive(via, sent)
     if (message.kind === 'promise' || message.kind === 'withdrawal') return this.#updateAuthority()
+
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#deps.clock.nowMs() }
-    // If the head record is lost, term numbers restart, and gateways ignore terms below their own.
+
+    // Resign if the sender knows a later term, because it will ignore this one. That happens when the head
+    // record is lost and term numbers restart.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
+
     this.step({ kind: 'message', from, message })
     this.#switcher.recordFeeds(from, feeds)
     this.#loads.set(from, sent.load ?? 0)
+
+    // If the sender has a node that the head should follow, check whether this gateway has one too.
     const { follow } = this.#deps.feeds
     const isCurrent = message.kind === 'request' && compareRounds(message.round, this.state.round) === 0
-    if (sent.isHeld && isCurrent && this.state.phase.kind === 'open')
-      this.#lacksNode = !follow.hasVeto(this.state.phase.served) && !follow.hasLater(this.state.phase.served)
+    if (sent.isHeld && isCurrent && this.state.phase.kind === 'open') {
+      const { served } = this.state.phase
+      this.#lacksNode = !follow.hasVeto(served) && !follow.hasLater(served)
+    }
   }
 
   /**
@@ -141,12 +166,17 @@ export class CoordinatorTerm {
     const { state, followers } = this
     followers.chooseVoters(graceMs)
     this.#updateAuthority()
+
+    // C8: record the round in which the voters change.
     const { writing, voters } = followers.authority
-    if (writing !== undefined || JSON.stringify(voters) !== JSON.stringify(this.#written.voters))
-      this.#written = { voters: writing ?? voters, votersStep: state.round.step }
+    const haveVotersChanged =
+      writing !== undefined || JSON.stringify(voters) !== JSON.stringify(this.#written.voters)
+    if (haveVotersChanged) this.#written = { voters: writing ?? voters, votersStep: state.round.step }
+
     const nowMs = this.#deps.clock.nowMs()
     this.step({ kind: 'read', isFloorDue: isCompacted && nowMs >= this.#floorDueMs })
     if (state.writing !== undefined) this.#floorDueMs = nowMs + state.leaseDurationMs
+
     return { ...(state.writing ?? state.ledger), ...this.#written }
   }
 
@@ -157,6 +187,7 @@ export class CoordinatorTerm {
     return ledger && { kind: 'transfer', record, leaseDurationMs: this.state.leaseDurationMs }
   }
 
+  /** Returns true while a change of the members, the floor or the voters awaits the control store's confirmation. */
   isWriting(): boolean {
     return this.state.writing !== undefined || this.followers.authority.writing !== undefined
   }
@@ -178,7 +209,8 @@ export class CoordinatorTerm {
   isSlowForMost(): boolean {
     const nowMs = this.#deps.clock.nowMs()
     const gateways = [...this.state.gateways.values()]
-    return 2 * gateways.filter(({ shortUntilMs }) => nowMs < shortUntilMs).length > gateways.length
+    const onProbation = gateways.filter(({ shortUntilMs }) => nowMs < shortUntilMs)
+    return 2 * onProbation.length > gateways.length
   }
 
   /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
@@ -187,6 +219,7 @@ export class CoordinatorTerm {
     const bound = phase.kind === 'takeover' ? this.#upperBound() : undefined
     const head = phase.kind === 'takeover' ? (bound ?? this.#own()) : this.#next(phase.served)
     if (head === undefined || this.#switcher.isPausingHead()) return
+
     const isEnd = bound !== undefined
     const proposed = isEnd ? end : ready
     if (proposed === undefined || !sameHead(head, proposed))
@@ -196,9 +229,10 @@ export class CoordinatorTerm {
   /** Returns the load of the whole group. */
   load(): number {
     let sum = 0
-    for (const [id, load] of this.#loads)
+    for (const [id, load] of this.#loads) {
       if (this.state.gateways.has(id)) sum += load
       else this.#loads.delete(id)
+    }
     return sum
   }
 
@@ -217,6 +251,7 @@ export class CoordinatorTerm {
    */
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
+
     const behindMs = this.#deps.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
     return (
       !this.#isOutranked &&
@@ -226,6 +261,7 @@ export class CoordinatorTerm {
     )
   }
 
+  /** Ends the term, and disconnects the followers so that they look for the next coordinator. */
   end(): void {
     const { log, metrics, connections } = this.#deps
     log.info('stepped down as coordinator of the gateway group', { term: Math.floor(this.state.round.term) })
@@ -233,44 +269,56 @@ export class CoordinatorTerm {
     connections.closeAccepted()
   }
 
+  /** Records a gateway's usage of API keys, and replies through the gateway that delivered the report. */
   #addUsage(via: string, from: string, report: UsageReport): void {
     const message = this.#usage.receive(from, report)
     if (message !== undefined) this.#deps.connections.toAccepted(via, { to: from, message })
   }
 
+  /** Passes the current voters and the expiry of their promises to the state machine. */
   #updateAuthority(): void {
     const { authority } = this.followers
     const voters = promisersOf(authority).map(({ id }) => id)
     this.step({ kind: 'authority', untilMs: authorityUntilMs(authority), voters })
   }
 
+  /** Returns the head to propose after `served`. It does not move to a node if another feed is about to take over. */
   #next(served: GroupHead): GroupHead {
     const base = raiseTo(served, this.state.ledger.floor)
     const next = this.#deps.feeds.next(base, this.load())
-    return isNodeHead(next) && !isNodeHead(base) && this.#switcher.isFailingOver() ? base : next
+
+    const leavesFeed = isNodeHead(next) && !isNodeHead(base)
+    return leavesFeed && this.#switcher.isFailingOver() ? base : next
   }
 
   /** T3: returns a head that no earlier term can have passed, if one is known. */
   #upperBound(): GroupHead | undefined {
     const { feeds, clock } = this.#deps
     const { ledger, inheritedUntilMs } = this.state
-    // Replicas can stay behind the end of the feed for long, for example while they hold back a lower head.
-    // The floor is above the ceiling if the previous term began a feed switch.
+
+    // Prefer the ceiling to the end of the feed, because replicas can stay behind that end for long, for
+    // example while they hold back a lower head. Raise the ceiling to the floor, which is later if the
+    // previous term began a feed switch.
     const ceiling = this.#ceiling && raiseTo(this.#ceiling, ledger.floor)
     const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
     const known = lastKnown(this.state)
     if (ceiling && isNodeHead(ceiling)) return raiseTo(ceiling, known)
     if (ceiling && isServable) return nextAfter(ceiling, this.#own(), feeds.rollbacksAt(this.#own()))
-    // A master's status may have reached the previous coordinator first.
+
+    // Otherwise use the end of the feed and the nodes' heads, but only once the old leases are about to
+    // expire. Until then, this gateway may lack a master's status that the previous coordinator has already
+    // acted on.
     if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
     return feeds.first(known.feed, known)
   }
 
+  /** Returns the head that this gateway's replicas have on the floor's feed. */
   #own(): GroupHead | undefined {
     const { floor } = this.state.ledger
     return this.#deps.feeds.ready(floor.feed, switchesOf(floor))
   }
 
+  /** Returns the latest head index that this gateway serves or could serve, or -1 if there is none. */
   #ownIndex(): number {
     const { phase, ready } = this.state
     return Math.max(

@@ -1,8 +1,8 @@
 /**
  * Feed switch and failover: the coordinator moves the group to another feed at an operator's request, or when
  * the served feed has fallen behind. A feed that has lost its tail counts as another one, because it reuses
- * positions. The served head is paused while a replica of the other feed is queried
- * to check that its chain contains the served blocks.
+ * positions. The served head is paused while a replica of the other feed is queried to check that its chain
+ * contains the served blocks.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
@@ -21,8 +21,8 @@ import type { GroupSettings } from './options.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
 /**
- * A feed that is always slightly late never reaches a moving head, so the head pauses for a feed within this
- * many blocks.
+ * The served head pauses for a target feed that is at most this many blocks behind it. Without the pause, a
+ * feed that is always slightly late would never catch up.
  */
 const NEAR_BLOCKS = 4
 /** The head pauses for one lease duration, at most once in this many lease durations. */
@@ -50,19 +50,24 @@ type Switch = CoordinatorInput & { kind: 'switch' }
 export class FeedSwitcher {
   /** True if the feed that should be served is reachable only by other gateways. */
   lacksFeed = false
+
   readonly #state: Coordinator
   readonly #settings: GroupSettings
   readonly #deps: FeedSwitcherDeps
+
   /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
+  /** Why the last comparison failed, and until when no other one starts. */
   #rejected: { readonly reason: string; readonly untilMs: number } | undefined
-  readonly #linked = new Map<string, readonly ServableFeed[]>()
+  /** The feeds that each gateway could serve, by gateway id. */
+  readonly #servableByGateway = new Map<string, readonly ServableFeed[]>()
   /**
-   * The control store lease of the last forced order. A forced switch also applies to the served feed, which
-   * may have lost its newest records.
+   * The control store lease of the last forced order, so that the order is carried out only once. A forced
+   * switch also applies to the served feed, which may have lost its newest records.
    */
   #forced: string | undefined
-  #waitsSinceMs = -Infinity
+  /** When the head last paused to let the target feed catch up. */
+  #pausedAtMs = -Infinity
   /** A block number that another feed had at `sinceMs`, and that the served feed has not reached yet. */
   #behind: { readonly number: number; readonly sinceMs: number } | undefined
   /** True if, at the last step, some gateway had replicas of a feed that could take over. */
@@ -77,14 +82,20 @@ export class FeedSwitcher {
   /** Returns true if another feed is about to take over, which is better than following a node. */
   isFailingOver(): boolean {
     const { failoverMs, leaseDurationMs } = this.#settings
-    const dueMs = (this.#hasAlternative && this.#behind ? this.#behind.sinceMs : -Infinity) + failoverMs
+    if (!this.#hasAlternative || this.#behind === undefined) return false
+
+    const dueMs = this.#behind.sinceMs + failoverMs
     return Math.abs(this.#deps.clock.nowMs() - dueMs) < 2 * leaseDurationMs
   }
 
+  /**
+   * Returns true while the served head must not move, because a switch is being prepared or its feed is
+   * catching up.
+   */
   isPausingHead(): boolean {
     return (
       this.#attempt !== undefined ||
-      this.#deps.clock.nowMs() < this.#waitsSinceMs + this.#settings.leaseDurationMs
+      this.#deps.clock.nowMs() < this.#pausedAtMs + this.#settings.leaseDurationMs
     )
   }
 
@@ -97,12 +108,19 @@ export class FeedSwitcher {
     const { phase, ledger, writing } = this.#state
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
+
+    // During a takeover the served head is uncertain, and only an unclean failover may use the last known
+    // one.
     const mayGuess =
       this.#settings.failoverMode === 'unclean' && this.#deps.clock.nowMs() >= this.#state.inheritedUntilMs
     const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
+
+    // Wait while an earlier switch is recorded, but the served head has not followed it yet.
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
+
     const response =
       order === undefined || order.response === SWITCHED ? undefined : this.#executeOrder(order, served)
+
     if (phase.kind === 'open' && this.#attempt === undefined) this.#rejoin(phase.served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
     return response
@@ -110,12 +128,21 @@ export class FeedSwitcher {
 
   /** Records the feeds for which a gateway has ready replicas. */
   recordFeeds(gateway: string, feeds: readonly ServableFeed[]): void {
-    this.#linked.set(gateway, feeds)
-    for (const id of this.#linked.keys()) if (!this.#state.gateways.has(id)) this.#linked.delete(id)
+    this.#servableByGateway.set(gateway, feeds)
+
+    // Forget the gateways that have left the group.
+    for (const id of this.#servableByGateway.keys()) {
+      if (!this.#state.gateways.has(id)) this.#servableByGateway.delete(id)
+    }
   }
 
+  /**
+   * Takes the next step towards the feed that an operator has requested.
+   *
+   * @param served undefined while the served head is unknown
+   * @returns `SWITCHED`, the reason why the switch must wait, or undefined if there is nothing to report yet
+   */
   #executeOrder(order: SwitchOrder, served: GroupHead | undefined): string | undefined {
-    const { clock } = this.#deps
     const isWanted = ({ feed }: GroupHead): boolean => {
       const { cluster, generation } = parseFeedName(feed)
       return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
@@ -123,64 +150,95 @@ export class FeedSwitcher {
     const isForced = order.isForced === true && order.lease !== this.#forced
     const { floor } = this.#state.ledger
     const isServed = ({ feed }: GroupHead): boolean => feed === floor.feed
-    // Replicas of a lost feed may still run beside those of the feed that has taken its name.
+
+    // Choose the matching feed with the highest block, and the served one in a tie. Several feeds may match,
+    // because replicas of a lost feed may still run beside those of the feed that has taken its name.
     const [to, ...others] = this.#candidates()
       .filter(isWanted)
       .sort((a, b) => b.head.number - a.head.number || Number(isServed(b)) - Number(isServed(a)))
+
     const isRecreated = to !== undefined && !isServed(to) && hasSameName(to.feed, floor.feed)
     if (!isForced && isWanted(floor) && !isRecreated) return served && SWITCHED
     if (to === undefined) return 'the coordinator is not connected to a ready replica of that feed'
+
     const second = others.find(({ feed }) => !hasSameName(feed, to.feed))
     if (second !== undefined)
       return `both ${to.feed} and ${second.feed} match: specify --cluster and --generation`
+
     if (isForced) {
       this.#forced = order.lease
       this.#attempt = { kind: 'switch', from: 'any', to }
       return undefined
     }
+
+    // Unless the switch is forced, every gateway must be able to serve the new feed.
     const [unlinked] =
-      [...this.#linked].find(([, feeds]) => feeds.every(({ feed }) => feed !== to.feed)) ?? []
+      [...this.#servableByGateway].find(([, feeds]) => feeds.every(({ feed }) => feed !== to.feed)) ?? []
     if (unlinked !== undefined)
       return `${unlinked} is not connected to ready replicas of ${to.feed} for all the data that it serves`
     if (served === undefined)
       return 'the served head is unknown while the old feed cannot be read: see --failover-mode'
-    const early = objectionByNumbers(served, to)
-    if (early === undefined) return this.#compare(served, to)
-    const isDue = clock.nowMs() >= this.#waitsSinceMs + PAUSE_EVERY_LEASES * this.#settings.leaseDurationMs
-    if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
-    return `${to.feed} ${OBJECTION_MESSAGES[early]}`
+
+    const objection = objectionByNumbers(served, to)
+    if (objection === undefined) return this.#compare(served, to)
+
+    this.#pauseIfNear(served, to)
+    return `${to.feed} ${OBJECTION_MESSAGES[objection]}`
+  }
+
+  /** Pauses the served head if the target feed is only a few blocks behind it, unless the head has paused recently. */
+  #pauseIfNear(served: GroupHead, to: GroupHead): void {
+    const { clock } = this.#deps
+    const isDue = clock.nowMs() >= this.#pausedAtMs + PAUSE_EVERY_LEASES * this.#settings.leaseDurationMs
+    if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#pausedAtMs = clock.nowMs()
   }
 
   /** Switches to the served feed itself, once it has regained the served blocks at an earlier position. */
   #rejoin(served: GroupHead): void {
     if (!this.#deps.feeds.hasLost(served)) return
+
     const to = this.#candidates().find(({ feed }) => feed === served.feed)
     if (to !== undefined && objectionByNumbers(served, to) === undefined) this.#compare(served, to)
   }
 
+  /** Starts a failover once the served feed has lagged another, or has lacked replicas, for `--failover-after`. */
   #failOver(served: GroupHead): void {
     const { feeds, clock, random } = this.#deps
     const { failoverMs } = this.#settings
+
     // Compare with the feed's own head, because a dead gateway also stalls the served head.
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
-    const mine = new Set(feeds.servable().map(({ feed }) => feed))
-    const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
+    const servableHere = new Set(feeds.servable().map(({ feed }) => feed))
+    const isServedFeedServable = servableHere.has(served.feed)
+    const isBetter = (number: number): boolean => number > own.head.number || !isServedFeedServable
+
+    // Find the better feeds that this gateway can serve, and those that only other gateways can.
     const better = this.#candidates().filter(
-      (to) => mine.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
+      (to) =>
+        servableHere.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
     )
-    const elsewhere = [...this.#linked.values()].flat().filter(({ feed, head }) => {
+    const elsewhere = [...this.#servableByGateway.values()].flat().filter(({ feed, head }) => {
       const isBetterThanOwn = better.every((to) => feed === served.feed && head >= to.head.number)
-      return !mine.has(feed) && head >= served.head.number && isBetter(head) && isBetterThanOwn
+      return !servableHere.has(feed) && head >= served.head.number && isBetter(head) && isBetterThanOwn
     })
-    // A feed that has lost a part of the chain may still advance, and briefly be ahead of the others.
-    const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
     this.#hasAlternative = [...better, ...elsewhere].some(({ feed }) => feed !== served.feed)
-    const isWhole = mine.has(served.feed)
-    // Every feed is behind a node head for a moment after each block.
-    if (failoverMs === 0 || (isWhole && ahead.length === 0 && !isNodeHead(served))) this.#behind = undefined
-    else if (this.#behind === undefined || (isWhole && own.head.number >= this.#behind.number))
+
+    // Time how long the served feed takes to reach the highest block of those feeds. While a node head is served,
+    // keep the timer running even if no feed qualifies, because all are behind that head for a moment after each block.
+    const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
+    const isHealthy = isServedFeedServable && ahead.length === 0 && !isNodeHead(served)
+    if (failoverMs === 0 || isHealthy) {
+      this.#behind = undefined
+    } else if (
+      this.#behind === undefined ||
+      (isServedFeedServable && own.head.number >= this.#behind.number)
+    ) {
+      // Reaching the block restarts the timer only if the feed is servable. A feed that has lost the replicas for
+      // a part of the chain may still advance, and briefly be ahead of the others.
       this.#behind = { number: Math.max(0, ...ahead), sinceMs: clock.nowMs() }
+    }
     if (this.#behind === undefined || clock.nowMs() < this.#behind.sinceMs + failoverMs) return
+
     if (elsewhere.length > 0) this.lacksFeed = true
     else if (better.length > 0) this.#compare(served, anyOf(better, random))
   }
@@ -204,13 +262,14 @@ export class FeedSwitcher {
   #compare(from: GroupHead, to: GroupHead): string | undefined {
     const { feeds, hashAt, clock, random, log, scope } = this.#deps
     if (this.#rejected !== undefined && clock.nowMs() < this.#rejected.untilMs) return this.#rejected.reason
+
     const [address] = anyOf(feeds.holders(to), random)
     const known = [to.head, to.safe, to.finalized]
-    const hashOf = async ({ number }: BlockRef) =>
-      [
-        number,
-        known.find((block) => block.number === number)?.hash ?? (await hashAt(address, to, number)),
-      ] as const
+    const hashOf = async ({ number }: BlockRef) => {
+      const hash = known.find((block) => block.number === number)?.hash ?? (await hashAt(address, to, number))
+      return [number, hash] as const
+    }
+
     this.#attempt = 'comparing'
     scope.spawn('compare two feeds', async () => {
       const hashes = new Map(await Promise.all([from.head, from.safe, from.finalized].map(hashOf)))
@@ -221,6 +280,7 @@ export class FeedSwitcher {
       )
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
+
       const reason = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
       if (reason !== this.#rejected?.reason) log.warn('cannot switch to another feed yet', { reason })
       this.#rejected = { reason, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
@@ -228,22 +288,27 @@ export class FeedSwitcher {
     return undefined
   }
 
+  /** Passes an approved switch to the state machine, and reports it if the machine accepts it. */
   #finish(attempt: Switch, take: (input: Switch) => void): void {
     const { log, metrics } = this.#deps
     const { to } = attempt
+
     this.#attempt = undefined
     take(attempt)
     if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
+
     const from = this.#state.ledger.floor.feed
     const block = to.head.number
     if (from === to.feed) log.warn('resuming gateway group at the end of its feed', { feed: from, block })
     else log.warn('switching gateway group to another feed', { from, to: to.feed, block })
+
     metrics.feedSwitches.add(1)
-    this.#waitsSinceMs = -Infinity
+    this.#pausedAtMs = -Infinity
     this.#behind = undefined
   }
 }
 
+/** Returns true if two feeds have the same cluster and generation, even if their ids differ. */
 function hasSameName(one: string, other: string): boolean {
   const a = parseFeedName(one)
   const b = parseFeedName(other)
@@ -251,6 +316,6 @@ function hasSameName(one: string, other: string): boolean {
 }
 
 /** Picks at random, so that a candidate that always fails does not starve the others. */
-function anyOf<T>(some: readonly T[], random: Random): T {
-  return some[Math.floor(random.unit() * some.length)] as T
+function anyOf<T>(candidates: readonly T[], random: Random): T {
+  return candidates[Math.floor(random.unit() * candidates.length)] as T
 }

@@ -37,13 +37,16 @@ export function parseFeedName(feed: string): { readonly cluster: string; readonl
 
 type Deps = Omit<HeadDeps, 'moved'> & { readonly random: Random }
 
+/** What a feed without connected members offers. */
 const NO_REPLICAS = { head: undefined, hold: () => false, isDisputed: false }
 
 export class Feeds {
   readonly follow: FollowNode
   readonly #feeds = new Map<string, { readonly view: FeedView; readonly moves: HeadMove[] }>()
+
   readonly #deps: Deps
   readonly #changed: () => void
+  /** The parts of the chain that this gateway has served so far. */
   #servedPart: NeededPart = 'headers'
 
   constructor(deps: Deps, changed: () => void) {
@@ -52,9 +55,11 @@ export class Feeds {
     this.follow = new FollowNode(deps.followNode)
   }
 
+  /** Applies an input to the view of a feed, and drops that view once the feed has no members. */
   take(input: FeedInput, feed: string): void {
     const { view } = this.#open(feed)
     view.take(input)
+
     if (view.state.streams.size > 0) return
     view.close()
     this.#feeds.delete(feed)
@@ -70,6 +75,7 @@ export class Feeds {
     if (moves.length > STANDBY_HEADS_MAX) moves.shift()
   }
 
+  /** Returns the buffered head moves of a feed, oldest first. */
   moves(feed: string): readonly HeadMove[] {
     return this.#feeds.get(feed)?.moves ?? []
   }
@@ -96,9 +102,11 @@ export class Feeds {
       this.replicas(feed, 0),
       this.hasReachedEnd(feed),
     )
+
     return head && { ...head, feed, position: indexOf(known ? switchesOf(known) : 0, head.position) }
   }
 
+  /** Returns what the replicas of a feed offer, for the choice between them and the nodes. */
   replicas(feed: string, load: number): ReplicasView {
     return this.#feeds.get(feed)?.view.replicas(load) ?? { ...NO_REPLICAS, load }
   }
@@ -106,16 +114,22 @@ export class Feeds {
   /** Returns the rollbacks of a head's feed, if that is the head which the replicas have. */
   rollbacksAt(head: GroupHead | undefined): Rollbacks | undefined {
     if (head === undefined) return undefined
+
     const { head: own, rollbacks } = this.replicas(head.feed, 0)
     return own && sameHead(own, withinFeed(head)) ? rollbacks : undefined
   }
 
-  /** See `hasLostHead`. Only the coordinator's views have seen every head that was served since they read the end. */
+  /**
+   * Returns true if the feed has lost the record of this head (see `hasLostHead`). Call it only on the
+   * coordinator, because the views of other gateways may have missed a head that was served after they read
+   * the feed's end.
+   */
   hasLost(served: GroupHead): boolean {
     const state = this.#feeds.get(served.feed)?.view.state
     return state !== undefined && hasLostHead(state, withinFeed(served))
   }
 
+  /** Returns the replica streams that can serve a head. */
   holders(head: GroupHead): readonly Entry[] {
     const state = this.#feeds.get(head.feed)?.view.state
     return state === undefined ? [] : holdersOf(state, withinFeed(head))
@@ -134,10 +148,11 @@ export class Feeds {
    */
   reportStall(served: string | undefined): void {
     const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
-    const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
-    this.#deps.conditions.set('gateway/head-stalled', held !== undefined, held)
+    const [stall] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
+    this.#deps.conditions.set('gateway/head-stalled', stall !== undefined, stall)
   }
 
+  /** Returns true if the head of a feed's replicas has reached the end of that feed, as it was last read. */
   hasReachedEnd(feed: string): boolean {
     const state = this.#feeds.get(feed)?.view.state
     return state !== undefined && hasReachedEnd(state)
@@ -162,19 +177,23 @@ export class Feeds {
 
   /** Returns the feeds whose head is on replicas for every part of the chain that this gateway has served. */
   servable(): ServableFeed[] {
-    return [...this.#feeds].flatMap(([feed, { view }]) => {
+    const servable: ServableFeed[] = []
+    for (const [feed, { view }] of this.#feeds) {
       const head = servedHead(view.state)
-      const holders = head === undefined ? [] : holdersOf(view.state, head)
-      return head && holders.length > 0 && covers(partOf(holders), this.#servedPart)
-        ? { feed, head: head.head.number }
-        : []
-    })
+      if (head === undefined) continue
+
+      const holders = holdersOf(view.state, head)
+      if (holders.length > 0 && covers(partOf(holders), this.#servedPart))
+        servable.push({ feed, head: head.head.number })
+    }
+    return servable
   }
 
   close(): void {
     for (const { view } of this.#feeds.values()) view.close()
   }
 
+  /** Returns the view and the buffered moves of a feed, and creates them if the feed is new. */
   #open(feed: string) {
     const known = this.#feeds.get(feed) ?? {
       view: createFeedView(this.#nonce(), this.#deps, this.#changed),

@@ -23,8 +23,9 @@ import { type LeaseTimings, leaseTimings } from './options.ts'
 /** Number of missing promises that a heartbeat names. */
 const MISSING_NAMED_MAX = 8
 
+/** What the coordinator knows about another gateway that is in contact with it. */
 interface Follower {
-  /** The gateway that delivered its last message: itself, or one that relays for it. */
+  /** The gateway that delivered this follower's last message: the follower itself, or a relay. */
   via: string
   lastMessageMs: number
   lastPromiseMs: number
@@ -35,7 +36,9 @@ interface Follower {
 export interface FollowersSettings {
   readonly self: Peer
   readonly leaseDurationMs: number
-  /** The previous coordinator's measurement, which applies until this one has its own. */
+  /**
+   * The round trip that the previous coordinator measured. It applies until this one has its own measurement.
+   */
   readonly roundTripMs: number
 }
 
@@ -47,12 +50,14 @@ export interface FollowersDeps {
 export class Followers {
   readonly authority: Authority
   times: LeaseTimings
+
   readonly #settings: FollowersSettings
   readonly #deps: FollowersDeps
+
   readonly #followers = new Map<string, Follower>()
   readonly #startedMs: number
   #roundTripMs: number
-  /** Promises that answer an earlier heartbeat are ignored. */
+  /** Promises in reply to a heartbeat that was sent before this time are ignored. */
   #validFromMs = -Infinity
   /** Since when most voters' promises have been missing. */
   #minoritySinceMs = Infinity
@@ -70,7 +75,9 @@ export class Followers {
   receive(via: string, { from, message }: FromGateway): void {
     const nowMs = this.#deps.clock.nowMs()
     const known = this.#followers.get(from.id)
-    if (from.id === this.#settings.self.id || (!known && this.#followers.size >= GATEWAYS_MAX - 1)) return
+    if (from.id === this.#settings.self.id) return
+    if (known === undefined && this.#followers.size >= GATEWAYS_MAX - 1) return
+
     const follower = known ?? {
       via,
       lastMessageMs: nowMs,
@@ -78,21 +85,31 @@ export class Followers {
       hasLeft: false,
       roundTrip: new RoundTrip(),
     }
-    this.#followers.set(from.id, Object.assign(follower, { via, lastMessageMs: nowMs }))
+    follower.via = via
+    follower.lastMessageMs = nowMs
+    this.#followers.set(from.id, follower)
+
+    // Acknowledge a withdrawal by sending it back.
     if (message.kind === 'withdrawal' && message.term === this.authority.term) {
       recordWithdrawal(this.authority, from, message)
       this.send(from.id, message)
     }
+
+    // Send a new follower a heartbeat at once, so that it can give its first promise.
     if (message.kind === 'leave' || message.kind === 'withdrawal') follower.hasLeft = true
     else if (known === undefined) this.send(from.id, this.#heartbeat())
+
     if (message.kind !== 'promise' || message.term !== this.authority.term) return
     if (message.sentMs < this.#validFromMs) return
     recordPromise(this.authority, from, message)
     follower.lastPromiseMs = nowMs
-    // Heartbeats that queued during a partition or a pause say nothing about the distance.
+
+    // Measure the round trip only if the promise is still valid. A later reply was queued during a partition
+    // or a pause, and does not reflect the network's latency.
     if (nowMs < message.sentMs + message.forMs) follower.roundTrip.add(nowMs - message.sentMs)
   }
 
+  /** Sends a message to a gateway, through its relay if it has one. */
   send(to: string, message: FromCoordinator['message']): void {
     this.#deps.connections.toAccepted(this.#followers.get(to)?.via ?? to, { to, message })
   }
@@ -101,18 +118,26 @@ export class Followers {
   sendHeartbeats(): void {
     const { clock, connections } = this.#deps
     const { self, leaseDurationMs } = this.#settings
+
+    // Forget the gateways that have been silent for long.
     for (const [id, { lastMessageMs }] of this.#followers) {
       if (clock.nowMs() < lastMessageMs + this.times.recoveryMs) continue
+
       this.#followers.delete(id)
       this.authority.promises.delete(id)
     }
+
+    // Derive the timers from the longest round trip.
     const measured = [...this.#followers.values()].flatMap(({ roundTrip }) => roundTrip.smoothedMs() ?? [])
     if (measured.length > 0) this.#roundTripMs = Math.ceil(Math.max(...measured))
     this.times = leaseTimings(leaseDurationMs, this.#roundTripMs)
+
     const message = this.#heartbeat()
     for (const to of connections.accepted()) connections.toAccepted(to, { to, message })
     for (const [id, { via }] of this.#followers) if (via !== id) this.send(id, message)
-    // Without authority, this gateway looks for a later term as the others would.
+
+    // Send this gateway its own heartbeat only while it has authority. Without heartbeats, it looks for a
+    // later term as any follower would.
     if (message.missing.length === 0) this.send(self.id, message)
   }
 
@@ -125,6 +150,7 @@ export class Followers {
   areAllVoting(): boolean {
     const voters = promisersOf(this.authority)
     const sinceMs = this.#deps.clock.nowMs() - 2 * this.times.heartbeatMs
+
     return (
       voters.length === this.#followers.size &&
       voters.every(({ id }) => {
@@ -137,23 +163,23 @@ export class Followers {
   /** Returns the voters whose promise has expired. */
   missing(): string[] {
     const nowMs = this.#deps.clock.nowMs()
-    return promisersOf(this.authority).flatMap(({ id }) =>
-      nowMs < promisedUntilMs(this.authority, id) ? [] : id,
-    )
+    return promisersOf(this.authority)
+      .filter(({ id }) => nowMs >= promisedUntilMs(this.authority, id))
+      .map(({ id }) => id)
   }
 
   /** Returns the gateways that have stopped answering heartbeats. */
   silent(): string[] {
     const sinceMs = this.#deps.clock.nowMs() - this.times.silenceMs
-    return [...this.#followers].flatMap(([id, { lastPromiseMs }]) => (lastPromiseMs < sinceMs ? id : []))
+    return [...this.#followers].filter(([, { lastPromiseMs }]) => lastPromiseMs < sinceMs).map(([id]) => id)
   }
 
   /** Returns the gateways that answer heartbeats, and are not leaving. */
   staying(): Peer[] {
     const silent = this.silent()
-    return [...this.authority.promises.values()].flatMap(({ id, address }) =>
-      this.#followers.get(id)?.hasLeft || silent.includes(id) ? [] : { id, address },
-    )
+    return [...this.authority.promises.values()]
+      .filter(({ id }) => !this.#followers.get(id)?.hasLeft && !silent.includes(id))
+      .map(({ id, address }) => ({ id, address }))
   }
 
   broadcast(message: FromCoordinator['message']): void {
@@ -175,14 +201,19 @@ export class Followers {
   chooseVoters(graceMs: number): void {
     const nowMs = this.#deps.clock.nowMs()
     const { promiseMs } = this.times
-    const left = [...this.#followers].flatMap(([id, { hasLeft }]) => (hasLeft ? id : []))
+    const left = [...this.#followers].filter(([, { hasLeft }]) => hasLeft).map(([id]) => id)
     const remaining = this.authority.voters.filter(({ id }) => !left.includes(id))
+
+    // At the start of a term, allow time for the first promises to arrive.
     const missing = nowMs < this.#startedMs + promiseMs ? [] : this.missing()
-    // Promises expire one after the other, so a voter that is only silent so far counts as lost too.
+
+    // Check whether this gateway is in the minority. Count the silent voters as lost even if their promises are still
+    // valid, because promises expire one after the other.
     const lost = new Set([...missing, ...this.silent()])
     const isMinority =
       missing.length > 0 && 2 * remaining.filter(({ id }) => lost.has(id)).length > remaining.length
     this.#minoritySinceMs = isMinority ? Math.min(this.#minoritySinceMs, nowMs) : Infinity
+
     const isWaiting = isMinority && nowMs < this.#minoritySinceMs + graceMs + this.#roundTripMs * 2
     changeVoters(this.authority, isWaiting ? left : [...left, ...missing], nowMs)
   }

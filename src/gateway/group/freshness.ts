@@ -14,6 +14,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { highestAtClients } from '#gateway/routing/members.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
+/** `new`, or `BLOCK-POSITION-FEED` as `sessionAt` writes it. */
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/
 const LAG = /^(\d{1,9})(s?)$/
 
@@ -31,11 +32,13 @@ export interface MaxLag {
 export function parseMaxLag(text: string): MaxLag | undefined {
   const [isLag, amount, unit] = LAG.exec(text) ?? []
   if (!isLag) return undefined
+
   return unit === ''
     ? { lagBlocks: Number(amount), lagSeconds: Infinity }
     : { lagBlocks: Infinity, lagSeconds: Number(amount) }
 }
 
+/** A request's freshness requirement: a maximum lag, and the head of the caller's previous response. */
 export interface Pin extends MaxLag {
   readonly session: { readonly number: number; readonly position: number; readonly feed: string } | undefined
 }
@@ -49,8 +52,10 @@ export function parsePin(session: string | undefined, lag: string | undefined): 
   if (session === undefined && lag === undefined) return undefined
   const [isSession, number, position, feed] = SESSION.exec(session ?? 'new') ?? []
   const maxLag = lag === undefined ? { lagBlocks: Infinity, lagSeconds: Infinity } : parseMaxLag(lag)
+
   if (!isSession) return 'X-Session must be "new" or the X-Session of an earlier response'
   if (maxLag === undefined) return `X-Max-Lag must be ${MAX_LAG_FORMS}`
+
   return {
     session: feed === undefined ? undefined : { number: Number(number), position: Number(position), feed },
     ...maxLag,
@@ -68,6 +73,7 @@ export interface FreshnessCheckerDeps {
 
 export class FreshnessChecker {
   readonly #deps: FreshnessCheckerDeps
+  /** The timestamp of the head that was last asked for, which concurrent requests share. */
   #stamp: { readonly hash: string; readonly seconds: Promise<number | undefined> } | undefined
 
   constructor(deps: FreshnessCheckerDeps) {
@@ -77,25 +83,32 @@ export class FreshnessChecker {
   /** Waits until the served head satisfies the pin. Returns false on timeout. */
   async waitFor({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
     const { head, clock } = this.#deps
+
     if (session !== undefined && session.number <= this.highest()) {
-      // Another gateway has served that block, so it is on its way.
+      // Another gateway has served the session's block and a node has it, so wait longer than usual for it.
       const isReached = () => (head.served()?.head.number ?? -1) >= session.number || undefined
       await head.wait(isReached, clock.nowMs() + gatewayLimits.outageWaitMaxMs.value, signal)
     }
+
     const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
     let minBlock = lagBlocks === Infinity ? 0 : this.highest() - lagBlocks
     const accepted = (): HeadContext | undefined => {
       const at = head.served()
       return at && at.head.number >= minBlock && this.#continues(at, session) ? at : undefined
     }
+
     do {
       const at = await head.wait(accepted, untilMs, signal)
       if (at === undefined) return false
+
       if (lagSeconds === Infinity) return true
       const seconds = await this.timestampOf(at)
       if (seconds !== undefined && Math.floor(clock.wallMs() / 1_000) - seconds <= lagSeconds) return true
+
+      // This head is too old, so wait for the next block.
       minBlock = at.head.number + 1
     } while (clock.nowMs() < untilMs)
+
     return false
   }
 
@@ -106,14 +119,18 @@ export class FreshnessChecker {
 
   /**
    * Returns whether a head is at or after the session's head. Within one feed, positions also order the
-   * branches of a reorg; two feeds, or a feed and a node, have only block numbers in common.
-   * A lost feed may be recreated under the
-   * same name with lower positions, so positions are ignored below the finalized block.
+   * branches of a reorg; two feeds, or a feed and a node, have only block numbers in common. A lost feed may
+   * be recreated under the same name with lower positions, so positions are ignored below the finalized
+   * block.
    */
   #continues(at: HeadContext, session: Pin['session']): boolean {
     if (session === undefined || at.finalized.number > session.number) return true
+
     const isSameFeed = !isNodeHead(at) && encodeURI(this.#deps.feedOf(at)) === session.feed
-    return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
+    const position = feedPositionOf(at)
+    if (isSameFeed && position !== session.position) return position > session.position
+
+    return at.head.number >= session.number
   }
 
   /**
@@ -122,9 +139,9 @@ export class FreshnessChecker {
    */
   highest(): number {
     const { members, head, clock } = this.#deps
-    const atClients = highestAtClients(members(), head.served()?.head.number ?? Infinity, clock)
+    const atNodes = highestAtClients(members(), head.served()?.head.number ?? Infinity, clock)
     return (
-      atClients ?? Math.max(0, ...members().map((link) => link.lastStatus()?.status.head?.head.number ?? 0))
+      atNodes ?? Math.max(0, ...members().map((link) => link.lastStatus()?.status.head?.head.number ?? 0))
     )
   }
 
@@ -137,9 +154,12 @@ export class FreshnessChecker {
       const json = await resultOf(await this.#deps.request(body, new AbortController().signal))
       const timestamp = (JSON.parse(json ?? 'null') as { readonly timestamp?: string } | null)?.timestamp
       if (timestamp !== undefined) return Number(timestamp)
+
+      // Forget the failed read, so that the next request tries again.
       this.#stamp = undefined
       return undefined
     }
+
     if (this.#stamp?.hash !== hash) this.#stamp = { hash, seconds: read() }
     return this.#stamp.seconds
   }

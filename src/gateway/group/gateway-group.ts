@@ -1,7 +1,8 @@
 /**
- * Gateway group: several gateways that serve one head (docs/internals/routing.md#gateway-groups). Each gateway binds requests under a
- * read lease (`read-lease.ts`). One of them is elected as the coordinator (`leader-election.ts`), which
- * issues the leases and advances the head (`coordinator-term.ts`).
+ * Gateway group: several gateways that serve one head (docs/internals/routing.md#gateway-groups). Each
+ * gateway binds requests under a read lease (`read-lease.ts`). One of them is elected as the coordinator
+ * (`leader-election.ts`), which issues the leases and advances the head (`coordinator-term.ts`). Rule numbers
+ * refer to `head/leases/README.md`.
  *
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
@@ -26,6 +27,7 @@ import {
   feedPositionOf,
   durableIdOf,
   type GroupHead,
+  type Heartbeat,
   indexOf,
   isLater,
   latest,
@@ -52,15 +54,19 @@ import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
 import type { Pace } from '#cluster/link/codec/link.ts'
 
+/** The longest `--id` that is used unchanged in the group's messages. */
 const NAME_CHARACTERS_MAX = 48
 
 export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps {
   readonly control: GroupStore
-  /** The pace of the members' statuses. While it is fast, so are the group's ticks. */
+  /**
+   * Returns how often the members send statuses. While that pace is fast, the group ticks at its full rate.
+   */
   readonly pace?: () => Pace
   readonly hardState?: HardStateFile | undefined
 }
 
+/** The state of a gateway group, as one gateway reports it in `/status`. */
 export interface GroupStatus {
   readonly name: string
   /** The coordinator's `--id` and incarnation id. */
@@ -70,12 +76,15 @@ export interface GroupStatus {
   /** The gateways whose promises the coordinator needs, and which may replace it. Named like `coordinator`. */
   readonly voters: readonly string[]
   readonly voterAddresses: readonly { readonly id: string; readonly address: string }[]
-  /** Voters whose promise the coordinator lacks. It issues no leases meanwhile. */
+  /** The voters whose promise the coordinator lacks. While there are any, it issues no leases. */
   readonly missingPromises: readonly string[]
   /** True if this gateway has obtained a read lease within the last lease duration. */
   readonly hasLease: boolean
   readonly noLeaseReason: string | null
-  /** While no gateway reaches the control store, the group keeps serving only if all voters stay connected. */
+  /**
+   * False if the control store does not respond. If no gateway reaches it, the group serves only while all
+   * voters stay connected.
+   */
   readonly isStoreReachable: boolean
   /** The gateway through which this one reaches the coordinator. */
   readonly relay: string | null
@@ -99,6 +108,7 @@ export class GatewayGroup implements Head {
   /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
   readonly listening: Promise<void>
   readonly local: ReturnType<typeof createLocalHead<GroupHead>>
+
   readonly #settings: GroupSettings
   readonly #deps: GatewayGroupDeps
   readonly #waits: WaitQueue
@@ -108,11 +118,12 @@ export class GatewayGroup implements Head {
   readonly #route: CoordinatorRoute
   readonly #lease: ReadLease
   readonly #ticker: Ticker
+
   /** The length of the current pause, if it is longer than a tick. */
   #pauseMs: number | undefined
   /** Undefined until this gateway listens, and so knows its address. */
   #election: LeaderElection | undefined
-  /** When this gateway could first have served a head. */
+  /** When this gateway could first have served a head, or Infinity if it never could. */
   #fitMs = Infinity
   /** When a replica last had the served head. */
   #heldMs = -Infinity
@@ -124,8 +135,9 @@ export class GatewayGroup implements Head {
   #isCutOff = false
   /** True if the coordinator's last head was below the one that the previous incarnation saved. */
   #isAheadOfGroup = false
-  /** The newest head to serve without a lease that is on disk. */
+  /** Under `--consistency session`, the newest head of this gateway's own replicas that is saved on disk. */
   #savedOwn: GroupHead | undefined
+
   #limits: GroupLimits | undefined
   #storeFailure: Fault | undefined
   #dialFailure: Fault | undefined
@@ -139,31 +151,33 @@ export class GatewayGroup implements Head {
     this.#settings = settings
     this.#deps = deps
     this.#ticker = new Ticker(deps.clock)
+
     this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
     this.watch = this.#waits.watch
+
     this.#current = new CurrentHead(deps)
-    const feeds = (this.#feeds = new Feeds(deps, () => this.refresh()))
+    this.#feeds = new Feeds(deps, () => this.refresh())
     this.local = createLocalHead(
       () => this.#localHead(),
-      (head) => feeds.holders(head),
+      (head) => this.#feeds.holders(head),
       deps.clock,
     )
-    const connections = (this.#connections = new GroupConnections(
-      settings,
-      { ...deps, ...this.#connectionEvents() },
-      scope,
-    ))
-    this.#route = new CoordinatorRoute(settings, { ...deps, connections })
+
+    this.#connections = new GroupConnections(settings, deps, this.#connectionEvents(), scope)
+    this.#route = new CoordinatorRoute(settings, { clock: deps.clock, connections: this.#connections })
     this.#lease = new ReadLease({
-      ...deps,
+      clock: deps.clock,
+      metrics: deps.metrics,
       times: () => this.#route.times,
-      send: (message) =>
-        this.#send(
-          message.kind === 'report' ? { ...message, high: message.high ?? this.#restored() } : message,
-        ),
+      send: (message) => {
+        // G7: until this incarnation has had a lease, report the head that the previous one saved.
+        if (message.kind === 'report') this.#send({ ...message, high: message.high ?? this.#restored() })
+        else this.#send(message)
+      },
       suspended: () => this.#election?.lead?.suspended(),
     })
+
     const listening = Promise.withResolvers<void>()
     this.listening = listening.promise
     scope.spawn('take part in the gateway group', () => this.#run(scope, listening.resolve))
@@ -179,12 +193,14 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns a head that the group is known to have reached, even before the first lease. That of the replicas would not
-   * do, because the group may have stalled below their finalized block.
+   * Returns a head that the group is known to have reached, even before the first lease. The replicas' head
+   * is no substitute, because the group may have stalled below their finalized block.
    */
   lastKnown(): GroupHead | undefined {
     const known = this.#current.head ?? this.#election?.record?.floor
     if (known !== undefined || !this.#isCutOff) return known
+
+    // Without a lease or a head record, fall back to the head that the previous incarnation saved.
     const feeds = [...this.#feeds.summaries(), this.#deps.nodes()]
     return feeds.map(({ feed }) => this.#deps.durableHead?.restored(feed)).find(Boolean)
   }
@@ -208,7 +224,9 @@ export class GatewayGroup implements Head {
   isReady(): boolean {
     const { head, holders } = this.#current
     if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
-    // A lease may arrive just before the statuses of the replicas that have its head.
+
+    // Stay ready for one lease duration while replicas have some other head, because a lease may arrive just
+    // before the statuses of the replicas that have its head.
     const own = this.#own()
     const isNew = this.#deps.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
     return holders.length > 0 || (isNew && own !== undefined && this.#feeds.holders(own).length > 0)
@@ -220,11 +238,10 @@ export class GatewayGroup implements Head {
 
   refresh(): void {
     const { head } = this.#current
-    this.#feeds.follow.observe(
-      this.#deps.nodes((head ?? this.#election?.record?.floor ?? this.#own())?.feed),
-      head,
-    )
+    const feed = (head ?? this.#election?.record?.floor ?? this.#own())?.feed
+    this.#feeds.follow.observe(this.#deps.nodes(feed), head)
     this.#election?.lead?.propose()
+
     if (this.#updateHead()) this.#waits.wake()
     this.local.changed()
     this.#wakeIfNeeded()
@@ -251,6 +268,7 @@ export class GatewayGroup implements Head {
     const record = this.#election?.record
     const { coordinator, heartbeat } = this.#route
     const hasLease = this.#lease.head() !== undefined && this.#withoutLeaseMs < this.#settings.leaseDurationMs
+
     return {
       name: this.#settings.group,
       coordinator: coordinator?.id ?? null,
@@ -273,7 +291,10 @@ export class GatewayGroup implements Head {
   shareLimits(limits: GroupLimits, scope: Scope): void {
     this.#limits = limits
     scope.spawn('report the usage of API keys', async (signal) => {
-      for (; ; await this.#deps.clock.sleep(REPORT_INTERVAL_MS, signal)) this.#send(limits.report())
+      for (;;) {
+        this.#send(limits.report())
+        await this.#deps.clock.sleep(REPORT_INTERVAL_MS, signal)
+      }
     })
   }
 
@@ -281,36 +302,52 @@ export class GatewayGroup implements Head {
     this.#feeds.close()
   }
 
+  /** Listens for the other gateways, ticks until the scope closes, and then leaves the group. */
   async #run(scope: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
     const { tickMs, takeoverMs } = this.#route.times
     const listener = await this.#connections.listen()
-    const election = (this.#election = this.#createElection(listener.address, scope))
+    const election = this.#createElection(listener.address, scope)
+    this.#election = election
     onListening()
+
     const pause = (): Promise<void> => {
       this.#pauseMs = this.#idleMs()
-      return this.#pauseMs
-        ? this.#ticker.wait(this.#pauseMs, scope.signal)
-        : clock.sleep(tickMs, scope.signal)
+      if (this.#pauseMs) return this.#ticker.wait(this.#pauseMs, scope.signal)
+      return clock.sleep(tickMs, scope.signal)
     }
-    // Neither ticks nor shutdown wait for the control store.
-    let turn: Promise<void> | undefined
+
+    // Run the election's steps and saves in the background, one of each at a time, so that neither ticks nor
+    // shutdown wait for the control store or the disk.
+    let stepping: Promise<void> | undefined
     let saving: Promise<void> | undefined
     try {
-      for (; ; await pause()) {
+      for (;;) {
         this.#tick()
-        turn ??= this.#tolerate(election.step()).then(() => (turn = undefined))
-        saving ??= this.#tolerate(election.tick()).then(() => (saving = undefined))
+        stepping ??= this.#tolerate(election.step()).then(() => {
+          stepping = undefined
+        })
+        saving ??= this.#tolerate(election.tick()).then(() => {
+          saving = undefined
+        })
+        await pause()
       }
     } finally {
+      // Leave the group, and keep ticking until that is done or has timed out.
       this.#lease.leave()
       let untilMs = clock.nowMs() + takeoverMs
-      void this.#tolerate(election.leave(this.#lease.head())).then(() => (untilMs = -Infinity))
-      for (; clock.nowMs() < untilMs; await clock.sleep(tickMs)) {
+      void this.#tolerate(election.leave(this.#lease.head())).then(() => {
+        untilMs = -Infinity
+      })
+      while (clock.nowMs() < untilMs) {
         this.#route.tick(election.peers)
         election.lead?.tick()
-        if (!this.#route.isReached()) this.#lease.leave() // so that a peer relays a new coordinator's heartbeats
+
+        // Repeat the message while no coordinator is reached, so that a peer relays a new coordinator's heartbeats.
+        if (!this.#route.isReached()) this.#lease.leave()
+        await clock.sleep(tickMs)
       }
+
       await clock.sleep(tickMs) // allows the last message to be sent
       this.#election = undefined
       this.#connections.close()
@@ -318,43 +355,59 @@ export class GatewayGroup implements Head {
     }
   }
 
+  /** Returns how long to pause until the next tick, or undefined if the group must tick at its full rate. */
   #idleMs(): number | undefined {
     const isBusy = this.#deps.pace?.() === 'fast' || this.#withoutLeaseMs > this.#route.times.renewMs
     return isBusy ? undefined : this.#election?.idleMs()
   }
 
-  /** Ends the pause of a lone gateway. Others tick soon enough for the group's heartbeats. */
+  /**
+   * Ends the long pause of a lone gateway as soon as it is no longer idle. In a larger group, the pauses are
+   * short enough for the heartbeats.
+   */
   #wakeIfNeeded(): void {
     const { renewMs } = this.#route.times
     if (this.#pauseMs === renewMs && this.#idleMs() !== renewMs) this.#ticker.wake()
   }
 
   #createElection(address: string, scope: Scope): LeaderElection {
+    const { control, hardState, hashAt, clock, random, log, metrics } = this.#deps
     const self = { id: this.#settings.id, address }
-    const deps = {
-      ...this.#deps,
+    const termDeps = {
       feeds: this.#feeds,
       connections: this.#connections,
-      route: this.#route,
+      hashAt,
+      clock,
+      random,
+      log,
+      metrics,
       scope,
     }
+
     return new LeaderElection(this.#settings, self, {
-      ...deps,
+      control,
+      hardState,
+      route: this.#route,
+      clock,
+      log,
+      metrics,
       floorAfter: (floor) => this.#floorAfter(floor),
       send: (message) => this.#send(message),
       begin: (record, endedMs, { votingSince, holders, held = this.#lease.heldAt(endedMs) }) => {
         const roundTripMs = this.#route.heartbeat?.roundTripMs ?? 0
         const ceiling = votingSince && this.#lease.ceiling(votingSince)
         this.#lease.contact(record.term)
+
         return new CoordinatorTerm(
           record,
           { ...this.#settings, self, endedMs, held, holders, ceiling, roundTripMs },
-          deps,
+          termDeps,
         )
       },
     })
   }
 
+  /** Awaits work of the election. A fault is kept for the condition `gateway/no-control-store`, and not thrown. */
   async #tolerate(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -364,15 +417,18 @@ export class GatewayGroup implements Head {
     }
   }
 
+  /** Sends a message to the coordinator, together with this gateway's view of its replicas and nodes. */
   #send(message: FromGateway['message']): void {
     const from = this.#election?.self
     if (from === undefined) return
+
     const { follow } = this.#feeds
     const leased = this.#lease.head()
     const isHeld = leased !== undefined && follow.isPossible() && follow.isOverdue(leased)
     const ready = this.#proposal()?.position
     const feeds = this.#feeds.servable()
     const load = this.#deps.load()
+
     this.#route.send({ from, message, ready, feeds, load, isHeld })
   }
 
@@ -380,9 +436,11 @@ export class GatewayGroup implements Head {
     return {
       fromGateway: (via, sent) => {
         this.#lease.checkClock()
+
         const lead = this.#election?.lead
         if (lead === undefined) this.#route.forward(via, sent)
         else lead.receive(via, sent)
+
         this.#wakeIfNeeded()
       },
       acceptedLost: (from) => this.#election?.lead?.step({ kind: 'lost', from }),
@@ -401,33 +459,61 @@ export class GatewayGroup implements Head {
     }
   }
 
+  /** Handles a message that the coordinator has addressed to this gateway. */
   #receive(via: string, message: FromCoordinator['message']): void {
     if (message.kind === 'usageReply') return this.#limits?.receive(message)
-    if (this.#election === undefined) return
-    if (message.kind === 'transfer') return void this.#tolerate(this.#election.receiveTransfer(message))
-    if (message.kind === 'withdrawal') return void (this.#election.isReleased = true)
-    if (message.kind === 'heartbeat') {
-      const wasReached = this.#route.isReached() && this.#route.heartbeat?.term === message.term
-      const promise = this.#election.receive(via, message)
-      // The report precedes the promise, so that a new coordinator has it when it gains authority.
-      if (!wasReached && this.#route.heartbeat === message) this.#lease.contact(message.term)
-      if (promise !== undefined) this.#send(promise)
-      this.#dialFailure = undefined
-      return
+
+    const election = this.#election
+    if (election === undefined) return
+
+    switch (message.kind) {
+      case 'transfer':
+        void this.#tolerate(election.receiveTransfer(message))
+        return
+      case 'withdrawal':
+        election.isReleased = true
+        return
+      case 'heartbeat':
+        return this.#receiveHeartbeat(election, via, message)
+      default:
+        return this.#saveAndReceive(message)
     }
+  }
+
+  #receiveHeartbeat(election: LeaderElection, via: string, heartbeat: Heartbeat): void {
+    const wasReached = this.#route.isReached() && this.#route.heartbeat?.term === heartbeat.term
+    const promise = election.receive(via, heartbeat)
+
+    // Send the report before the promise, so that a new coordinator has it when it gains authority.
+    if (!wasReached && this.#route.heartbeat === heartbeat) this.#lease.contact(heartbeat.term)
+    if (promise !== undefined) this.#send(promise)
+    this.#dialFailure = undefined
+  }
+
+  /**
+   * G7: saves the head of a lease or a `close` before the message takes effect. The old lease stays in use
+   * meanwhile.
+   */
+  #saveAndReceive(message: ToHolder): void {
     const { durableHead } = this.#deps
     if (durableHead === undefined || message.kind === 'requestReport') return this.#receiveAsHolder(message)
-    // G7. The old lease stays in use meanwhile.
+
+    // Ignore a first lease below the head that the previous incarnation served, but still confirm a `close`.
     const head = message.kind === 'close' ? message.target : message.head
     this.#isAheadOfGroup = this.#lease.head() === undefined && this.#isBelowRestored(head)
     if (!this.#isAheadOfGroup) durableHead.save(head, () => this.#receiveAsHolder(message))
     else if (message.kind === 'close') this.#receiveAsHolder(message)
   }
 
-  /** A term may have opened without this gateway's report. A later switch counts, because it may have been forced. */
+  /**
+   * Returns true if a head is below the one that the previous incarnation saved, which can happen if a term
+   * has opened without this gateway's report. A head after a later feed switch is always accepted, because
+   * the operator may have forced that switch.
+   */
   #isBelowRestored(head: GroupHead): boolean {
     const restored = this.#deps.durableHead?.restored(head.feed)
     if (restored === undefined || switchesOf(head) > switchesOf(restored)) return false
+
     const { rollbacks = NO_ROLLBACKS } = this.#feeds.replicas(head.feed, 0)
     return (
       head.finalized.number < restored.finalized.number || fallsShortOf(withinFeed(restored), head, rollbacks)
@@ -437,6 +523,7 @@ export class GatewayGroup implements Head {
   #receiveAsHolder(message: ToHolder): void {
     if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
     if (message.kind !== 'lease') return
+
     if (this.#isCutOff) this.#updateCutOff()
     this.#updateHead()
     this.#waits.wake()
@@ -445,23 +532,32 @@ export class GatewayGroup implements Head {
   #tick(): void {
     if (this.#fitMs === Infinity && this.#isFit()) this.#fitMs = this.#deps.clock.nowMs()
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
+
     this.#route.tick(this.#election?.peers ?? [], this.#election?.record?.doubters)
     this.#lease.tick()
     this.#election?.lead?.tick(this.#pauseMs !== undefined)
+
     this.#updateCutOff()
     this.#updateConditions()
     this.refresh()
+
     const { head } = this.#current
     this.#feeds.reportStall(head?.feed)
     this.#current.reportLoss(head !== undefined && this.hasAuthority() && this.#feeds.hasLost(head))
     const load = this.#election?.lead?.load() ?? this.#deps.load()
     this.#current.reportSource(this.#feeds.follow, this.#feeds.replicas(head?.feed ?? '', load))
+    this.#reportMissingFeed(head)
+  }
+
+  /** Updates the condition for a served head that no replica has had for some time, although replicas are connected. */
+  #reportMissingFeed(head: GroupHead | undefined): void {
     const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
     const isMissing =
       head !== undefined &&
       !isNodeHead(head) &&
       unheldMs > this.#route.times.recoveryMs &&
       this.#feeds.summaries().some(({ replicas }) => replicas > 0)
+
     this.#deps.conditions.set('gateway/feed-missing', isMissing, {
       feed: head?.feed,
       block: head?.head.number,
@@ -476,8 +572,10 @@ export class GatewayGroup implements Head {
     const election = this.#election
     if (this.#settings.consistency === 'session' || election === undefined || election.isStoreReplaced)
       return false
-    // A gateway that has itself restarted without the store knows the voters only from its hard state.
+
+    // Count the recorded voters, or those of the hard state if this gateway has restarted without the store.
     const voters = new Set((election.record?.voters ?? election.peers).map(({ id }) => durableIdOf(id))).size
+
     const hasCoordinator = election.lead !== undefined || this.#route.isReached()
     const present = hasCoordinator
       ? voters - this.#missingPromises().length
@@ -485,11 +583,13 @@ export class GatewayGroup implements Head {
     return voters > 1 && 2 * present > voters && !election.isStoreReachable(this.#route.times.silenceMs)
   }
 
+  /** Decides whether this gateway is cut off from its group. It waits longer while a voter may be restarting. */
   #updateCutOff(): void {
     const { takeoverMs, restartMs } = this.#route.times
     const waitedMs = this.#withoutLeaseMs
     this.#isCutOff =
       waitedMs >= takeoverMs && (this.#isCutOff || waitedMs >= restartMs || !this.#awaitsRestart())
+
     this.#deps.conditions.set(
       'gateway/no-lease',
       this.#isCutOff,
@@ -501,6 +601,7 @@ export class GatewayGroup implements Head {
     const { conditions } = this.#deps
     const { areVotersGone = false, record } = this.#election ?? {}
     const isStoreDown = this.#election?.isStoreReachable() === false
+
     conditions.set(
       'gateway/voters-gone',
       areVotersGone,
@@ -526,17 +627,21 @@ export class GatewayGroup implements Head {
     const missing = this.#missingPromises().map(nameOf).join(', ')
     const isStoreDown = this.#election?.isStoreReachable() === false
     const andStore = isStoreDown ? ', and the control store does not respond' : ''
+
     if (this.#election?.isStoreReplaced)
       return 'the control store was replaced by another one: check --control, and restart this gateway'
+
     const remedy =
       this.#settings.voterTimeoutMs === undefined
         ? 'if they are gone for good, run drover switch --force'
         : 'this gateway takes over after --voter-timeout, once it has a replica or a node that is ready'
     if (areVotersGone)
       return `only ${describe(record?.voters)} may coordinate the group, and none of them responds: ${remedy}`
+
     if (coordinator === undefined && isStoreDown) return 'the control store does not respond'
     if (coordinator === undefined)
       return 'the group has no coordinator, and this gateway has neither a replica nor a node that is ready'
+
     const who = `the coordinator ${describe([coordinator])}`
     if (missing !== '') return `${who} has lost contact with ${missing}${andStore}`
     if (lead === undefined && !this.#route.isReached())
@@ -548,16 +653,22 @@ export class GatewayGroup implements Head {
     return `${who} is waiting for its replicas to reach the end of the feed`
   }
 
-  /** The local head follows the replicas, because they soon prune the state of the last leased head. */
+  /**
+   * Returns the head for `local-head.ts`. It follows the replicas even without a lease, because they soon
+   * prune the state of the last leased head.
+   */
   #localHead(): GroupHead | undefined {
     const last = this.#lease.head() ?? this.lastKnown()
     const own = this.#own()
-    if (last === undefined) return last
-    if (own === undefined)
-      return (isNodeHead(last) && this.#feeds.ready(last.feed, switchesOf(last), replicasHead)) || last
-    return isNodeHead(last) || (isLater(own, last) && own.finalized.number >= last.finalized.number)
-      ? own
-      : last
+    if (last === undefined) return undefined
+
+    if (own === undefined) {
+      if (!isNodeHead(last)) return last
+      return this.#feeds.ready(last.feed, switchesOf(last), replicasHead) ?? last
+    }
+
+    if (isNodeHead(last)) return own
+    return isLater(own, last) && own.finalized.number >= last.finalized.number ? own : last
   }
 
   /** Returns the last head of the previous incarnation, unless the group has left its feed. */
@@ -566,10 +677,13 @@ export class GatewayGroup implements Head {
   ): GroupHead | undefined {
     const head = this.#deps.durableHead?.restored(floor?.feed)
     if (!head || !floor || switchesOf(head) <= switchesOf(floor)) return head
-    // A head record that was recreated counts the switches anew.
+
+    // Renumber the head with the floor's count of feed switches, because a recreated head record counts them
+    // from zero.
     return { ...head, position: indexOf(switchesOf(floor), feedPositionOf(head)) }
   }
 
+  /** Returns the floor, raised to the last head of the previous incarnation. */
   #withRestored(floor: GroupHead): GroupHead {
     return mergeHeads(floor, [this.#restored(floor)], this.#feeds.replicas(floor.feed, 0).rollbacks)
   }
@@ -577,7 +691,9 @@ export class GatewayGroup implements Head {
   /** Returns true if this gateway could serve a head. */
   #isFit(): boolean {
     if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
-    // After a crash, the takeover waits for a first head by itself, so the election need not.
+
+    // After a crash of a recorded group, an available node is enough, because the takeover itself waits for a
+    // first head.
     return this.#feeds.follow.isPossible() && (this.#election?.record?.members.length ?? 0) > 0
   }
 
@@ -593,9 +709,13 @@ export class GatewayGroup implements Head {
     const before = this.#current.head
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
     if (head === undefined) return false
+
     if (before === undefined) this.#current.finality.expect(this.#restored() ?? this.#election?.record?.floor)
+
+    // At the start and after a feed switch, pass on the head moves that were buffered for this feed.
     if (before === undefined || switchesOf(before) !== switchesOf(head))
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
+
     const holders = this.#feeds.holders(head)
     if (holders.length > 0) this.#heldMs = this.#deps.clock.nowMs()
     this.#feeds.noteServed(holders)
@@ -609,12 +729,19 @@ export class GatewayGroup implements Head {
   #headOfSession(): MarkedHead | undefined {
     const before = this.#current.head
     const leased = this.#lease.head()
-    if (!this.#isCutOff) {
-      this.#savedOwn = undefined
-      return before?.isOwn && !(leased && hasReached(leased, before)) ? before : leased
-    }
-    const own = this.#own()
+    if (this.#isCutOff) return this.#headWithoutLease(before)
+
+    this.#savedOwn = undefined
+    const hasGroupCaughtUp = !before?.isOwn || (leased !== undefined && hasReached(leased, before))
+    return hasGroupCaughtUp ? leased : before
+  }
+
+  /** Picks the head of a gateway that is cut off under `--consistency session`. It follows its own replicas forward. */
+  #headWithoutLease(before: MarkedHead | undefined): MarkedHead | undefined {
     const { durableHead } = this.#deps
+    const own = this.#own()
+
+    // The head must not move below the one that was served last, even by the previous incarnation.
     const floor = own && this.#election?.record?.floor
     const last = before ?? (floor ? this.#withRestored(floor) : durableHead?.restored(own?.feed))
     const mayFollow = (next: GroupHead): boolean =>
@@ -623,10 +750,17 @@ export class GatewayGroup implements Head {
         isLater(next, last) &&
         next.finalized.number >= last.finalized.number &&
         !fallsShortOf(withinFeed(last), next, this.#feeds.rollbacksAt(next)))
+
+    // Serve the replicas' head only once it is on disk.
     const isMoving = own !== undefined && mayFollow(own)
-    if (isMoving) durableHead?.save(own, () => (this.#savedOwn = own))
+    if (isMoving)
+      durableHead?.save(own, () => {
+        this.#savedOwn = own
+      })
     const next = durableHead ? this.#savedOwn : own
-    const head: MarkedHead | undefined = next && mayFollow(next) ? next : isMoving ? before : last
+
+    let head: MarkedHead | undefined = isMoving ? before : last
+    if (next && mayFollow(next)) head = next
     return head === undefined || head.isOwn ? head : { ...head, isOwn: true }
   }
 
@@ -635,11 +769,13 @@ export class GatewayGroup implements Head {
     const floor = this.#election?.record?.floor
     const known = floor === undefined ? this.#current.head : latest(floor, this.#lease.head())
     if (known !== undefined) return this.#feeds.ready(known.feed, switchesOf(known))
+
+    // No feed has been served yet, so take the oldest generation that has a head.
     const first = this.#feeds.summaries().find(({ head }) => head !== null)
     return first && this.#feeds.ready(first.feed, 0)
   }
 
-  /** Like `#own`, but undefined if no coordinator would move to that head. */
+  /** Returns the head of `#own`, or undefined if it may not follow the leased head. */
   #proposal(): GroupHead | undefined {
     const own = this.#own()
     const leased = this.#lease.head()
@@ -652,14 +788,17 @@ export class GatewayGroup implements Head {
    */
   #floorAfter(floor: GroupHead | undefined): GroupHead | undefined {
     const own = this.#own()
+    const leased = this.#lease.head()
+    if (leased !== undefined) return floor ?? this.#nextAfter(leased, own)
+
     const isBest =
       own === undefined
         ? this.#feeds.follow.isPossible() && this.#fitMs < Infinity
         : own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
     const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
-    const leased = this.#lease.head()
-    if (leased !== undefined) return floor ?? this.#nextAfter(leased, own)
     const first = isBest || hasWaited ? (floor ?? this.#first()) : undefined
+
+    // G7: start no term below the head that the previous incarnation saved.
     const restored = this.#deps.durableHead?.restored(first?.feed)
     if (first === undefined || restored === undefined) return first
     return floor ? this.#withRestored(floor) : this.#nextAfter(restored, first)
@@ -670,8 +809,8 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Extends a request's wait while the coordinator is being replaced, or while a head switch waits for a
-   * lease to expire.
+   * Returns by how much to extend a request's wait that ended at `untilMs`. A wait is extended while the
+   * coordinator is being replaced, or while a head switch waits for a lease to expire.
    */
   #graceMs(untilMs: number): number {
     const { tickMs, recoveryMs } = this.#route.times
@@ -679,16 +818,19 @@ export class GatewayGroup implements Head {
     const own = this.#own()
     const served = this.#current.head
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
-    return served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
-      ? tickMs
-      : 0
+
+    const isHeadExpected =
+      served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
+    return isHeadExpected ? tickMs : 0
   }
 
+  /** Passes on a head move of the served feed, with its feed position converted to an index. */
   #learn(move: HeadMove, served: GroupHead): void {
     this.#deps.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
   }
 }
 
+/** Lists gateways by name and address, for a message to an operator. */
 function describe(gateways: readonly Peer[] = []): string {
   return gateways.map(({ id, address }) => `${nameOf(id)} at ${address}`).join(', ')
 }
@@ -699,7 +841,10 @@ function describe(gateways: readonly Peer[] = []): string {
  */
 function hasReached(head: GroupHead, own: GroupHead): boolean {
   if (isNodeHead(head) || isNodeHead(own)) return objectionByNumbers(own, head) === undefined
+
+  // Within one feed, compare the feed positions. After a switch from the feed to itself, high enough blocks suffice too.
   if (head.feed === own.feed && (switchesOf(head) === switchesOf(own) || objectionByNumbers(own, head)))
     return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })
+
   return objectionByNumbers(own, head) === undefined
 }

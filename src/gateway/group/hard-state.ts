@@ -2,8 +2,8 @@
  * What a gateway keeps on disk, like Raft's hard state, so that its next incarnation can take its place without the
  * control store (rules A7 to A10 in `head/leases/README.md`).
  *
- * A stale state is dangerous, so a file that cannot be updated is erased, and a damaged one is ignored. A withdrawal is
- * dangerous to forget, so a second file has a copy of it.
+ * Restoring a stale state would be unsafe, so a file that cannot be updated is erased, and a damaged one is
+ * ignored. Forgetting a withdrawal would be unsafe too, so a second file keeps a copy of it.
  *
  * Invariant: once `save` has resolved, the file has that state or a later one, or is empty.
  */
@@ -34,10 +34,11 @@ export interface HardState extends Commitments {
 export interface HardStateFile {
   /** The suffix of this incarnation's id: a random id of the file, a dot, and the number of starts with it. */
   readonly incarnation: string
-  /** What the previous incarnation left. */
+  /** The state that the previous incarnation saved. */
   readonly restored: HardState
   /**
-   * Resolves to false if the file could not be written, and was truncated. Absent if it could not be written at the start.
+   * Saves the state. Resolves to false if the file could not be written, and was truncated instead. This
+   * method is absent if the file could not be written at startup.
    *
    * @throws Fault disk/* if it could not be truncated either
    */
@@ -62,13 +63,14 @@ const fileShape = v.pipe(
   }),
 )
 
-/** Returns the suffix for the id of an incarnation that continues no other. */
+/** Returns a random id suffix, for an incarnation that has no hard state of a previous one. */
 export function randomIncarnation(random: Random): string {
   return toHex(random.bytes(RANDOM_ID_BYTES)).slice(2)
 }
 
 /**
- * Starts an incarnation in a directory that no running gateway uses. If that cannot be written, it continues no other.
+ * Restores the hard state from a directory that no running gateway uses, and starts the next incarnation. If
+ * the directory cannot be written, the incarnation gets a random id and keeps only the withdrawal.
  *
  * @param store the address of the control store, because terms mean nothing in another one
  * @throws Fault disk/*
@@ -83,39 +85,23 @@ export async function openHardState(
       log.warn('ignoring a damaged file of the gateway group', { name })
     return text
   }
+
   const parsed = v.safeParse(fileShape, decode(FILE, await readOrDamaged(disk, FILE)))
-  let copy = decode(WITHDRAWAL_FILE, await readOrDamaged(disk, WITHDRAWAL_FILE))
+  const withdrawalCopy = decode(WITHDRAWAL_FILE, await readOrDamaged(disk, WITHDRAWAL_FILE))
+
+  // Continue the previous incarnation only if it used the same control store. Its withdrawal applies in any case.
   const own = parsed.success && parsed.output.store === store ? parsed.output : undefined
   const id = own?.id ?? randomIncarnation(random)
   const starts = (own?.starts ?? 0) + 1
   const initial = {
     term: 0,
     peers: [],
-    withdrawn: parsed.success ? parsed.output.state.withdrawn : copy || undefined,
+    withdrawn: parsed.success ? parsed.output.state.withdrawn : withdrawalCopy || undefined,
   }
   const restored = { ...initial, ...own?.state } as HardState
-  const problem = createProblemLog(log, {
-    job: 'group-state',
-    message: 'cannot save the state of the gateway group; a restart will need the control store',
-    resolved: 'saved the state of the gateway group',
-  })
-  const write = async (text: string, withdrawn = ''): Promise<boolean> => {
-    try {
-      if (withdrawn !== copy) {
-        copy = undefined // a write that fails may still take effect
-        await disk.replace(WITHDRAWAL_FILE, encodeChecked(withdrawn))
-        copy = withdrawn
-      }
-      await disk.replace(FILE, encodeChecked(text))
-      problem.resolved()
-      return true
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      problem.report({ error: error.message })
-      await truncate(disk)
-      return false
-    }
-  }
+
+  // Writes run one after the other. A state that equals the previous one is written only if that write has thrown.
+  const write = createWriter(disk, log, withdrawalCopy)
   let last = { text: '', done: Promise.resolve(true) }
   const save = (state: HardState): Promise<boolean> => {
     const text = JSON.stringify({ id, starts, store, state })
@@ -123,14 +109,50 @@ export async function openHardState(
     last = { text, done: last.done.then(text === last.text ? undefined : next, next) }
     return last.done
   }
-  return (await save(restored).catch(() => false)) // `write` has logged the error
-    ? { incarnation: `${id}.${starts}`, restored, save }
-    : { incarnation: randomIncarnation(random), restored: initial }
+
+  const isWritable = await save(restored).catch(() => false) // `write` has logged the error
+  if (!isWritable) return { incarnation: randomIncarnation(random), restored: initial }
+  return { incarnation: `${id}.${starts}`, restored, save }
 }
 
-/** Empties the file, which needs no free space. */
+/**
+ * Returns the function that writes both files. If a write fails, it empties the state file and resolves to false.
+ *
+ * @param withdrawalCopy the current content of the withdrawal file, or undefined if that is unknown
+ */
+function createWriter(disk: Disk, log: Logger, withdrawalCopy: string | undefined) {
+  const problem = createProblemLog(log, {
+    job: 'group-state',
+    message: 'cannot save the state of the gateway group; a restart will need the control store',
+    resolved: 'saved the state of the gateway group',
+  })
+  let onDisk = withdrawalCopy
+
+  return async (text: string, withdrawn = ''): Promise<boolean> => {
+    try {
+      if (withdrawn !== onDisk) {
+        onDisk = undefined // a write that fails may still take effect
+        await disk.replace(WITHDRAWAL_FILE, encodeChecked(withdrawn))
+        onDisk = withdrawn
+      }
+
+      await disk.replace(FILE, encodeChecked(text))
+      problem.resolved()
+      return true
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+
+      problem.report({ error: error.message })
+      await truncate(disk)
+      return false
+    }
+  }
+}
+
+/** Empties the state file. Unlike replacing it, this works on a full disk. */
 async function truncate(disk: Disk): Promise<void> {
   if ((await readOrDamaged(disk, FILE)) === undefined) return
+
   const file = await disk.open(FILE)
   try {
     await file.truncate(0)
@@ -138,5 +160,6 @@ async function truncate(disk: Disk): Promise<void> {
   } finally {
     await file.close()
   }
+
   await disk.syncDirectory()
 }

@@ -4,15 +4,18 @@
  *
  * - at once, if the coordinator has resigned, or if most voters have lost it and support this gateway;
  * - a little later if half of them do, so that a live coordinator wins a tie;
- * - otherwise only if it has marked the record as doubted, and no coordinator has cleared the mark.
+ * - otherwise only if it has marked the record as *doubted* (`isDoubted`), and no coordinator has cleared the
+ * mark.
  *
  * A gateway that is not a voter starts a term only on an operator's order, or after `--voter-timeout`.
  *
- * A coordinator resigns if a doubter has more support than it has. Each such change increases the number of gateways
- * that follow the coordinator, so a lasting partition does not make terms alternate.
+ * A coordinator resigns if a gateway that has set the mark (a *doubter*) has more support than it has. Each
+ * such change increases the number of gateways that follow the coordinator, so a lasting partition does not
+ * make terms alternate.
  *
  * A gateway with a hard state needs no control store to stop or to restart. A coordinator transfers its term to a
- * follower or to its own next incarnation, and a follower withdraws.
+ * follower or to its own next incarnation, and a follower withdraws. Rule numbers refer to
+ * `head/leases/README.md`.
  */
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -57,10 +60,14 @@ import type { CoordinatorRoute } from './coordinator-route.ts'
 import type { CoordinatorTerm } from './coordinator-term.ts'
 import type { GroupSettings } from './options.ts'
 
+/** The number of doubters that the head record lists. */
 const DOUBTERS_MAX = 4
-/** The faults of a control client that finds another store at the address of its own. */
+/** The faults which mean that a different control store now responds at the configured address. */
 const OTHER_STORE: readonly FaultCode[] = ['handshake/cluster', 'control/store-mismatch']
-/** A coordinator resigns for being slow at most once in this many lease durations: the whole network may be at fault. */
+/**
+ * A coordinator resigns for being slow at most once in this many lease durations, because the whole network
+ * may be at fault.
+ */
 const SLOW_RESIGNATION_LEASES = 3_600
 
 export interface LeaderElectionDeps {
@@ -77,8 +84,11 @@ export interface LeaderElectionDeps {
    */
   readonly floorAfter: (floor: GroupHead | undefined) => GroupHead | undefined
   /**
+   * Starts coordinating the term of `record`.
+   *
    * @param endedMs a time by which the authority of all earlier terms had ended
-   * @param known a round of the previous term from which this gateway was a voter until the end, or its transfer
+   * @param known the transfer that conferred the term, or else a round of the previous term from which this
+   * gateway was a voter until its end
    */
   readonly begin: (
     record: HeadRecord,
@@ -91,35 +101,47 @@ export class LeaderElection {
   readonly self: Peer
   /** The newest head record that was read or written. */
   record: HeadRecord | undefined
+  /** The term that this gateway coordinates, if any. */
   lead: CoordinatorTerm | undefined
-  /** True if no voter shows a sign of life, and this gateway may not start a term. */
+  /** True if no voter responds, and this gateway may not start a term without one. */
   areVotersGone = false
-  /** True from finding another store at the store's address until the store answers again. */
+  /** True while a different control store responds at the configured address. */
   isStoreReplaced = false
   /** The voters of the last record that was read, by this incarnation or an earlier one. */
   peers: readonly Peer[]
   /** True once a coordinator has acknowledged this gateway's withdrawal. */
   isReleased = false
+
   readonly #settings: GroupSettings
   readonly #deps: LeaderElectionDeps
   readonly #candidate: Candidate
+
   readonly #storeRoundTrip = new RoundTrip()
+  /** The revision of the head record, and when it was first read. */
   #seen = { revision: -1, sinceMs: 0 }
+  /** The highest term in any record or heartbeat. */
   #termMax = 0
+  /** When the last read of the control store was sent. */
   #readMs = -Infinity
   /** Since when the control store has not answered; Infinity if it answered the last read. */
   #unansweredSinceMs = Infinity
   #answeredMs = -Infinity
-  /** Since when no heartbeat has arrived, and this gateway has read the record without a gap. */
+
+  /** The later of the last heartbeat and the last recovery of the control store. `--voter-timeout` counts from then. */
   #watchedSinceMs = Infinity
   /** When a heartbeat last showed that the coordinator has authority. */
   #servedMs = -Infinity
+  /** The earliest time to mark the record as doubted again, unless this gateway has more support than last time. */
   #doubt = { fromMs: -Infinity, support: 0 }
+  /** This gateway starts no term before this time. */
   #campaignFromMs = -Infinity
+  /** This gateway gives the current term no promise before this time, so that its last promise can expire. */
   #abstainUntilMs = -Infinity
+  /** The earliest time at which this gateway may resign for being slow. */
   #mayResignFromMs = -Infinity
+
   #hasLeft = false
-  /** A term that no other gateway may coordinate, and that this one has not begun. */
+  /** A term that was transferred to this gateway or was left by its previous incarnation, and has not begun yet. */
   #inherited: Transfer | undefined
 
   constructor(settings: GroupSettings, self: Peer, deps: LeaderElectionDeps) {
@@ -127,6 +149,7 @@ export class LeaderElection {
     this.#settings = settings
     this.#deps = deps
     this.#candidate = createCandidate(this.self, deps.route.times.promiseMsMax, deps.clock.nowMs())
+
     const restored = deps.hardState?.restored
     if (restored !== undefined) restoreCommitments(this.#candidate, restored)
     this.peers = restored?.peers ?? []
@@ -139,31 +162,45 @@ export class LeaderElection {
     const { term, sentMs, missing, coordinator } = heartbeat
     const nowMs = clock.nowMs()
     if (term < this.#candidate.known.term) return undefined
+
+    // A later term supersedes the one that this gateway coordinates or has inherited.
     if (term > (this.lead?.state.round.term ?? Infinity)) this.#endTerm()
     if (term > (this.#inherited?.record.term ?? Infinity)) this.#inherited = undefined
+
     this.#termMax = Math.max(this.#termMax, term)
     this.#candidate.liveCoordinator = coordinator.id
     this.#watchedSinceMs = nowMs
     route.receive(via, heartbeat)
     if (missing.length === 0) this.#servedMs = nowMs
+
     if (coordinator.id === this.self.id || this.isStoreReplaced || this.#hasLeft) return undefined
     if (nowMs < this.#abstainUntilMs && term === this.#candidate.known.term) return undefined
     return givePromise(this.#candidate, { term, sentMs, forMs: route.times.promiseMs }, nowMs)
   }
 
-  /** Follows the coordinator that a transfer names, or becomes it. @throws Fault disk/* */
+  /**
+   * Handles a transfer: follows its recipient, or begins the term if this gateway is the recipient.
+   *
+   * @throws Fault disk/*
+   */
   async receiveTransfer(transfer: Transfer): Promise<void> {
     const { clock, route, begin } = this.#deps
     const { record } = transfer
     const nowMs = clock.nowMs()
     if (record.term <= this.#candidate.known.term) return
+
     if (record.holder?.id !== this.self.id) route.follow(record.holder)
     if (!acceptTransfer(this.#candidate, record, nowMs)) return
-    const inherited = (this.#inherited = { ...transfer, held: undefined, holders: undefined })
+
+    // Save the role before using it. Omit the old leases, which will be outdated if the term has to begin later.
+    const inherited = { ...transfer, held: undefined, holders: undefined }
+    this.#inherited = inherited
     await this.#save()
     if (this.#inherited !== inherited || this.#needsElection(inherited)) return
+
     this.#inherited = undefined
     if (record.term !== this.#candidate.known.term || this.isStoreReplaced) return
+
     this.#adopt(record)
     this.lead = begin(record, nowMs, transfer)
   }
@@ -175,14 +212,18 @@ export class LeaderElection {
    */
   async tick(): Promise<void> {
     const { route, floorAfter } = this.#deps
+
+    // Transfer the previous incarnation's term to this one, once the control store has responded or has timed out.
     const old = this.#inherited
-    const hasAsked = this.record !== undefined || !this.isStoreReachable(route.times.silenceMs)
-    if (old && old.record.holder?.id !== this.self.id && hasAsked && floorAfter(old.record.floor)) {
+    const hasTriedStore = this.record !== undefined || !this.isStoreReachable(route.times.silenceMs)
+    if (old && old.record.holder?.id !== this.self.id && hasTriedStore && floorAfter(old.record.floor)) {
       this.#inherited = undefined
       await this.receiveTransfer({ ...old, record: { ...old.record, ...transferTo(this.self, old.record) } })
     }
+
     await this.#save().catch((error: unknown) => {
-      // It cannot write the head record now, not even to resign, so it lets a voter with another disk take over.
+      // Step down if a voter at another address, and so with another disk, can take over. Without its hard
+      // state, this gateway cannot write the head record, not even to resign.
       const canTakeOver = ({ id, address }: Peer): boolean =>
         includes(this.peers, id) && splitThread(address).address !== splitThread(this.self.address).address
       if (this.isStoreReachable(route.times.silenceMs) && this.lead?.followers.staying().some(canTakeOver))
@@ -196,14 +237,17 @@ export class LeaderElection {
     const { clock, route } = this.#deps
     const { tickMs, heartbeatMs, renewMs } = route.times
     const { lead } = this
-    if (lead === undefined)
-      return route.isReached() && clock.nowMs() < this.#servedMs + heartbeatMs + tickMs
-        ? renewMs / 2
-        : undefined
+
+    if (lead === undefined) {
+      const hasRecentHeartbeat = route.isReached() && clock.nowMs() < this.#servedMs + heartbeatMs + tickMs
+      return hasRecentHeartbeat ? renewMs / 2 : undefined
+    }
+
     if (!lead.isSteady()) return undefined
     return lead.followers.isEmpty() && lead.isFloorCurrent() ? renewMs : heartbeatMs
   }
 
+  /** Returns false once the control store has failed to answer for `timeoutMs`. */
   isStoreReachable(timeoutMs = this.#deps.route.times.takeoverMs): boolean {
     return this.#deps.clock.nowMs() < this.#unansweredSinceMs + timeoutMs
   }
@@ -217,34 +261,56 @@ export class LeaderElection {
     const { clock, route } = this.#deps
     const sentMs = clock.nowMs()
     if (sentMs < this.#readMs + this.#readIntervalMs() - route.times.tickMs / 2) return
+
     const stored = await this.#read(sentMs)
     if (this.#hasLeft) return
+
     const { record } = stored
     const { lead } = this
-    // The record was deleted or restored, or predates a transfer, or the read is older than a heartbeat.
+
+    // The record may show an earlier term than this gateway knows: it was deleted or restored, or predates a
+    // transfer, or the read is older than a heartbeat. A coordinator then writes its own record again, and a
+    // follower of a working coordinator ignores it.
     const isOutdated = (record?.term ?? 0) < this.#candidate.known.term
     if (isOutdated && lead && (lead.hasAuthority() || isHeirOf(record, lead.state.round.term)))
       return this.#renewTerm(lead, stored, this.record as HeadRecord)
     if (isOutdated && lead === undefined && this.#isServed()) return
+
     this.#observe(stored)
+
+    // Keep an inherited term while the record has no later election.
     const inherited = this.#inherited
     if (inherited && isHeirOf(record, inherited.record.term)) {
       if (!this.#needsElection(inherited)) return
-      // All stored voters may have withdrawn, so the role stays on disk until the record shows it. Then it resigns.
-      if (record?.term !== inherited.record.term) return void (await stored.writeRecord(inherited.record))
+
+      // This gateway cannot begin the term, so it records the term first and resigns in a later step. Until then the
+      // role stays on disk, because all the stored voters may have withdrawn.
+      if (record?.term !== inherited.record.term) {
+        await stored.writeRecord(inherited.record)
+        return
+      }
     }
     this.#inherited = undefined
+
+    // As the recorded coordinator, continue the term unless another gateway would do better.
     if (record?.holder?.id === this.self.id && lead?.state.round.term === record.term) {
       const reason = this.#reasonToResign(lead, record)
       if (reason === undefined) return this.#renewTerm(lead, stored, record)
+
       this.#deps.log.warn('resigning as coordinator of the gateway group', { reason })
       this.#campaignFromMs = clock.nowMs() + this.#settings.leaseDurationMs + this.#graceMs()
     }
+
     this.#endTerm()
     if (record?.holder !== undefined && record.term < this.#candidate.known.term)
       return this.#campaign(stored)
-    // This gateway has resigned, or never received the confirmation that it had won.
-    if (record?.holder?.id === this.self.id) return void (await stored.writeRecord(this.#resigned(record)))
+
+    // Remove this gateway from the record if it has stepped down, or never received the confirmation that it had won.
+    if (record?.holder?.id === this.self.id) {
+      await stored.writeRecord(this.#resigned(record))
+      return
+    }
+
     route.follow(record?.holder)
     await this.#campaign(stored)
   }
@@ -259,22 +325,28 @@ export class LeaderElection {
   async leave(high: GroupHead | undefined): Promise<void> {
     const { clock, route, hardState, send } = this.#deps
     this.#hasLeft = true
-    // Gateways that stop together may transfer a term to each other, so any round may find this one in either role.
+
+    // Transfer the term or withdraw, until a coordinator acknowledges the withdrawal. Check the role in each
+    // iteration, because gateways that stop together may transfer a term to each other.
     const untilMs = clock.nowMs() + route.times.recoveryMs
-    for (
-      ;
-      hardState?.save && !this.isReleased && clock.nowMs() < untilMs;
-      await clock.sleep(route.times.tickMs)
-    ) {
+    while (hardState?.save && !this.isReleased && clock.nowMs() < untilMs) {
       if (this.lead !== undefined) {
         if (!(await this.#transfer(this.lead))) break
-      } else if (route.coordinator === undefined) break
-      else if (route.isReached() && route.coordinator.id !== this.self.id && this.#inherited === undefined) {
+      } else if (route.coordinator === undefined) {
+        break
+      } else if (
+        route.isReached() &&
+        route.coordinator.id !== this.self.id &&
+        this.#inherited === undefined
+      ) {
         const withdrawal = withdraw(this.#candidate, route.heartbeat?.term ?? 0)
         if (withdrawal === undefined || !(await this.#save())) break
         send(withdrawal)
       }
+
+      await clock.sleep(route.times.tickMs)
     }
+
     await this.#resign(high)
   }
 
@@ -282,19 +354,25 @@ export class LeaderElection {
   async #transfer(lead: CoordinatorTerm): Promise<boolean> {
     const { state, followers } = lead
     const own = lead.transferable()
+    if (own === undefined) return false
+
+    // The successor must be a recorded member with a hard state, which shows in the suffix of its id.
     const successor = followers.staying().find(({ id }) => durableIdOf(id) !== id && isRecorded(state, id))
-    if (own === undefined || successor === undefined) return own !== undefined && own.record.voters.length > 1
+    if (successor === undefined) return own.record.voters.length > 1
+
     const record = { ...own.record, ...transferTo(successor, own.record) }
     const nowMs = this.#deps.clock.nowMs()
-    const holders = [...state.gateways].flatMap(([id, { untilMs }]) =>
-      nowMs < untilMs && id !== this.self.id ? id : [],
-    )
+    const holders = [...state.gateways]
+      .filter(([id, { untilMs }]) => nowMs < untilMs && id !== this.self.id)
+      .map(([id]) => id)
     const transfer = {
       ...own,
       record,
       holders,
       held: state.phase.kind === 'takeover' ? undefined : state.phase.served,
     }
+
+    // A9: erase the role from the hard state before sending the transfer.
     this.lead = undefined
     await this.receiveTransfer(transfer)
     await this.#save()
@@ -302,45 +380,57 @@ export class LeaderElection {
     return true
   }
 
-  /** Resigns in the control store, so that any gateway can start a term at once. Without the store, the term stays on disk. */
+  /**
+   * Resigns in the control store, so that any gateway can start a term at once. Without the store, the term
+   * stays on disk.
+   */
   async #resign(high: GroupHead | undefined): Promise<void> {
     const { id } = this.self
     const { claim, known } = this.#candidate
     const term = this.lead?.state.round.term
     const isOwn = (record: HeadRecord | undefined): boolean =>
       isHeirOf(record, term) || (record?.holder?.id === id && record.term >= known.term)
-    for (let isDone = claim === undefined && !isOwn(this.record); !isDone; ) {
+
+    // Repeat until a compare-and-set succeeds, or none is needed.
+    let isDone = claim === undefined && !isOwn(this.record)
+    while (!isDone) {
       const { record, revision, writeRecord } = await this.#read(this.#deps.clock.nowMs())
       if (record === undefined) return
+
       this.lead = undefined
-      const members = record.members.filter((member) => member !== id)
-      if (isOwn(record))
+      if (isOwn(record)) {
+        const members = record.members.filter((member) => member !== id)
         isDone = await writeRecord({
           ...this.#resigned(record),
           members,
           floor: mergeHeads(record.floor, [high]),
         })
-      // A claim that is still in transit would leave a term that nobody resigns.
-      else isDone = revision !== claim?.revision || (await writeRecord(record))
+      } else {
+        // If this gateway's claim is still in transit, rewrite the record so that the claim fails. Otherwise it
+        // could start a term that nobody resigns.
+        isDone = revision !== claim?.revision || (await writeRecord(record))
+      }
     }
   }
 
-  /** Resolves to true once the current state is on disk. */
+  /** Saves the hard state. Resolves to true once it is on disk, and to false if it cannot be saved. */
   async #save(): Promise<boolean> {
     const { hardState, route } = this.#deps
-    const peers = distinct([...(route.coordinator ? [route.coordinator] : []), ...this.peers]).slice(
-      0,
-      GATEWAYS_MAX,
-    )
+    const known = route.coordinator ? [route.coordinator, ...this.peers] : this.peers
+    const peers = distinct(known).slice(0, GATEWAYS_MAX)
     const lead = this.lead?.transferable() ?? this.#inherited
     return hardState?.save?.({ ...commitmentsOf(this.#candidate), peers, lead }) ?? false
   }
 
-  /** Returns true if this gateway has received a term that it cannot begin, because the record may not cover its leases. */
+  /**
+   * Returns true if this gateway has received a term that it cannot begin, because its own leases are longer
+   * than that term's (A9).
+   */
   #needsElection({ record, leaseDurationMs }: Transfer): boolean {
     return record.holder?.id === this.self.id && leaseDurationMs < this.#settings.leaseDurationMs
   }
 
+  /** Returns the record without a coordinator, and without this gateway among the voters. */
   #resigned(record: HeadRecord): HeadRecord {
     return { ...record, holder: undefined, voters: record.voters.filter(({ id }) => id !== this.self.id) }
   }
@@ -351,38 +441,57 @@ export class LeaderElection {
     return route.isReached() && clock.nowMs() < this.#servedMs + route.times.silenceMs
   }
 
-  /** A follower reads the record now and then, so that it knows its peers if the store and the coordinator fail together. */
+  /**
+   * Returns the time between two reads of the head record. Even a follower of a working coordinator reads it
+   * now and then, so that it knows its peers if the store and the coordinator fail together.
+   */
   #readIntervalMs(): number {
     const { clock, route } = this.#deps
     const { tickMs, heartbeatMs, takeoverMs } = route.times
+
     if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return 2 * heartbeatMs // in time to clear a doubt
     if (this.lead !== undefined) return this.lead.isWriting() ? tickMs : heartbeatMs
+
     if (this.#isServed()) return this.#settings.leaseDurationMs
     return clock.nowMs() < this.#servedMs + takeoverMs ? tickMs : heartbeatMs
   }
 
+  /**
+   * Reads the group's keys, and tracks the health of the control store. Each record write saves the hard
+   * state first (A7).
+   */
   async #read(sentMs: number): Promise<StoredGroup> {
     const { control, clock, route } = this.#deps
     const { group, leaseDurationMs } = this.#settings
     const isRetry = this.#unansweredSinceMs < sentMs
     this.#readMs = sentMs
     this.#unansweredSinceMs = Math.min(this.#unansweredSinceMs, sentMs)
+
     const stored = await readGroup(control, group).catch((error: unknown) => {
-      // Gateways that start now form a group in the other store, so this one must not go on with promises alone.
+      // Step down if the store was replaced. Gateways that start now form a group in the new store, so this
+      // one must not keep its authority through promises alone.
       this.isStoreReplaced ||= hasFaultCode(error, OTHER_STORE)
       if (this.isStoreReplaced) this.#endTerm()
       throw error
     })
+
     const nowMs = clock.nowMs()
     this.isStoreReplaced = false
     this.#unansweredSinceMs = Infinity
-    // The voters may have been unable to respond meanwhile, because the store was down for them too.
+
+    // Restart `--voter-timeout` after an outage of the store, during which the voters could not respond
+    // through it.
     if (nowMs > this.#answeredMs + route.times.recoveryMs) this.#watchedSinceMs = nowMs
     this.#answeredMs = nowMs
-    // A read that waited for an election says nothing about the distance.
+
+    // Cap the sample, because a read that waited for an election in the store does not reflect the network's
+    // latency.
     this.#storeRoundTrip.add(Math.min(nowMs - sentMs, leaseDurationMs / 2))
-    // A store that comes back empty may have lost the record of a live coordinator, which will write it again.
+
+    // Delay any campaign if the store comes back empty. It may have lost the record of a live coordinator,
+    // which will write it again.
     if (isRetry && stored.record === undefined) this.#campaignFromMs = nowMs + route.times.promiseMsMax
+
     return { ...stored, writeRecord: (record) => this.#save().then(() => stored.writeRecord(record)) }
   }
 
@@ -391,33 +500,42 @@ export class LeaderElection {
     return this.#settings.leaseDurationMs / 2 + 2 * (this.#storeRoundTrip.smoothedMs() ?? 0)
   }
 
+  /** Updates this gateway's knowledge of the term and the voters from a read of the control store. */
   #observe({ record, revision }: StoredGroup): void {
     const nowMs = this.#deps.clock.nowMs()
     if (revision !== this.#seen.revision) this.#seen = { revision, sinceMs: nowMs }
     this.areVotersGone = false
     if (record === undefined) return
+
     observeElection(this.#candidate, { ...record, revision }, nowMs)
-    // Only the coordinator clears a doubt.
+
+    // If this gateway's doubt was cleared, the coordinator is alive, because no other gateway clears it.
     if (!record.isDoubted && includes(record.doubters, this.self.id) && record.holder !== undefined)
       this.#candidate.liveCoordinator = record.holder.id
+
     this.record = record
     this.peers = record.voters
     this.#termMax = Math.max(this.#termMax, record.term)
   }
 
+  /** Stops coordinating, if this gateway does. It does not write the head record. */
   #endTerm(): void {
     if (this.lead === undefined) return
+
     stepDown(this.#candidate, this.#deps.clock.nowMs())
     this.lead.end()
     this.lead = undefined
   }
 
+  /** Returns why the coordinator should resign, or undefined if it should continue. */
   #reasonToResign(lead: CoordinatorTerm, { isDoubted, doubters }: HeadRecord): string | undefined {
     const nowMs = this.#deps.clock.nowMs()
     const doubter = isDoubted ? doubters.at(-1) : undefined
+
     if (!lead.isFit()) return 'another gateway has a later head or term'
     if (doubter !== undefined && doubter.support > lead.followers.support())
       return `more gateways reach ${doubter.id} than this one`
+
     if (nowMs < this.#mayResignFromMs || !lead.isSlowForMost()) return undefined
     this.#mayResignFromMs = nowMs + SLOW_RESIGNATION_LEASES * this.#settings.leaseDurationMs
     return 'most gateways respond to it too late'
@@ -426,60 +544,91 @@ export class LeaderElection {
   /** Writes the coordinator's changes over `record`, clears a doubt, and carries out an operator's order. */
   async #renewTerm(lead: CoordinatorTerm, stored: StoredGroup, record: HeadRecord): Promise<void> {
     const { order } = stored
+
+    // Keep the recorded lease duration while leases of earlier terms may be outstanding.
     const hasInherited = this.#deps.clock.nowMs() < lead.state.inheritedUntilMs
     const leaseMsMax = hasInherited ? record.leaseMsMax : this.#settings.leaseDurationMs
     const changes = lead.prepareWrite(this.#graceMs(), this.#deps.control.isCompacted?.() ?? true)
     const next = { ...record, ...changes, leaseMsMax, isDoubted: false }
+
     if (record.isDoubted) this.#deps.route.dialDoubters(record)
     if (lead.isWriting() || JSON.stringify(next) !== JSON.stringify(stored.record)) {
       if (!(await stored.writeRecord(next)) || lead !== this.lead) return
       this.record = next
       lead.confirmWrite()
     }
+
     const response = lead.stepFeedSwitch(order)
     if (order !== undefined && response !== undefined && response !== order.response)
       await stored.writeOrder({ ...order, response })
   }
 
+  /** Takes the next step towards replacing the coordinator, by the rules in this file's header. */
   async #campaign(stored: StoredGroup): Promise<void> {
     const { clock, route } = this.#deps
     const nowMs = clock.nowMs()
+
+    // If the store has lost the record, use the last one that was read, with unknown voters and members.
     const old =
       stored.record ??
       (this.record && { ...this.record, isDoubted: true, voters: [], members: [UNKNOWN_MEMBER] })
-    // A claim whose outcome is unknown stops this gateway's promises until the revision changes.
-    if (stored.record && this.#candidate.claim) return void (await stored.writeRecord(stored.record))
+
+    // Rewrite the record if the outcome of a claim is unknown. This gateway gives no promises until the revision changes.
+    if (stored.record && this.#candidate.claim) {
+      await stored.writeRecord(stored.record)
+      return
+    }
     if (old?.holder === undefined) return this.#claim(stored, old)
+
+    // Wait until the coordinator has shown no authority for the length of a promise. A voter gives a new coordinator
+    // extra time to collect its first promises.
     const { promiseMs, takeoverMs } = route.times
     const graceMs = this.#graceMs()
     const isVoter = includes(old.voters, this.self.id)
-    // A new coordinator first needs time to collect its voters' promises.
     const { sinceMs } = this.#candidate.known
-    const quietMs = nowMs - (this.#servedMs >= sinceMs ? this.#servedMs : sinceMs + (isVoter ? graceMs : 0))
+    const firstDueMs = isVoter ? sinceMs + graceMs : sinceMs
+    const quietMs = nowMs - (this.#servedMs >= sinceMs ? this.#servedMs : firstDueMs)
     if (quietMs < promiseMs) return
-    const support = 1 + route.supporters().filter(({ id }) => includes(old.voters, id)).length
-    if (isVoter && 2 * support > old.voters.length && !route.isReached()) return this.#claim(stored, old)
-    if (isVoter && quietMs < promiseMs + graceMs) return
-    if (isVoter && 2 * support === old.voters.length && !route.isReached()) return this.#claim(stored, old)
+
+    // Claim the next term at once with the support of most voters, and after the grace period with half of them.
+    if (isVoter) {
+      const support = 1 + route.supporters().filter(({ id }) => includes(old.voters, id)).length
+      if (2 * support > old.voters.length && !route.isReached()) return this.#claim(stored, old)
+      if (quietMs < promiseMs + graceMs) return
+      if (2 * support === old.voters.length && !route.isReached()) return this.#claim(stored, old)
+    }
+
+    // Otherwise mark the record, and claim the term only if the coordinator fails to clear the mark.
     if (!old.isDoubted) return this.#raiseDoubt(stored, old)
     const ignoredMs = nowMs - this.#seen.sinceMs
     if (ignoredMs < graceMs) return
     if (authorityEndMs(this.#candidate, old, nowMs) < Infinity) return this.#claim(stored, old)
-    // The stored voters may all have withdrawn, and the role may have been lost in a transfer or a resignation.
+
+    // A10: record a transfer that its recipient has not written. The stored voters may all have withdrawn, and the
+    // transfer names voters that can start a term.
     const transfer = unrecordedTransfer(this.#candidate, old)
-    if (transfer) return void (await stored.writeRecord({ ...old, ...transfer, votersStep: 0 }))
+    if (transfer) {
+      await stored.writeRecord({ ...old, ...transfer, votersStep: 0 })
+      return
+    }
+
     this.areVotersGone = ignoredMs >= takeoverMs && !route.isReached()
     if (this.areVotersGone) await this.#forceIfAllowed(stored, old)
   }
 
-  /** Starts a term without a voter, if the operator has ordered that or its time has come. This waives A4, but keeps the floor. */
+  /**
+   * Starts a term although this gateway is no voter, if the operator has forced that or `--voter-timeout` has
+   * passed. This waives A4, but keeps the floor.
+   */
   async #forceIfAllowed(stored: StoredGroup, old: HeadRecord): Promise<void> {
     const { clock, log, metrics } = this.#deps
     const silentMs = Math.floor(clock.nowMs() - Math.max(this.#seen.sinceMs, this.#watchedSinceMs))
     const isOrdered = stored.order?.isForced === true
     if (!isOrdered && silentMs < (this.#settings.voterTimeoutMs ?? Infinity)) return
+
     await this.#claim(stored, { ...old, voters: [] })
     if (this.lead === undefined) return
+
     metrics.forcedTakeovers.add(1)
     log.warn('took over the gateway group without its voters; any that still run may serve another head', {
       cause: isOrdered ? 'drover switch --force' : '--voter-timeout',
@@ -496,13 +645,17 @@ export class LeaderElection {
     const nowMs = clock.nowMs()
     const floor = floorAfter(old?.floor)
     if (floor === undefined || nowMs < this.#campaignFromMs) return
+
+    // If this gateway's promise is still valid, stop renewing it so that it expires.
     const endedMs = claimTerm(this.#candidate, { term: 0, voters: [], ...old, revision }, nowMs)
     if (endedMs === undefined) {
       this.#abstainUntilMs = nowMs + this.#graceMs()
       return
     }
-    // The voters of a coordinator that resigned have not had time to show their support.
-    const kept = old?.holder === undefined && includes(old?.voters ?? [], self.id) ? (old?.voters ?? []) : []
+
+    // Keep the voters of a coordinator that has resigned, because they have not had time to show their support.
+    const oldVoters = old?.voters ?? []
+    const kept = old?.holder === undefined && includes(oldVoters, self.id) ? oldVoters : []
     const record: HeadRecord = {
       term: Math.floor(this.#termMax) + 1,
       holder: self,
@@ -514,17 +667,24 @@ export class LeaderElection {
       members: old?.members ?? [self.id],
       floor,
     }
-    // The record does not show the transfers of its term, but each of them has kept this gateway as a voter.
+
+    // Find the round since which this gateway has been a voter, which decides whether its ceiling counts (T3). If
+    // the term was transferred after the record was written, each transfer has kept it as a voter from step 0.
     const { term } = this.#candidate.known
-    const wasVoter = old?.votersStep !== undefined && includes(old.voters, self.id)
-    const votingSince = wasVoter ? { term, step: term === old.term ? old.votersStep : 0 } : undefined
+    let votingSince: Round | undefined
+    if (old?.votersStep !== undefined && includes(old.voters, self.id)) {
+      votingSince = { term, step: term === old.term ? old.votersStep : 0 }
+    }
+
     if (!(await writeRecord(record)) || this.#hasLeft) return
     if (record.term < this.#candidate.known.term) return // a heartbeat has announced the next term meanwhile
+
     observeElection(this.#candidate, { ...record, revision: -1 }, clock.nowMs())
     this.#adopt(record)
     this.lead = begin(record, endedMs, { votingSince })
   }
 
+  /** Makes this the current record, with this gateway as its coordinator. */
   #adopt(record: HeadRecord): void {
     this.record = record
     this.#termMax = record.term
@@ -532,18 +692,25 @@ export class LeaderElection {
     this.#deps.route.follow(this.self)
   }
 
-  /** Marks the record as doubted. While the coordinator clears the mark, a gateway repeats it only now and then. */
+  /**
+   * Marks the record as doubted. If the coordinator clears the mark, this gateway repeats it only after a
+   * pause, or with more support.
+   */
   async #raiseDoubt({ writeRecord }: StoredGroup, record: HeadRecord): Promise<void> {
     const { clock, route } = this.#deps
     const support = 1 + route.supporters().length
     if (clock.nowMs() < this.#doubt.fromMs && support <= this.#doubt.support) return
+
     const others = record.doubters.filter(({ id }) => id !== this.self.id).slice(1 - DOUBTERS_MAX)
     if (await writeRecord({ ...record, isDoubted: true, doubters: [...others, { ...this.self, support }] }))
       this.#doubt = { fromMs: clock.nowMs() + route.times.recoveryMs, support }
   }
 }
 
-/** Returns true if the coordinator of `term` holds the stored record, or has got its role from the holder by transfers. */
+/**
+ * Returns true if the record has a coordinator, and `term` is the recorded term or has followed it by
+ * transfers alone.
+ */
 function isHeirOf(record: HeadRecord | undefined, term = 0): boolean {
   return record?.holder !== undefined && descendsFrom(term, record.term)
 }

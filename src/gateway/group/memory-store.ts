@@ -9,6 +9,7 @@ import type { GroupStore } from './store.ts'
 export function createMemoryStore(): GroupStore {
   const items = new Map<string, Item>()
   let revision = 0
+
   return {
     list: async (prefix) => ({
       revision,
@@ -17,6 +18,7 @@ export function createMemoryStore(): GroupStore {
     async write(puts, guards = []) {
       if (guards.some((guard) => guard.revision !== (items.get(guard.key)?.revision ?? 0)))
         return { kind: 'conflict' }
+
       revision++
       for (const { key, value } of puts) {
         if (value === null) items.delete(key)

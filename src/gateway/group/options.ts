@@ -41,7 +41,7 @@ export const gatewayGroupOptions = {
   voterTimeoutMs: {
     flag: 'voter-timeout',
     type: 'duration',
-    // A coordinator that is alive needs time to reconnect to the control store, and to respond through it.
+    // The minimum allows a live coordinator to reconnect to the control store, and to respond through it.
     min: 10_000,
     group: 'Gateway group',
     help: 'Time for which a new gateway waits if none of the gateways that may coordinate its group responds (default: until drover switch --force)',
@@ -69,6 +69,7 @@ export const LEASE_DURATION_MS = 1_000
  */
 export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
   const roundTripMs = Math.min(measuredMs, 0.45 * leaseDurationMs)
+
   return {
     tickMs: leaseDurationMs / 20,
     /** Interval of the coordinator's heartbeats, and of its reads from the control store. */
@@ -77,10 +78,17 @@ export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
     renewMs: leaseDurationMs / 4,
     /** A gateway that does not respond within this time is suspected of having failed. */
     silenceMs: 0.3 * leaseDurationMs + roundTripMs,
-    /** How long a head switch pauses the others for a silent gateway. A retransmission costs a second round trip. */
+    /**
+     * How long a head switch waits for a silent gateway, while the others pause. It allows for one
+     * retransmission.
+     */
     closeTimeoutMs: Math.min(0.25 * leaseDurationMs + 2 * roundTripMs, 0.7 * leaseDurationMs),
+    /** The duration of a voter's promise not to start a term. */
     promiseMs: 0.6 * leaseDurationMs + 2 * roundTripMs,
-    /** A restarted gateway waits this long for the promises that it has forgotten, so no release may promise more. */
+    /**
+     * The longest promise. A restarted gateway waits this long for those that it has forgotten, so no release
+     * may exceed it.
+     */
     promiseMsMax: 1.5 * leaseDurationMs,
     /** How long a gateway may be slow before the others work around it. */
     recoveryMs: 2 * leaseDurationMs,

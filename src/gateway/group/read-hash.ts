@@ -9,8 +9,8 @@ import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 
 /**
- * Returns the hash of block `number` on the chain of `head`, or undefined if nobody returns it in time. A new feed may
- * start after that block, so a node that has `head` answers for a replica that cannot.
+ * Returns the hash of block `number` on the chain of `head`, or undefined if no source responds in time. It
+ * asks the replica first, and then the nodes that have `head`, because a new feed may start after that block.
  */
 export async function readHash(
   { replica, masters }: { readonly replica: Link | undefined; readonly masters: readonly Link[] },
@@ -20,16 +20,19 @@ export async function readHash(
   const tag = quantityText(number)
   const own = await hashFrom(replica, { head, body: encodeCall('eth_getHeaderByNumber', [tag]) })
   if (own !== undefined) return own
+
   const body = encodeCall('eth_getBlockByNumber', [tag, false], { at: toCheck(head.head), cause: 'check' })
   return (await Promise.all(masters.map((master) => hashFrom(master, { body })))).find(Boolean)
 }
 
+/** Sends a request for a block or a header, and returns the hash in its result. */
 async function hashFrom(
   link: Link | undefined,
   request: { readonly head?: HeadContext; readonly body: Uint8Array },
 ): Promise<BlockHash | undefined> {
   const deadlineMs = gatewayLimits.headWaitMaxMs.value
   const outcome = await link?.request({ ...request, deadlineMs }, new AbortController())
+
   const json = outcome?.kind === 'response' ? await resultOf(outcome.response) : undefined
   return (JSON.parse(json ?? 'null') as { readonly hash?: BlockHash } | null)?.hash
 }

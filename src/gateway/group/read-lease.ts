@@ -1,6 +1,7 @@
 /**
  * This gateway's read lease, which allows it to bind requests to the group's head. Drives the holder state
- * machine (`head/leases/holder.ts`) and renews the lease in time.
+ * machine (`head/leases/holder.ts`) and renews the lease in time. Rule numbers refer to
+ * `head/leases/README.md`.
  */
 import type { Clock } from '#base/io/clock.ts'
 import {
@@ -36,11 +37,15 @@ export interface ReadLeaseDeps {
 export class ReadLease {
   /** True if the newest lease had no duration (C7). */
   isZeroLength = false
+
   readonly #holder = createHolder()
   readonly #deps: ReadLeaseDeps
+
   #requestedMs = -Infinity
   #isRequesting = false
+  /** When the `close` message of the current head switch arrived. */
   #closedMs: number | undefined
+  /** How far the wall clock was ahead of the monotonic clock at the last check. */
   #wallAheadMs = Infinity
   #hasLeft = false
 
@@ -59,10 +64,13 @@ export class ReadLease {
    */
   bind(arrivedMs: number): GroupHead | undefined {
     if (this.#deps.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
+
     const head = bind(this.#holder, arrivedMs)
     if (head !== undefined || this.#isRequesting) return head
+
+    // Send the lease request in a microtask, so that it also covers the other requests of this event loop turn.
     this.#isRequesting = true
-    void Promise.resolve().then(() => this.request()) // after the other requests of this event loop turn have read the clock
+    void Promise.resolve().then(() => this.request())
     return undefined
   }
 
@@ -72,15 +80,17 @@ export class ReadLease {
     return bind(this.#holder, atMs)
   }
 
-  /** See `ceilingOf`. */
+  /** Returns an upper bound for the heads that an ended term has leased, if one is known. See `ceilingOf`. */
   ceiling(votingSince: Round): GroupHead | undefined {
     return ceilingOf(this.#holder, votingSince)
   }
 
+  /** Returns true while a lease request is outstanding. */
   isRequesting(): boolean {
     return this.#isRequesting
   }
 
+  /** Requests a lease, unless this gateway has left the group. */
   request(): void {
     if (!this.#hasLeft) this.#send(requestLease(this.#holder, this.#deps.clock.nowMs()))
   }
@@ -98,26 +108,34 @@ export class ReadLease {
   receive(message: ToHolder): boolean {
     const { clock, metrics } = this.#deps
     if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return false
+
     this.checkClock()
     const nowMs = clock.nowMs()
     const reply = stepHolder(this.#holder, message, nowMs)
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
+
     if (message.kind !== 'lease' || message.nonce === 0) return false
-    // Otherwise each late lease would trigger another request, and a backlog would never shrink.
+
+    // Keep waiting if a later request is outstanding. Otherwise each late lease would trigger another
+    // request, and a backlog would never shrink.
     this.#isRequesting = message.nonce < this.#holder.nonce
     this.isZeroLength = message.forMs === 0
     if (this.isZeroLength) metrics.zeroLengthLeases.add(1)
+
     if (this.#closedMs !== undefined) metrics.headSwitchDuration.observe((nowMs - this.#closedMs) / 1_000)
     this.#closedMs = undefined
     return true
   }
 
+  /** Renews the lease if that is due. */
   tick(): void {
     const { tickMs, renewMs } = this.#deps.times()
     const nowMs = this.#deps.clock.nowMs()
     this.checkClock()
-    // Requests that wait for a lease need one that was requested after they arrived.
+
+    // Repeat the lease request sooner if one is outstanding and the lease is about to expire, because waiting
+    // calls need a lease that was requested after they arrived.
     const isUrgent = this.#isRequesting && nowMs + renewMs >= this.#holder.untilMs
     if (nowMs >= this.#requestedMs + (isUrgent ? tickMs / 2 : renewMs - tickMs / 2)) this.request()
   }
@@ -132,6 +150,7 @@ export class ReadLease {
     const hasJumped = aheadMs > this.#wallAheadMs + JUMP_MS
     this.#wallAheadMs = aheadMs
     if (!hasJumped) return
+
     releaseLeases(this.#holder)
     suspended()
   }

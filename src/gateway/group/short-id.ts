@@ -1,9 +1,13 @@
-/** Shortens gateway ids. Two gateways with the same id would take each other for a restart (rule A6). */
+/**
+ * Shortens gateway ids and keeps them distinct, because a gateway treats another with the same id as its own
+ * earlier incarnation (rule A6 in `head/leases/README.md`).
+ */
 import { fnv } from '#base/lib/prng.ts'
 
 /** Returns an id of at most this length. A longer one ends with a hash, because pod names differ only at the end. */
 export function shortenId(id: string, charactersMax: number): string {
   if (id.length <= charactersMax) return id
+
   const hash = `-${(fnv(id) >>> 0).toString(16).padStart(8, '0')}`
   return id.slice(0, charactersMax - hash.length) + hash
 }

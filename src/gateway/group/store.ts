@@ -14,6 +14,7 @@ const POLL_INTERVAL_MS = 100
 /** TTL of an order, so that it expires if its command is killed. */
 const ORDER_TTL_MS = 5_000
 
+/** The feed that `drover switch` asks for. A field that is absent matches every feed. */
 export interface TargetFeed {
   readonly cluster?: string | undefined
   readonly generation?: number | undefined
@@ -21,7 +22,9 @@ export interface TargetFeed {
   readonly isForced?: boolean | undefined
 }
 
+/** An operator's request to serve another feed, as it is kept in the control store. */
 export interface SwitchOrder extends TargetFeed {
+  /** The control store lease of the command that wrote the order. It also identifies the order. */
   readonly lease: string
   /** The coordinator's response: `SWITCHED`, or the reason why it is waiting. */
   readonly response?: string | undefined
@@ -40,18 +43,20 @@ const orderShape = v.strictObject({
 /** The subset of the control store that gateways use. They need neither its leases nor its watches. */
 export type GroupStore = Pick<Control, 'list' | 'write' | 'isCompacted'>
 
+/** The result of one read of a group's keys, with functions that update them. */
 export interface StoredGroup {
   readonly record: HeadRecord | undefined
   /** Revision of the head record, or 0 if there is none. */
   readonly revision: number
   readonly order: SwitchOrder | undefined
   /**
-   * Compare-and-set, like `writeOrder`: writes only if the key is unchanged since the read, and returns
+   * Replaces the head record by compare-and-set: writes only if it is unchanged since the read, and returns
    * whether it did.
    *
    * @throws Fault control/*
    */
   writeRecord(record: HeadRecord): Promise<boolean>
+  /** Replaces the order, in the same way. */
   writeOrder(order: SwitchOrder): Promise<boolean>
 }
 
@@ -63,20 +68,26 @@ export interface StoredGroup {
 export async function readGroup(control: GroupStore, group: string): Promise<StoredGroup> {
   const prefix = `groups/${group}/`
   const { items } = await control.list(prefix)
+
   const itemAt = (key: string): Item =>
     items.find((item) => item.key === key) ?? { key, value: '', revision: 0 }
   const head = itemAt(`${prefix}head`)
   const order = itemAt(`${prefix}switch`)
-  const write = async ({ key, revision }: Item, value: object, lease?: string): Promise<boolean> =>
-    (await control.write([{ key, value: JSON.stringify(value), lease }], [{ key, revision }])).kind === 'done'
+
+  const write = async ({ key, revision }: Item, value: object, lease?: string): Promise<boolean> => {
+    const outcome = await control.write([{ key, value: JSON.stringify(value), lease }], [{ key, revision }])
+    return outcome.kind === 'done'
+  }
+
   const found = valueOf<HeadRecord>(head, headRecordShape)
   if (found === undefined && head.revision > 0)
     throw new Fault(
       'control/invalid',
       `cannot decode ${head.key} as a head record of this release: start the gateways with a different --group`,
     )
+
   return {
-    // A record of an earlier build lists no voters.
+    // Default to empty lists, because a record of an earlier build has neither voters nor doubters.
     record: found && { ...found, voters: found.voters ?? [], doubters: found.doubters ?? [] },
     revision: head.revision,
     order: valueOf(order, orderShape),
@@ -85,8 +96,10 @@ export async function readGroup(control: GroupStore, group: string): Promise<Sto
   }
 }
 
+/** Decodes an item's JSON. Returns undefined if the item is absent or malformed. */
 function valueOf<T>({ value }: Item, shape: Schema): T | undefined {
   if (value === '') return undefined
+
   try {
     const parsed: unknown = JSON.parse(value)
     return v.is(shape, parsed) ? (parsed as T) : undefined
@@ -122,21 +135,27 @@ export async function switchFeed(
   const untilMs = clock.nowMs() + timeoutMs
   let lease = (await control.grant(ORDER_TTL_MS)).id
   let reason = 'no gateway has responded'
+
   try {
-    for (; clock.nowMs() < untilMs; await clock.sleep(POLL_INTERVAL_MS)) {
+    while (clock.nowMs() < untilMs) {
       if (!(await control.renew(lease))) lease = (await control.grant(ORDER_TTL_MS)).id
+
       const { record: found, order, writeOrder } = await readGroup(control, group)
       if (found === undefined)
         throw new Fault(
           'switch/no-group',
           `gateway group "${group}" not found: start the gateways with the same --control and --group`,
         )
+
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
       const response = order && order.lease !== lease ? 'another switch is in progress' : order?.response
       if (response === SWITCHED) return found.floor
+
       if (response !== undefined && response !== reason) onWaiting?.(response)
       reason = response ?? reason
+      await clock.sleep(POLL_INTERVAL_MS)
     }
+
     throw new Fault('switch/timeout', `the gateways have not switched within ${timeoutMs} ms: ${reason}`)
   } finally {
     await control.revoke(lease)

@@ -2,8 +2,8 @@
  * Keeps the newest served head on disk, so that a gateway that restarts serves nothing below it, even if the feed and
  * the nodes have lost blocks in the same power cut (docs/decisions/0094).
  *
- * Two files are overwritten in turn, which costs one `fdatasync` and leaves the other file intact if a write is torn.
- * Their content ends at a zero byte, because a longer one may have preceded it.
+ * Two files are overwritten alternately, which costs one `fdatasync` and leaves the other file intact if a
+ * write is torn. Each write ends with a zero byte, because the rest of a longer, earlier write may follow it.
  *
  * Invariant: a head is on disk before it is served, unless the disk fails or takes longer than `SYNC_WAIT_MS`.
  */
@@ -18,9 +18,13 @@ import { type GroupHead, raiseTo } from './leases/messages.ts'
 import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
 const FILES = ['served-head.0', 'served-head.1']
-/** A slow disk must not stall the head. This is well below the time in which a gateway must confirm a head switch. */
+/**
+ * How long a head waits for the disk before it is served anyway, so that a slow disk does not stall it. This
+ * is well below the time in which a gateway must confirm a head switch.
+ */
 const SYNC_WAIT_MS = 100
 
+/** The content of one file. The file with the higher `sequence` is the newer one. */
 interface Saved {
   readonly sequence: number
   readonly head: GroupHead
@@ -39,11 +43,15 @@ export class DurableHead {
   readonly #deps: Deps
   readonly #problem: ReturnType<typeof createProblemLog>
   readonly #restored: GroupHead | undefined
+
+  /** The callbacks of `save` that wait for the current write. */
   readonly #waiting: (() => void)[] = []
   #sequence: number
   #newest: GroupHead | undefined
   #writing: Promise<void> | undefined
-  /** Set while callers wait for the disk. */
+  /**
+   * Limits the wait for the disk. Undefined while nothing is being written, or after that limit has passed.
+   */
   #timer: Timer | undefined
 
   /** Reads the files, and keeps them open until the scope closes. @throws Fault disk/* */
@@ -51,17 +59,21 @@ export class DurableHead {
     const { disk, scope, log } = deps
     const files: DiskFile[] = []
     let newest: Saved | undefined
+
     for (const name of FILES) {
       const bytes = (await readOrDamaged(disk, name)) ?? new Uint8Array()
       const json = decodeChecked(bytes.subarray(0, Math.max(0, bytes.indexOf(0))))
       const saved = json === undefined ? undefined : (JSON.parse(json) as Saved)
+
       if (saved === undefined && bytes.length > 0)
         log.warn('ignoring a damaged copy of the served head', { file: name })
       if (saved !== undefined && saved.sequence > (newest?.sequence ?? 0)) newest = saved
+
       const file = await disk.open(name)
       scope.defer(() => file.close())
       files.push(file)
     }
+
     await disk.syncDirectory()
     return new DurableHead(files, newest, deps)
   }
@@ -78,6 +90,7 @@ export class DurableHead {
       resolved: 'saved the served head',
     })
     deps.scope.defer(() => this.#writing)
+
     if (saved)
       deps.log.info('restored the served head', { feed: saved.head.feed, block: saved.head.head.number })
   }
@@ -87,7 +100,10 @@ export class DurableHead {
     return this.#restored?.feed === feed ? this.#restored : undefined
   }
 
-  /** Calls `then` once this head or a later one is on disk, which may be at once. Calls keep their order. */
+  /**
+   * Calls `then` once this head or a later one is on disk, which may be at once, or after `SYNC_WAIT_MS`.
+   * Callbacks run in the order of the calls.
+   */
   save(head: GroupHead, then: () => void): void {
     const newest = this.#newest
     const next = raiseTo(head, newest ?? head)
@@ -95,20 +111,26 @@ export class DurableHead {
       this.#newest = next
       this.#writing ??= this.#writeNewest()
     }
+
     if (this.#timer === undefined) then()
     else this.#waiting.push(then)
   }
 
+  /** Writes the newest head, and again if a newer one arrives meanwhile. Then it runs the waiting callbacks. */
   async #writeNewest(): Promise<void> {
     this.#timer = this.#deps.clock.after(SYNC_WAIT_MS, () => this.#release())
-    for (let head: GroupHead | undefined; head !== this.#newest; ) {
+
+    let head: GroupHead | undefined
+    while (head !== this.#newest) {
       head = this.#newest as GroupHead
       await this.#write({ sequence: this.#sequence + 1, head })
     }
+
     this.#writing = undefined
     this.#release()
   }
 
+  /** Writes one file. A disk fault is logged, and not thrown. */
   async #write(saved: Saved): Promise<void> {
     const file = this.#files[saved.sequence % FILES.length] as DiskFile
     try {
@@ -122,6 +144,7 @@ export class DurableHead {
     }
   }
 
+  /** Ends the wait for the disk, and runs the waiting callbacks. */
   #release(): void {
     this.#timer?.cancel()
     this.#timer = undefined

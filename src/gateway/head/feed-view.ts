@@ -27,7 +27,7 @@ import { holdersOf } from './machine/streams.ts'
 export const STAND_IN_DELAY_MS = 400
 
 export interface FeedView {
-  /** Read-only for users of the view. */
+  /** The state machine's state. Only the view itself may change it. */
   readonly state: ServedHead
   /** Returns why the head is stalled, or undefined if it is not. */
   held(): Stall | undefined
@@ -39,6 +39,7 @@ export interface FeedView {
 
 type Stall = { readonly position: number; readonly reason: string }
 
+/** An input of the state machine without its time, which the view adds. */
 export type FeedInput = Timeless<HeadInput>
 type Timeless<T> = T extends { readonly nowMs: number } ? Omit<T, 'nowMs'> : never
 
@@ -71,56 +72,68 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
   const { clock } = deps
   const state = createServedHead(nonce)
   /**
-   * Unresponsive streams, which may only be slow, and when they were evicted. Their requests are not abandoned until
-   * another replica or a node can serve them.
+   * The streams that were evicted as unresponsive, and when. They may only be slow, so their requests are not
+   * abandoned until another replica or a node can serve them.
    */
   const silent = new Map<string, number>()
   let timer: Timer | undefined
   let standInTimer: Timer | undefined
-  let held: Stall | undefined
+  let stall: Stall | undefined
 
   const perform = createEffects(deps, {
     evicted: (address) => silent.set(address, clock.nowMs()),
-    held: (now) => (held = now),
+    setStall(current) {
+      stall = current
+    },
     arm(atMs) {
       timer?.cancel()
       timer = afterGrace(clock, atMs - clock.nowMs(), () => take({ kind: 'tick' }))
     },
   })
+
+  /** Abandons the requests of the silent streams that a replica or a node can now replace. */
   const abandonSilent = (): void => {
-    const able = holders(state)
+    const serving = holders(state)
     const nowMs = clock.nowMs()
     for (const [address, sinceMs] of silent) {
       const isReplaceable =
-        able.length > 0 || (nowMs >= sinceMs + STAND_IN_DELAY_MS && deps.hasStandIn?.() === true)
+        serving.length > 0 || (nowMs >= sinceMs + STAND_IN_DELAY_MS && deps.hasStandIn?.() === true)
       if (!isReplaceable) continue
-      if (!able.includes(address)) deps.giveUp(address)
+
+      if (!serving.includes(address)) deps.giveUp(address)
       silent.delete(address)
     }
     if (silent.size === 0) return
+
+    // Check the remaining streams again when a node may take over the next of them.
     const dueInMs = [...silent.values()].map((sinceMs) => Math.ceil(sinceMs + STAND_IN_DELAY_MS - nowMs))
     standInTimer ??= clock.after(Math.min(STAND_IN_DELAY_MS, ...dueInMs.filter((ms) => ms > 0)), () => {
       standInTimer = undefined
       abandonSilent()
     })
   }
+
   const take = (input: FeedInput): void => {
     for (const effect of step(state, { ...input, nowMs: clock.nowMs() })) perform(effect)
     if (silent.size > 0) abandonSilent()
     changed()
   }
+
   return {
     state,
     take,
-    held: () => held,
+    held: () => stall,
     replicas: (load) => ({
       head: servedHead(state),
       rollbacks: rollbacksOf(state),
       hold: (head) => holdersOf(state, head).length > 0,
-      isDisputed: held?.reason === STALL_MESSAGES.disputed,
+      isDisputed: stall?.reason === STALL_MESSAGES.disputed,
       load,
     }),
-    close: () => [timer, standInTimer].forEach((each) => each?.cancel()),
+    close() {
+      timer?.cancel()
+      standInTimer?.cancel()
+    },
   }
 }
 
@@ -130,22 +143,22 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
  */
 function createEffects(
   { log, metrics, ...deps }: FeedViewDeps,
-  own: {
+  view: {
     readonly evicted: (address: string) => void
-    readonly held: (held: Stall | undefined) => void
+    readonly setStall: (stall: Stall | undefined) => void
     readonly arm: (atMs: number) => void
   },
 ): (effect: HeadEffect) => void {
   return (effect) => {
     switch (effect.kind) {
       case 'serve':
-        return // `changed` follows, when the holders are known
+        return // nothing to do: the view calls `changed` after all effects
       case 'requestFeedEnd':
         return deps.requestFeedEnd(effect.id, effect.nonce)
       case 'evict':
         log.warn('replica is unresponsive, removed from routing', { address: effect.id })
         metrics.linkEvictions.add(1)
-        return own.evicted(effect.id)
+        return view.evicted(effect.id)
       case 'distrust':
         log.error('replica or master reports a different head than the majority of replicas', {
           code: 'gateway/wrong-replica' satisfies FaultCode,
@@ -160,11 +173,11 @@ function createEffects(
         })
         return
       case 'held':
-        return own.held({ position: effect.position, reason: STALL_MESSAGES[effect.reason] })
+        return view.setStall({ position: effect.position, reason: STALL_MESSAGES[effect.reason] })
       case 'released':
-        return own.held(undefined)
+        return view.setStall(undefined)
       case 'arm':
-        return own.arm(effect.atMs)
+        return view.arm(effect.atMs)
       default:
         return unreachable(effect, 'effects of the served head')
     }

@@ -8,7 +8,10 @@ import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 
-/** The block may be older than any that the replicas and the nodes keep. */
+/**
+ * The number of attempts to read the block's hash. It is limited because the replicas and the nodes may all
+ * have pruned that block.
+ */
 const ATTEMPTS_MAX = 8
 
 export interface FinalityCheckDeps {
@@ -22,27 +25,38 @@ export interface FinalityCheckDeps {
 
 export class FinalityCheck {
   readonly #deps: FinalityCheckDeps
+  /** The finalized block that is still to be checked, and the number of failed attempts. */
   #expected: { readonly block: BlockRef; readonly attempts: number } | undefined
 
   constructor(deps: FinalityCheckDeps) {
     this.#deps = deps
   }
 
-  /** Has the next finalized block checked against that of a head which was served. */
+  /** Schedules a check that the chain still has the finalized block of a head that was served. */
   expect(served: DecidedHead | undefined): void {
     if (served && served.finalized.number > 0) this.#expected ??= { block: served.finalized, attempts: 0 }
   }
 
-  /** Call it with each new head, and with a replica that has it. */
+  /**
+   * Runs the scheduled check, if there is one, once the finalized block has changed. Call it with each new
+   * head.
+   *
+   * @param holder the address of a replica that has this head
+   */
   check(head: DecidedHead, holder: string | undefined): void {
     const { block, attempts = 0 } = this.#expected ?? {}
     if (block === undefined || holder === undefined || sameBlock(block, head.finalized)) return
+
     this.#expected = undefined
     const { hashAt, log } = this.#deps
     void hashAt(holder, head, block.number).then((hash) => {
-      if (hash === undefined && attempts + 1 < ATTEMPTS_MAX)
-        this.#expected = { block, attempts: attempts + 1 }
-      if (hash === undefined || hash === block.hash) return
+      if (hash === undefined) {
+        // Try again at a later head.
+        if (attempts + 1 < ATTEMPTS_MAX) this.#expected = { block, attempts: attempts + 1 }
+        return
+      }
+      if (hash === block.hash) return
+
       log.error('the chain no longer has a block that was served as finalized', {
         code: 'gateway/finality-reverted' satisfies FaultCode,
         block: block.number,

@@ -1,7 +1,10 @@
 /**
  * The served head, and the binding of requests to it. A standalone gateway serves the head that its view of
- * the feed proposes, or else a node's (`machine/follow-node.ts`).
- * The gateways of a group serve the head that their coordinator leases to them (`group/`).
+ * the feed proposes, or else a node's (`machine/follow-node.ts`). The gateways of a group serve the head that
+ * their coordinator leases to them (`group/`).
+ *
+ * The *holders* of a head are the replica streams that can serve it. A replica has one stream for each RPC
+ * thread.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
@@ -21,7 +24,7 @@ import { FinalityCheck, type FinalityCheckDeps } from './finality-check.ts'
 import { indexOf, switchesOf, withinFeed } from './leases/messages.ts'
 import { objectionByNumbers } from './leases/succession.ts'
 
-/** What requests need of a head. */
+/** The part of the served head's interface that requests use. */
 export interface HeadView {
   /**
    * Returns the head at which a request may be served, or undefined if the request must `wait`.
@@ -34,7 +37,10 @@ export interface HeadView {
    * bind requests to it.
    */
   served(): DecidedHead | undefined
-  /** Returns the addresses of the streams that can serve the served head: the same array while they are the same. */
+  /**
+   * Returns the addresses of the streams that can serve the served head. It returns the same array until they
+   * change.
+   */
   holders(): readonly string[]
   readonly outages: Pick<Outages, 'sinceMs' | 'lastHeldMs'>
   /** Returns the time since the last read lease arrived. Present only in a gateway group. */
@@ -44,19 +50,20 @@ export interface HeadView {
    * its holders change.
    */
   readonly wait: WaitQueue['wait']
-  /** Calls a listener on the same occasions. */
+  /** Calls a listener whenever `wait` would call `ready` again. */
   readonly watch: WaitQueue['watch']
   /** Returns true if a wait that has ended at `endedMs` should go on, because the gateway group is switching heads. */
   isSwitching?(endedMs: number): boolean
 }
 
+/** The served head, with the inputs that move it. */
 export interface Head extends HeadView {
-  /** See local-head.ts. */
+  /** The newest head of this gateway's own replicas, which may not be served yet (`local-head.ts`). */
   readonly local: HeadView
   isReady(): boolean
   /** Returns for how long a node has had a block that is not served. */
   lagMs(): number
-  /** Looks at the masters' reports again. */
+  /** Recomputes the head from the masters' current reports. */
   refresh(): void
   /**
    * Handles a status or another input.
@@ -64,11 +71,12 @@ export interface Head extends HeadView {
    * @param feed the feed of the member that the input concerns
    */
   take(input: FeedInput, feed?: string): void
+  /** Handles a head move that a member has read from its feed. */
   takeMove(move: HeadMove, feed: string): void
   close(): void
 }
 
-/** `read` is about this feed. */
+/** The masters' reports on their nodes. `feed` is the feed to which `NodesView.read` refers. */
 export type NodeReports = NodesView & { readonly feed: string | undefined }
 
 export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
@@ -77,8 +85,9 @@ export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
   readonly durableHead?: DurableHead | undefined
   /** Returns the masters' reports, given the served feed. */
   readonly nodes: (feed?: string) => NodeReports
-  /** Returns this gateway's part of `ReplicasView.load`. */
+  /** Returns this gateway's share of `ReplicasView.load`. */
   readonly load: () => number
+  /** Called with each new served head. */
   readonly moved: (head: DecidedHead) => void
   /** Called with each head move of the served feed. */
   readonly learn?: (move: HeadMove) => void
@@ -89,50 +98,72 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   const waits = createWaitQueue(deps.clock)
   const current = new CurrentHead(deps)
   const follow = new FollowNode(deps.followNode)
+
   let feed: string | undefined
   /** The newest head, with its feed position. It is served once it is on disk. */
   let chosen: DecidedHead | undefined
-  /** As in a group, heads are served under an index, which keeps rising when the feed reuses positions. */
+  /**
+   * How often the head has rejoined a feed that lost its tail. As in a group, heads are served under an index
+   * that includes this count, so that it keeps rising when the feed reuses positions.
+   */
   let switches = 0
+
   const indexed = <T extends { readonly position: number }>(one: T): T =>
     switches === 0 ? one : { ...one, position: indexOf(switches, one.position) }
   const holdersAt = (head: DecidedHead) => holdersOf(view.state, withinFeed(head))
-  const serve = (head: DecidedHead): void => void (current.set(head, holdersAt(head)) && waits.wake())
+  const serve = (head: DecidedHead): void => {
+    if (current.set(head, holdersAt(head))) waits.wake()
+  }
+
+  /** Returns the head that follows `served`, which may be `served` itself. */
   const next = (served: DecidedHead, replicas: ReplicasView): DecidedHead => {
     const own = hasLostHead(view.state, served) ? replicas.head : undefined
     if (own === undefined || objectionByNumbers(served, own) || own.safe.number < served.safe.number)
       return follow.next(served, replicas)
+
+    // The feed has lost the served head, and now has blocks as high again. Rejoin it, unless it has finalized
+    // another block at the same height.
     const { number, hash } = served.finalized
     if (own.finalized.number === number && own.finalized.hash !== hash) return served
     switches++
     return own
   }
+
+  /** Returns the first head of this run, which must not be below the head that the previous run saved. */
   const first = (replicas: ReplicasView): DecidedHead | undefined => {
+    // Continue the indexes of the previous run, because callers still hold cursors that contain them.
     const restored = deps.durableHead?.restored(feed)
-    // Callers still hold cursors with the indexes of the previous run.
     if (restored) switches = switchesOf(restored)
     const known = restored && withinFeed(restored)
     current.finality.expect(known)
+
     const head = follow.first(known, replicas, true)
     return head && known && !isNodeHead(head) ? next(known, replicas) : head
   }
+
   const refresh = (): void => {
-    const held = view.held()
-    deps.conditions.set('gateway/head-stalled', held !== undefined, held)
+    const stall = view.held()
+    deps.conditions.set('gateway/head-stalled', stall !== undefined, stall)
+
+    // Choose the next head from the reports of the replicas and the nodes.
     const nodes = deps.nodes()
     feed ??= nodes.feed
     follow.observe(nodes, chosen)
     const replicas = view.replicas(deps.load())
     const before = chosen
     chosen = before ? next(before, replicas) : first(replicas)
-    const head = chosen === before ? undefined : chosen && indexed(chosen)
-    if (head && feed) deps.durableHead?.save({ ...head, feed }, () => serve(head))
-    const served = feed && deps.durableHead ? current.head : (head ?? current.head)
+    const newHead = chosen === before ? undefined : chosen && indexed(chosen)
+
+    // Serve a new head once it is on disk, or at once without a disk. Even if the head stays, update its holders.
+    if (newHead && feed) deps.durableHead?.save({ ...newHead, feed }, () => serve(newHead))
+    const served = feed && deps.durableHead ? current.head : (newHead ?? current.head)
     if (served !== undefined) serve(served)
+
     current.reportLoss(chosen !== undefined && hasLostHead(view.state, chosen))
     current.reportSource(follow, replicas)
     local.changed()
   }
+
   const view = createFeedView(nonce, deps, refresh)
   const local = createLocalHead(
     () => {
@@ -142,6 +173,7 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     holdersAt,
     deps.clock,
   )
+
   return {
     bind: (_arrivedMs, minBlock, burst) => bindTo(current.head, minBlock, burst),
     served: () => current.head,
@@ -151,8 +183,8 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     local,
     lagMs: () => follow.lagMs(),
     refresh,
-    take(input, of) {
-      feed = of ?? feed
+    take(input, inputFeed) {
+      feed = inputFeed ?? feed
       view.take(input)
     },
     takeMove: (move) => deps.learn?.(indexed(move)),
@@ -163,7 +195,9 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
 }
 
 /**
- * Returns the head of the request's burst if that is recent enough, and otherwise the currently allowed head.
+ * Returns the head at which to serve a request, or undefined if no head has reached `minBlock`. The requests
+ * of a burst share the head that the first of them got, if it is high enough. Any other request gets
+ * `allowed`.
  */
 export function bindTo(
   allowed: DecidedHead | undefined,
@@ -172,6 +206,7 @@ export function bindTo(
 ): DecidedHead | undefined {
   if (burst?.head !== undefined && burst.head.head.number >= minBlock) return burst.head
   if (allowed === undefined || allowed.head.number < minBlock) return undefined
+
   if (burst !== undefined) burst.head = allowed
   return allowed
 }
@@ -182,6 +217,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   holders: readonly string[] = []
   readonly outages = new Outages()
   readonly finality: FinalityCheck
+
   readonly #deps: HeadDeps
   /** True once replicas have served the newest block of the nodes. */
   #wasCurrent = false
@@ -199,12 +235,16 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const before = this.head
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false
+
+    // Check finality if none of the previous holders remains, because the new ones may follow another chain.
     if (before && !holders.some((one) => this.holders.includes(one))) this.finality.expect(before)
+
     this.head = head
     if (!areEqual(holders, this.holders)) this.holders = holders
     this.outages.update(streams, clock.nowMs())
     metrics.routableReplicas.set(groupsOf(streams).size)
     if (before !== undefined && sameHead(head, before)) return true
+
     countMove(metrics, log, before?.head, head.head)
     moved(head)
     this.finality.check(head, holders[0])
@@ -218,14 +258,18 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     })
   }
 
-  /** Updates the conditions that say whether the head follows the node, or could and does not. */
+  /**
+   * Updates the conditions which report that the head follows a node, or that the policy keeps it from doing
+   * so.
+   */
   reportSource(follow: FollowNode, { load, isDisputed }: ReplicasView): void {
     const { conditions, followNode } = this.#deps
     const { head, holders } = this
     const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
     const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
 
-    // When a whole cluster starts, the node is ahead until the masters and the replicas have caught up.
+    // Until the replicas have first caught up, following the node is expected: when a whole cluster starts,
+    // the node is ahead of them.
     const isFollowing = isNodeHead(head) && holders.length === 0
     const fields = { block: head?.head.number }
     this.#wasCurrent ||=
@@ -245,10 +289,12 @@ function areEqual(a: readonly string[], b: readonly string[]): boolean {
   return a.length === b.length && a.every((address, i) => address === b[i])
 }
 
+/** Updates the metrics for a new head, and logs a move to a lower block. */
 function countMove(metrics: GatewayMetrics, log: Logger, from: BlockRef | undefined, to: BlockRef): void {
   metrics.headUpdates.add(1)
   metrics.head.set(to.number)
   if (from === undefined || to.number >= from.number) return
+
   metrics.headRollbacks.add(1)
   log.warn('served head moved to a lower block: reorg to a shorter branch after the hold-back period', {
     from: from.number,

@@ -17,17 +17,20 @@ export function createLocalHead<H extends DecidedHead>(
   const waits = createWaitQueue(clock)
   const outages = new Outages()
   let holders: readonly string[] = []
+
   const streams = (): readonly Entry[] => {
     const head = served()
     return head === undefined ? [] : holdersOf(head)
   }
+
   return {
     served,
     bind: (_arrivedMs: number, minBlock: number) =>
       (served()?.head.number ?? -1) >= minBlock ? served() : undefined,
     holders(): readonly string[] {
-      const now = streams().map(([address]) => address)
-      if (now.join() !== holders.join()) holders = now
+      // Return the same array while the holders are the same.
+      const current = streams().map(([address]) => address)
+      if (current.join() !== holders.join()) holders = current
       return holders
     },
     outages,

@@ -1,21 +1,30 @@
-/** Tracks since when a replica has lacked the served head, and since when no replica with a part has had it. */
+/**
+ * Tracks since when each replica stream has lacked the served head, and since when each part of the chain
+ * (headers, state or index) has had no replica at that head.
+ */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Entry } from './machine/streams.ts'
 
-/** Longer than any request waits for a replica that is behind. */
+/**
+ * How long a stream is remembered after it lost the served head. This is longer than any request waits for a
+ * replica that is behind.
+ */
 const REMEMBERED_MS = 60_000
 
 export class Outages {
-  /** By address. It is Infinity for the current holders. */
+  /** Until when each stream had the served head, by address. It is Infinity for those that have it now. */
   readonly #heldUntilMs = new Map<string, number>()
+  /** When the outage of each part began, or Infinity if there is none. */
   readonly #sinceMs = { headers: Infinity, state: Infinity, index: Infinity }
 
-  /** Call it whenever the holders of the served head change. */
+  /** Records which streams can serve the served head. Call it whenever they change. */
   update(holders: readonly Entry[], nowMs: number): void {
-    for (const [address, untilMs] of this.#heldUntilMs)
+    for (const [address, untilMs] of this.#heldUntilMs) {
       if (untilMs < nowMs - REMEMBERED_MS) this.#heldUntilMs.delete(address)
       else this.#heldUntilMs.set(address, Math.min(untilMs, nowMs))
+    }
     for (const [address] of holders) this.#heldUntilMs.set(address, Infinity)
+
     for (const part of ['headers', 'state', 'index'] as const) {
       const isHeld = holders.some(([, { holds }]) => covers(holds, part))
       this.#sinceMs[part] = isHeld ? Infinity : Math.min(this.#sinceMs[part], nowMs)

@@ -25,15 +25,19 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
     watch: waiting.add,
     wake: waiting.notify,
     async wait(ready, untilMs, signal) {
-      const now = ready()
-      if (now !== undefined || signal.aborted) return now
+      const immediate = ready()
+      if (immediate !== undefined || signal.aborted) return immediate
+
       const leftMs = Math.max(0, untilMs - clock.nowMs()) || graceMs(untilMs)
       if (leftMs === 0) return undefined
+
       const found = Promise.withResolvers<ReturnType<typeof ready>>()
       const check = (): void => {
         const value = ready()
         if (value === undefined) return
-        unwatch() // `ready` may have side effects
+
+        // Unsubscribe at once, because another call of `ready` could repeat its side effects.
+        unwatch()
         found.resolve(value)
       }
       const stop = (): void => found.resolve(undefined)
@@ -42,9 +46,11 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
         if (moreMs === 0) stop()
         else deadline = clock.after(moreMs, expire)
       }
+
       let deadline = afterGrace(clock, leftMs, expire)
       const unwatch = waiting.add(check)
       signal.addEventListener('abort', stop)
+
       try {
         return await found.promise
       } finally {

@@ -1,5 +1,6 @@
 /**
- * One check: sends a call to some replicas and to one node, and judges the replies as `drover compare` does.
+ * One comparison of the self-check: sends a call to some replicas and to one node, and judges the replies as
+ * `drover compare` does.
  *
  * The replicas are asked first. The node gets only a call that they have served with a small result, so a check never
  * makes it build a huge trace (P11 in docs/internals/promises.md).
@@ -21,26 +22,40 @@ import { textOf } from '#ethereum/rpc/server/response.ts'
 import { traceFormatIn } from '#gateway/routing/endpoint-settings.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
-/** Both results are parsed on the gateway's event loop. */
+/**
+ * The largest result that is compared. It is limited because both results are parsed on the gateway's event
+ * loop.
+ */
 const RESULT_BYTES_MAX = 8 * 1024 * 1024
 const TIMEOUT_MS = 30_000
+/** The calls that a node serves for one call that is pinned to the served chain: the call itself, and two checks. */
+const CALLS_PER_PINNED_CALL = 3
 
 export interface Mismatch extends Difference {
   /** The call as it was sent, with a number in place of `latest`. */
   readonly call: Call
-  /** The names of the replicas that differ, if others agree with the node. */
+  /**
+   * The names of the replicas that differ. It is empty if all do, unless each of them is already a suspect.
+   */
   readonly replicas: readonly string[]
 }
 
+/** The replicas to ask, and the head at which to ask them. */
 interface Sides {
   readonly head: HeadContext
   readonly replicas: readonly Link[]
-  /** The names of the replicas that have differed alone. Only their own answers can clear them. */
+  /**
+   * The names of the replicas that have differed while others agreed with the node. The outcome is `same`
+   * only if each of them agrees.
+   */
   readonly suspects: readonly string[]
 }
 
 export class Check {
-  /** The calls that the check has caused at nodes, and the time for which it has waited for its own. */
+  /**
+   * The load that this check has put on nodes: the number of calls, including the replicas' fetches, and the
+   * time that its own calls took.
+   */
   readonly cost = { calls: 0, ms: 0 }
   readonly #master: Link
   readonly #clock: Clock
@@ -53,80 +68,114 @@ export class Check {
   }
 
   /**
-   * Returns a mismatch only if both sides were on one chain, and `moved` if a call that reads the head has differed
-   * but may have had other inputs. Returns undefined if the replies prove nothing.
+   * Compares the replicas' replies to a call with the node's.
+   *
+   * @returns `same` if they agree; a mismatch if they differ on the same chain; `moved` if they differ, but
+   * the call reads the head and may have had other inputs on each side; undefined if the replies prove
+   * nothing
    */
   async compare(
     given: Call,
     { head, replicas, suspects }: Sides,
   ): Promise<Mismatch | 'same' | 'moved' | undefined> {
     const call = pinCall(given, { latest: quantityText(head.head.number) })
-    // Replicas themselves report a node or a setting with another trace format.
+
+    // Skip a trace if the replicas use different trace formats. They report that misconfiguration themselves.
     const formats = hasTraceFormat(call.method) ? replicas.map(traceFormatOf) : []
     const [traceFormat, otherFormat] = new Set(formats)
     if (otherFormat !== undefined) return undefined
+
+    // Ask the replicas, and group them by reply so that each distinct reply is parsed and judged once.
     const texts = await Promise.all(replicas.map((replica) => this.#textFrom(replica, call, head)))
-    const answers = [...Map.groupBy(replicas, (_, i) => texts[i])].flatMap(([text, from]) =>
-      text === undefined ? [] : { from, reply: parseReply(text) },
-    )
+    const answers: { readonly from: readonly Link[]; readonly reply: Reply }[] = []
+    for (const [text, from] of Map.groupBy(replicas, (_, i) => texts[i])) {
+      if (text !== undefined) answers.push({ from, reply: parseReply(text) })
+    }
     if (answers.length === 0) return undefined
-    const judgeAll = (theirs: Reply | undefined) =>
-      answers.map(({ from, reply }) => ({ from, verdict: theirs && judgeResults(call, theirs, reply) }))
+
+    // Ask the node. Only after a difference, ask again with the call pinned to the served chain, because pinning
+    // costs two more calls.
+    const judgeAll = (nodeReply: Reply | undefined) =>
+      answers.map(({ from, reply }) => ({ from, outcome: nodeReply && judgeResults(call, nodeReply, reply) }))
     let judged = judgeAll(await this.askNode({ ...call, traceFormat }))
-    // Pinning a call to the served chain costs two more, so only a mismatch is worth it.
-    if (judged.some(({ verdict }) => verdict?.kind === 'different'))
+    if (judged.some(({ outcome }) => outcome?.kind === 'different'))
       judged = judgeAll(await this.askNode({ ...call, traceFormat, at: toCheck(head.head) }))
-    const someAgree = judged.some(({ verdict }) => verdict?.kind === 'same')
-    const differing = judged.flatMap(({ from, verdict }) =>
-      verdict?.kind === 'different' ? from.map((replica) => ({ replica, verdict })) : [],
-    )
+
+    const agreeing: string[] = []
+    const differing: { readonly replica: Link; readonly difference: Difference }[] = []
+    for (const { from, outcome } of judged) {
+      for (const replica of from) {
+        if (outcome?.kind === 'same') agreeing.push(replica.member.name)
+        else if (outcome?.kind === 'different') differing.push({ replica, difference: outcome })
+      }
+    }
+
+    const someAgree = agreeing.length > 0
     const [first] = differing
-    const agrees = (name: string): boolean =>
-      judged.some(
-        ({ from, verdict }) => verdict?.kind === 'same' && from.some(({ member }) => member.name === name),
-      )
-    if (first === undefined) return someAgree && suspects.every(agrees) ? 'same' : undefined
-    const ours = (other: Call) => this.askReplica(first.replica, other, head)
-    if (!(await hasSameInputs(call, head.head.hash, [ours, (other) => this.askNode(other)]))) return 'moved'
+    if (first === undefined)
+      return someAgree && suspects.every((name) => agreeing.includes(name)) ? 'same' : undefined
+
+    const askDiffering = (other: Call) => this.askReplica(first.replica, other, head)
+    if (!(await hasSameInputs(call, head.head.hash, [askDiffering, (other) => this.askNode(other)])))
+      return 'moved'
+
     const names = differing.map(({ replica }) => replica.member.name).sort()
-    const isAlone = someAgree || names.every((name) => suspects.includes(name))
-    return { ...first.verdict, call, replicas: isAlone ? names : [] }
+    const isLimitedToThem = someAgree || names.every((name) => suspects.includes(name))
+    return { ...first.difference, call, replicas: isLimitedToThem ? names : [] }
   }
 
-  /** Returns undefined if the replica does not serve the call itself, or if its response is too large. */
+  /**
+   * Sends a call to a replica. Returns undefined if the replica does not serve it itself, or if its response
+   * is too large.
+   */
   async askReplica(replica: Link, call: Call, head: HeadContext): Promise<Reply | undefined> {
     const text = await this.#textFrom(replica, call, head)
     return text === undefined ? undefined : parseReply(text)
   }
 
-  /** Returns undefined if the node does not respond, or lacks the block `at`. */
+  /**
+   * Sends a call to the node. Returns undefined if the node does not respond, or lacks the block `call.at`.
+   */
   async askNode(call: ForwardRequest): Promise<Reply | undefined> {
     const clock = this.#clock
     const caller = { signal: this.#signal }
     const startMs = this.#clock.nowMs()
-    // The gate cannot tell that the code of an example is only a few instructions long.
+
+    // Mark the call as trusted, because the limits on unbounded work cannot tell that an example's code is
+    // only a few instructions long.
     const body = encodeCall(call.method, call.params, { ...call, isTrusted: true, cause: 'sample' })
     const { value } = await requestMaster(this.#master, body, {
       untilMs: startMs + TIMEOUT_MS,
       caller,
       clock,
     })
-    this.cost.calls += call.at === undefined ? 1 : 3
+
+    this.cost.calls += call.at === undefined ? 1 : CALLS_PER_PINNED_CALL
     this.cost.ms += clock.nowMs() - startMs
     return value && { [value.kind]: JSON.parse(value.json) }
   }
 
+  /** Returns the text of a replica's reply, or undefined in the same cases as `askReplica`. */
   async #textFrom(replica: Link, { method, params }: Call, head: HeadContext): Promise<string | undefined> {
-    // A replica reports the state that it fetches while the call waits, but not what it prefetches afterwards.
+    // Make the call wait for any missing state, so that the fetches count towards the cost. A replica does
+    // not report what it prefetches after a call.
     const body = utf8(waitingForState(ownCall(method, params)))
-    const caller = { signal: this.#signal, surcharge: (fetches: number) => void (this.cost.calls += fetches) }
+    const caller = {
+      signal: this.#signal,
+      surcharge: (fetches: number) => {
+        this.cost.calls += fetches
+      },
+    }
     const outcome = await replica.request({ head, body, deadlineMs: TIMEOUT_MS }, caller)
     if (outcome.kind !== 'response') return undefined
+
     const { items, free } = outcome.response
     const [item] = items
+
     try {
       if (item === undefined || item.kind === 'forward' || item.kind === 'silent' || item.kind === 'retry')
         return undefined
+
       const bytes = await collectBody({ body: textOf(item) }, RESULT_BYTES_MAX)
       return bytes.length > RESULT_BYTES_MAX ? undefined : fromUtf8(bytes)
     } catch (error) {

@@ -5,7 +5,7 @@ import { type Call, isUnpinnable } from '#ethereum/rpc/compare/calls.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { type Block, EMPTY_BLOCK, exampleCalls } from '#ethereum/rpc/compare/example-calls.ts'
 
-/** A full node keeps the states of 128 blocks. */
+/** How far below the head a sample's block may be. A full node keeps the states of 128 blocks. */
 const SEARCHED_BLOCKS = 100
 
 /** One example of a method. Its `params` are placeholders, apart from the tracer. */
@@ -13,7 +13,10 @@ export interface Example extends Call {
   readonly index: number
 }
 
-/** The first examples of all methods come first, so that a round reaches every method early. */
+/**
+ * All examples to check. They are sorted by index, so that a round reaches the first example of every method
+ * early.
+ */
 export const EXAMPLES: readonly Example[] = SHARED_METHODS.flatMap((method) =>
   exampleCalls(method, EMPTY_BLOCK, createPrng(0)).map((call, index) => ({ ...call, index })),
 )
@@ -23,6 +26,7 @@ export const EXAMPLES: readonly Example[] = SHARED_METHODS.flatMap((method) =>
 /** Reads a result from a replica. Returns undefined if it has none. */
 export type Read = (method: string, ...params: unknown[]) => Promise<unknown>
 
+/** An example that was filled with values from the chain. */
 export interface Sample {
   readonly call: Call
   /** The block that the call is about. */
@@ -36,6 +40,7 @@ export function isTooOld(call: Call, depth: number): boolean {
 
 export class Sampler {
   readonly #prng: Prng
+  /** The head at the last search. The next search covers only the blocks above it. */
   #searchedUpTo = 0
   /** The number of the newest block that is known to have transactions. */
   #newest: number | undefined
@@ -47,27 +52,32 @@ export class Sampler {
   /** Fills an example with values from the chain. Returns undefined if recent blocks lack what it needs. */
   async sample(example: Example, head: number, read: Read): Promise<Sample | undefined> {
     const newest = await this.#findNewest(head, read)
-    const found = (await read(
-      'eth_getBlockByNumber',
-      quantityText(isTooOld(example, head - newest) ? head : newest),
-      true,
-    )) as Block | null
-    if (!Array.isArray(found?.transactions)) return (this.#newest = undefined)
+    const blockNumber = isTooOld(example, head - newest) ? head : newest
+    const found = (await read('eth_getBlockByNumber', quantityText(blockNumber), true)) as Block | null
+    if (!Array.isArray(found?.transactions)) {
+      this.#newest = undefined
+      return undefined
+    }
+
     const { method, index } = example
     const { number, hash } = found
     const rlp = method === 'debug_traceBlock' ? await read('debug_getRawBlock', hash) : undefined
     const call = exampleCalls(method, { ...found, rlp }, this.#prng)[index]
-    return call === undefined || call.params.includes(undefined)
-      ? undefined
-      : { call, block: { number, hash } }
+    if (call === undefined || call.params.includes(undefined)) return undefined
+
+    return { call, block: { number, hash } }
   }
 
+  /** Returns the number of the newest block with transactions, or the head if none is known. */
   async #findNewest(head: number, read: Read): Promise<number> {
     for (let number = head; number > Math.max(this.#searchedUpTo, head - SEARCHED_BLOCKS); number--) {
-      if (!Number(await read('eth_getBlockTransactionCountByNumber', quantityText(number)))) continue
-      this.#newest = number
-      break
+      const transactions = Number(await read('eth_getBlockTransactionCountByNumber', quantityText(number)))
+      if (transactions) {
+        this.#newest = number
+        break
+      }
     }
+
     this.#searchedUpTo = head
     return Math.min(this.#newest ?? head, head)
   }

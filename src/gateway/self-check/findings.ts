@@ -11,14 +11,15 @@ import { GETH_VERSION } from '#ethereum/rpc/dialect/geth-version.ts'
 
 const REQUEST_CHARACTERS_MAX = 1_000
 const VALUE_CHARACTERS_MAX = 100
-/** The differences in a status. The log has all of them. */
+/** The number of differences that a status lists. The log has all of them. */
 const REPORTED_MAX = 32
 
-/** A call that has differed. */
+/** A call for which the replicas' reply has differed from the node's. */
 export interface Suspect extends Pick<Mismatch, 'replicas'> {
   readonly sample: Sample
 }
 
+/** A difference that has recurred, and so is reported. */
 export interface Finding extends Suspect {
   /** The address of the master whose node has responded. */
   readonly master: string
@@ -31,7 +32,7 @@ export interface Finding extends Suspect {
 export class Findings {
   readonly #conditions: GatewayConditions
   readonly #log: Logger
-  /** At most one for each example and master. */
+  /** The current findings: at most one for each example and master. */
   #all: readonly Finding[] = []
 
   constructor({ conditions, log }: { readonly conditions: GatewayConditions; readonly log: Logger }) {
@@ -54,7 +55,10 @@ export class Findings {
     this.#update(this.#all.filter((one) => !isOver(one)))
   }
 
-  /** Lists the difference with the shortest request for each remedy. Those of single replicas come first. */
+  /**
+   * Lists one report for each remedy: the one with the shortest request. Reports that name particular
+   * replicas come first.
+   */
   reports(): DifferenceReport[] {
     const all = this.#all.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)
     const firsts = [...Map.groupBy(all, ({ remedy }) => remedy).values()].map((same) => {
@@ -64,8 +68,10 @@ export class Findings {
     return firsts.sort((a, b) => b.replicas.length - a.replicas.length).slice(0, REPORTED_MAX)
   }
 
+  /** Replaces the findings, and updates the two conditions. */
   #update(all: readonly Finding[]): void {
     this.#all = all
+
     const ofCluster = all.find(({ report }) => report.replicas.length === 0)?.report
     const ofReplica = all.find(({ report }) => report.replicas.length > 0)?.report
     this.#conditions.set('gateway/differs-from-node', ofCluster !== undefined, { ...ofCluster })
@@ -73,7 +79,11 @@ export class Findings {
   }
 }
 
-/** Describes a mismatch for an operator. @param node the master's name, and its node's version */
+/**
+ * Describes a mismatch and its remedy for an operator.
+ *
+ * @param node the master's name, and its node's version
+ */
 export function describeMismatch(mismatch: Mismatch, node: string): DifferenceReport {
   const { call, path, replicas, client, gateway } = mismatch
   const entry = entryFor(call)
@@ -81,6 +91,7 @@ export function describeMismatch(mismatch: Mismatch, node: string): DifferenceRe
   const toNode = mayBeUnbounded(call)
     ? `the node cannot limit such calls, so it serves them only with both ${setting} and --forward-methods ${UNBOUNDED_CALLS}, which lets callers exhaust its memory`
     : `to serve the node's answer, set ${setting}`
+
   return {
     name: nameOf(call),
     request: shorten({ jsonrpc: '2.0', id: 1, ...call }, REQUEST_CHARACTERS_MAX),

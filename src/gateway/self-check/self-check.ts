@@ -33,22 +33,41 @@ import { dependsOnHead } from '#ethereum/rpc/compare/calls.ts'
 import { type EndpointLimits, withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 import { workloadOf } from '#ethereum/rpc/node-load/workload.ts'
 
-/** The pause after a check: some time for each call to a node, or a multiple of the time that the node has worked. */
+/**
+ * The length of the pause after a check. It is the longest of `minMs`, `callMs` for each call to a node, and
+ * `workFactor` times the node's response time.
+ */
 const PACES = {
   firstRound: { callMs: 1_100, workFactor: 10, minMs: 100 },
   later: { callMs: 3_000, workFactor: 100, minMs: 500 },
 }
+/** The pause while there is nothing to check, and the longest pause. */
 const PAUSE_MS = { idle: 1_000, max: 300_000 }
+/** How often each node's fork id is read. */
 const FORK_POLL_MS = 30_000
-/** Findings outlast a restart of their master, and the first round of another coordinator. */
+/**
+ * How long findings are kept after this gateway has stopped checking their node. That is long enough for the
+ * master to restart, or for another coordinator to finish its first round.
+ */
 const HANDOVER_MS = 600_000
-/** On a fast chain, the node has often moved on before a mismatch is confirmed. */
+/**
+ * How often an example is retried because the head moved during the comparison, which is common on a fast
+ * chain.
+ */
 const TRIES_MAX = 8
-/** Replicas that get each call. Two are enough to tell a faulty one from a difference of all. */
+/**
+ * The number of replicas that get each call. Two are enough to tell whether one is faulty or all differ from
+ * the node.
+ */
 const REPLICAS_MAX = 3
-/** Newer calls that must agree to end a finding whose own call cannot be repeated. Few of them may show the field. */
+/**
+ * The number of newer calls that must agree to end a finding whose own call cannot be repeated. One is too
+ * few, because most calls may lack the field that differed.
+ */
 const AGREEMENTS_MIN = 10
-/** What a node other than geth computes in its own way (docs/reference/differences-from-geth.md). */
+/**
+ * The methods that a node other than geth computes in its own way (docs/reference/differences-from-geth.md).
+ */
 const CLIENT_SPECIFIC = [
   'eth_estimateGas',
   'eth_createAccessList',
@@ -57,7 +76,10 @@ const CLIENT_SPECIFIC = [
   'eth_blobBaseFee',
   'debug_trace*',
 ]
-/** Only these are checked at a dev node, which has fields of its own, and changes its state without a block. */
+/**
+ * The only methods that are checked at a dev node, which has fields of its own, and changes its state without
+ * a block.
+ */
 const AT_DEV_NODE = ['eth_getRawTransaction*', 'eth_getBlockTransactionCount*']
 
 interface Deps {
@@ -65,6 +87,7 @@ interface Deps {
   readonly policy: ForwardLists
   /** False if another gateway of the group runs the self-check. */
   readonly isResponsible: () => boolean
+  /** Returns true while the process is short of memory. No checks run meanwhile. */
   readonly isShort: () => boolean
   readonly head: Pick<Head, 'served' | 'holders'>
   readonly links: Pick<Links, 'get' | 'members' | 'nameOf'>
@@ -87,13 +110,14 @@ interface StartDeps extends Omit<Deps, 'lists' | 'isResponsible' | 'prng'> {
 export function startSelfCheck(deps: StartDeps, scope: Scope): SelfCheck | undefined {
   const { methodLists: lists, group, random } = deps
   if (lists === undefined) return undefined
+
   const isResponsible = () => group?.status().isCoordinator ?? true
   const selfCheck = new SelfCheck({ ...deps, lists, isResponsible, prng: createPrng(randomId(random)) })
   scope.spawn('self-check', (signal) => selfCheck.run(signal))
   return selfCheck
 }
 
-/** How far the checks of one node have come. */
+/** One pass through all examples for one node. */
 interface Round {
   readonly version: string | undefined
   fork: { readonly id: unknown; readonly readMs: number }
@@ -112,8 +136,9 @@ class SelfCheck {
   readonly #deps: Deps
   readonly #findings: Findings
   readonly #sampler: Sampler
-  /** By the address of the master. */
+  /** The current round of each node, by the address of its master. */
   readonly #rounds = new Map<string, Round>()
+
   #checked = 0
 
   constructor(deps: Deps) {
@@ -129,18 +154,24 @@ class SelfCheck {
   /** Checks the nodes in turn until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, masters, isResponsible, isShort } = this.#deps
-    for (let dueMs = clock.nowMs() + PAUSE_MS.idle; ; ) {
-      // A change of the lists must not wait for the end of a long pause.
+
+    let dueMs = clock.nowMs() + PAUSE_MS.idle
+    for (;;) {
+      // Wake up regularly during a long pause, so that a change of the method lists ends its findings promptly.
       await clock.sleep(Math.max(0, Math.min(dueMs - clock.nowMs(), PAUSE_MS.idle)), signal)
       this.#forgetObsolete()
       if (clock.nowMs() < dueMs) continue
+
       const nodes = isResponsible() && !isShort() ? masters.ordered() : []
       const pauses: number[] = []
-      for (const master of nodes) if (this.#isCheckable(master)) pauses.push(await this.#step(master, signal))
+      for (const master of nodes) {
+        if (this.#isCheckable(master)) pauses.push(await this.#step(master, signal))
+      }
       dueMs = clock.nowMs() + (pauses.length === 0 ? PAUSE_MS.idle : Math.max(...pauses))
     }
   }
 
+  /** Returns true if a master's node and some replica have the served head, and there is an example to compare. */
   #isCheckable(master: Link): boolean {
     const { head } = this.#deps
     const hasHead = (clientOf(master)?.number ?? -1) >= (head.served()?.head.number ?? Infinity)
@@ -150,25 +181,31 @@ class SelfCheck {
   /** Makes the next check of a node, and returns the pause that must follow it. */
   async #step(master: Link, signal: AbortSignal): Promise<number> {
     const check = new Check(master, this.#deps.clock, signal)
+
     try {
       await this.#checkNext(master, await this.#roundOf(master, check), check)
       this.#deps.log.recordJob?.('self-check', 'succeeded')
     } catch (error) {
-      // A faulty replica may return anything, and that must not stop the gateway.
+      // Log any error other than an abort, because a faulty replica may return anything and must not stop the
+      // gateway.
       signal.throwIfAborted()
       this.#deps.log.recordJob?.('self-check', 'failed')
       this.#deps.log.warn('a self-check failed', { error: messageOf(error) })
       check.cost.calls++
     }
+
     const { callMs, workFactor, minMs } = PACES[this.#rounds.get(master.address)?.pace ?? 'later']
     return Math.min(Math.max(minMs, check.cost.calls * callMs, check.cost.ms * workFactor), PAUSE_MS.max)
   }
 
+  /** Drops the rounds of nodes that have not been checked for long, and the findings that no longer apply. */
   #forgetObsolete(): void {
     const { links, isResponsible, clock } = this.#deps
-    for (const [address, round] of this.#rounds)
+    for (const [address, round] of this.#rounds) {
       if (isResponsible() && links.members('master').includes(address)) round.ownedMs = clock.nowMs()
       else if (clock.nowMs() - round.ownedMs > HANDOVER_MS) this.#rounds.delete(address)
+    }
+
     this.#findings.remove(
       ({ master, example }) => !this.#rounds.has(master) || !this.#isWanted(example, links.get(master)),
     )
@@ -178,32 +215,48 @@ class SelfCheck {
   #isWanted(example: Example, master: Link | undefined): boolean {
     const { lists, policy } = this.#deps
     const { preferNode, skipSelfCheck } = lists()
+
     if (isListed(example, skipSelfCheck) || forwardingError(example, [policy]) !== undefined) return false
     if (master?.member.isDevNode && !isListed(example, AT_DEV_NODE)) return false
     if (clientOf(master)?.profile?.isOtherClient && isListed(example, CLIENT_SPECIFIC)) return false
+
     const mayGoToNode = !mayBeUnbounded(example) || allowsUnbounded([policy])
     return !(mayGoToNode && isListed(example, preferNode))
   }
 
+  /**
+   * Returns a node's current round. Starts a new one if the last is finished, or the node has a new version
+   * or fork.
+   */
   async #roundOf(master: Link, check: Check): Promise<Round> {
     const last = this.#rounds.get(master.address)
     const { version } = clientOf(master)?.profile ?? {}
     const nowMs = this.#deps.clock.nowMs()
+
     let fork = last?.fork
     if (fork === undefined || nowMs - fork.readMs >= FORK_POLL_MS) {
       const reply = await check.askNode({ method: 'eth_config', params: [] })
       const config = reply?.result as { readonly current?: { readonly forkId?: unknown } } | undefined
       fork = { id: config?.current?.forkId ?? fork?.id, readMs: nowMs }
     }
+
     const isUnchanged = last !== undefined && last.version === version && last.fork.id === fork.id
-    if (isUnchanged && last.queue.length > 0) return Object.assign(last, { fork })
-    // A new version may have ended a difference, so those come first, and one agreement is enough.
-    for (const example of last?.version === version ? [] : EXAMPLES) {
-      const finding = this.#findings.get(master.address, example)
-      if (finding !== undefined) finding.agreements = AGREEMENTS_MIN
+    if (isUnchanged && last.queue.length > 0) {
+      last.fork = fork
+      return last
     }
-    const isOpen = (example: Example) => Number(this.#findings.get(master.address, example) !== undefined)
-    const queue = EXAMPLES.toSorted((a, b) => isOpen(b) - isOpen(a))
+
+    // A new version of the node may have fixed a difference, so let a single agreement end each finding.
+    if (last?.version !== version) {
+      for (const example of EXAMPLES) {
+        const finding = this.#findings.get(master.address, example)
+        if (finding !== undefined) finding.agreements = AGREEMENTS_MIN
+      }
+    }
+
+    // Check the examples with a finding first.
+    const hasFinding = (example: Example) => this.#findings.get(master.address, example) !== undefined
+    const queue = [...EXAMPLES.filter(hasFinding), ...EXAMPLES.filter((example) => !hasFinding(example))]
     const round: Round = {
       version,
       fork,
@@ -216,52 +269,76 @@ class SelfCheck {
     return round
   }
 
+  /** Compares the next example of a round, and updates the findings. */
   async #checkNext(master: Link, round: Round, check: Check): Promise<void> {
+    // Take the next example from the queue, and drop the unwanted ones that follow it.
     const { suspect, tries, queue, version } = round
     const example = queue.shift() as Example
-    Object.assign(round, { suspect: undefined, tries: 0 })
+    round.suspect = undefined
+    round.tries = 0
     while (queue[0] !== undefined && !this.#isWanted(queue[0], master)) queue.shift()
     if (!this.#isWanted(example, master)) return
-    const repeat = (next: Suspect | undefined) =>
-      Object.assign(round, { queue: [example, ...queue], suspect: next, tries: tries + 1 })
+
+    const repeatAfterPause = (next: Suspect | undefined): void => {
+      round.queue = [example, ...queue]
+      round.suspect = next
+      round.tries = tries + 1
+    }
+
     const finding = this.#findings.get(master.address, example)
     const earlier = suspect ?? finding
     const { sample, outcome } = await this.#observe(example, earlier, check)
-    if (outcome === 'moved' && tries < TRIES_MAX) repeat(suspect)
+    if (outcome === 'moved' && tries < TRIES_MAX) repeatAfterPause(suspect)
     if (sample === undefined || outcome === undefined || outcome === 'moved') return
+
     this.#checked++
     this.#deps.metrics.selfChecks.add(1, { outcome: outcome === 'same' ? 'same' : 'different' })
-    if (outcome === 'same') return finding && this.#noteAgreement(finding, sample)
+    if (outcome === 'same') {
+      if (finding !== undefined) this.#noteAgreement(finding, sample)
+      return
+    }
+
+    // Report a mismatch only once it has recurred.
     const seen = { sample: { ...sample, call: outcome.call }, replicas: outcome.replicas }
-    if (earlier === undefined) return void repeat(seen)
+    if (earlier === undefined) return repeatAfterPause(seen)
     const report = describeMismatch(outcome, `${master.member.name} (${version || 'unknown version'})`)
     this.#findings.set({ ...seen, master: master.address, example, report, agreements: 0 })
   }
 
+  /** Ends a finding once the call that differed agrees, or enough newer calls have agreed. */
   #noteAgreement(finding: Finding, sample: Sample): void {
-    const isSameQuestion = sample === finding.sample && !dependsOnHead(sample.call)
-    if (isSameQuestion || ++finding.agreements >= AGREEMENTS_MIN)
-      this.#findings.remove((one) => one === finding)
+    const isSameCall = sample === finding.sample && !dependsOnHead(sample.call)
+    if (!isSameCall) finding.agreements++
+    if (isSameCall || finding.agreements >= AGREEMENTS_MIN) this.#findings.remove((one) => one === finding)
   }
 
   /** Repeats a call that has differed. If there is none, or it proves nothing any more, compares a new one. */
   async #observe(example: Example, earlier: Suspect | undefined, check: Check) {
     const again = earlier && (await this.#compare(earlier.sample, earlier.replicas, check))
     if (again !== undefined) return { sample: earlier?.sample, outcome: again }
+
     const head = this.#deps.head.served()?.head.number ?? 0
     const sample = await this.#sampler.sample(example, head, this.#reader(check))
     return { sample, outcome: sample && (await this.#compare(sample, earlier?.replicas ?? [], check)) }
   }
 
-  /** @param suspects the names of replicas that must be among those asked, if they are serving */
+  /**
+   * Compares one sample. Returns undefined if its block is too old, or was reorged out.
+   *
+   * @param suspects the names of replicas that must be among those asked, if they are serving
+   */
   async #compare({ call, block }: Sample, suspects: readonly string[], check: Check) {
     const head = this.#deps.head.served()
     if (head === undefined || isTooOld(call, head.head.number - Number(block.number))) return undefined
+
     const { links, settings } = this.#deps
     const drawn = this.#pickReplicas(partReadBy(call.method, call.params), suspects)
-    // To execute a call, each replica without the whole state would fetch the same proofs.
+
+    // Have at most one replica without the full state execute the call, because each would fetch the same
+    // proofs.
     const fetching = workloadOf(call) === 'read' ? [] : drawn.filter(fetchesState)
     const replicas = drawn.filter((replica) => fetching.indexOf(replica) < 1)
+
     const members = links.members('replica').map((address) => links.nameOf(address))
     const limited = { method: call.method, params: withEndpointLimits(call, settings()) }
     const outcome = await check.compare(limited, {
@@ -269,11 +346,14 @@ class SelfCheck {
       replicas,
       suspects: suspects.filter((name) => members.includes(name)),
     })
-    // Each side deletes a block that was reorged out at its own time.
+
+    // Discard the outcome if the block was reorged out, because the replicas and the node delete it at
+    // different times.
     const header = await this.#reader(check)('eth_getHeaderByNumber', block.number)
     return (header as Block | null | undefined)?.hash === block.hash ? outcome : undefined
   }
 
+  /** Returns a function that reads chain data from one replica, at the served head. */
   #reader(check: Check): Read {
     const [replica] = this.#pickReplicas('index', [])
     return async (method, ...params) => {
@@ -282,16 +362,21 @@ class SelfCheck {
     }
   }
 
-  /** Draws replicas that have the served head, and one stream of each. The first is complete, if any is. */
+  /**
+   * Picks a few replicas that have the served head and this part of the chain, and one stream of each. A
+   * complete replica comes first if there is one, then the suspects, and then others at random.
+   */
   #pickReplicas(part: NeededPart, suspects: readonly string[]): Link[] {
     const { head, links, prng } = this.#deps
     const streams = head.holders().flatMap((address) => links.get(address) ?? [])
     const able = streams.filter(({ member }) => covers(member.holds ?? 'all', part))
+
     const drawn = [...Map.groupBy(able, ({ group }) => group).values()]
       .map((ofReplica) => prng.pick(ofReplica))
       .map((link) => ({ link, rank: suspects.includes(link.member.name) ? -1 : prng.unit() }))
       .sort((a, b) => a.rank - b.rank)
       .map(({ link }) => link)
+
     const complete = drawn.filter((link) => !fetchesState(link)).slice(0, 1)
     return [...new Set([...complete, ...drawn])].slice(0, REPLICAS_MAX)
   }

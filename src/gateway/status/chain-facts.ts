@@ -6,10 +6,10 @@ import { utf8 } from '#base/lib/bytes.ts'
 import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import { type BodyRequester, resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 
-/** A field is absent if it cannot be read. */
+/** The body of the response. A field is absent if it cannot be read. */
 export interface ChainFacts {
   readonly nextForks?: readonly ScheduledFork[] | undefined
-  /** That of the requested block, in Unix seconds. */
+  /** The timestamp of the requested block, in Unix seconds. */
   readonly timestamp?: number | undefined
 }
 

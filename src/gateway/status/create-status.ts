@@ -1,4 +1,4 @@
-/** Assembles what a gateway says about itself: the freshness of its head, its health and its status. */
+/** Assembles the parts that report on a gateway: the freshness of its head, its health and its status. */
 import { FreshnessChecker, type FreshnessCheckerDeps, type MaxLag } from '#gateway/group/freshness.ts'
 import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
@@ -13,21 +13,35 @@ interface Deps
   readonly group: GatewayGroup | undefined
   readonly links: Links
   readonly times: StatusTimestamps
+  /** Returns true while the process is short of memory. */
   readonly isShort: () => boolean
   readonly publicCondition: { readonly now: HealthDeps['condition'] }
 }
 
+/** Returns the freshness checker (`pins`), the health checks, and the function that builds the `/status` response. */
 export function createStatus(
   { id, maxLag }: { readonly id: string; readonly maxLag?: MaxLag | undefined },
   deps: Deps,
 ) {
-  const { head, group, links, times, conditions, isShort } = deps
+  const { head, group, links, times, standIn, request, conditions, isShort, clock } = deps
   const pins = new FreshnessChecker({
-    ...deps,
+    head,
+    request,
+    clock,
     members: () => [...links.all('replica'), ...links.all('master')],
     feedOf: (at) => (group ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
   })
-  const health = new Health(maxLag, { ...deps, pins, condition: deps.publicCondition.now })
+  const health = new Health(maxLag, {
+    head,
+    standIn,
+    links,
+    pins,
+    times,
+    conditions,
+    condition: deps.publicCondition.now,
+    clock,
+  })
+
   const describe = (traffic: StatusInputs['traffic']): GatewayStatus => {
     const feed = group?.served()?.feed
     return describeGateway({
@@ -43,5 +57,6 @@ export function createStatus(
       traffic,
     })
   }
+
   return { pins, health, describe }
 }

@@ -15,7 +15,8 @@ async function cluster(config: Partial<Parameters<typeof openHarness>[0]> = {}) 
   const respond = () => ({ result: { timestamp: `0x${stampedAt.toString(16)}` } })
   const stage = await openHarness({ replicas: [{ respond }], masters: [() => ({ result: HASH })], ...config })
   const stampedAt: number = Math.floor(stage.clock.wallMs() / 1_000)
-  const [master = assert.fail(), replica] = [stage.masters[0], stage.replicas[0]]
+  const master = stage.masters[0] ?? assert.fail()
+  const replica = stage.replicas[0]
   const clientAt = async (number: number, state: 'connected' | 'unreachable' = 'connected') => {
     master.client = { state, number, behind: 0 }
     master.changed()

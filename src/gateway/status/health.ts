@@ -28,17 +28,29 @@ import type { GatewayStatus } from './status.ts'
 import type { StatusTimestamps } from './status-timestamps.ts'
 
 const CHECK_INTERVAL_MS = 500
+/** The head is behind once a node's block has been unserved for this long. */
 const LAG_MS_MAX = gatewayLimits.headLagTimeoutMs.value
 /** The head is also behind if this many blocks have all been waiting for this shorter time. */
 const LAG_BLOCKS = { count: 4, waitMs: 3_000 }
 /** Time without a replica that has the served head, after which that head counts as stopped. */
 const UNHELD_MS_MAX = 15_000
-/** geth keeps the state of 128 blocks. The margin gives a load balancer time to notice before reads fail. */
+/**
+ * How far the nodes may be ahead of a head whose reads they serve. geth keeps the state of 128 blocks, and
+ * the margin gives a load balancer time to notice before reads fail.
+ */
 const STAND_IN_LAG_BLOCKS_MAX = 96
-/** Time for the served head to follow a reorg of the nodes. Reads wait for longer than this. */
+/**
+ * How long the served head may take to follow a reorg of the nodes before `/ready` fails. Reads wait for
+ * longer than this.
+ */
 const REORG_MS_MAX = 3_000
-/** Bounds the record of unserved blocks. It spans more than `LAG_MS_MAX`. */
+/**
+ * The number of unserved blocks that are remembered. With `SIGHTING_MERGE_MS`, they span more than
+ * `LAG_MS_MAX`.
+ */
 const SIGHTINGS_MAX = 128
+/** Blocks that are first seen within this time of each other share one entry. */
+const SIGHTING_MERGE_MS = 250
 /** How long `/ready` waits for the head's timestamp before it uses that of an earlier head. */
 const TIMESTAMP_WAIT_MS = 500
 
@@ -57,16 +69,19 @@ export class Health {
   readonly #maxLag: MaxLag | undefined
   readonly #deps: HealthDeps
   readonly #watchers = new Set<Parameters<WatchSyncStatus>[0]>()
+
   /** The heads of the nodes that are not served yet, in ascending order, and when each was first seen. */
   #unserved: { readonly number: number; readonly atMs: number }[] = []
   /** The timestamp of the newest head for which it was read. */
   #timestamp: number | undefined
   #isReadingTimestamp = false
+
+  /** The last result of `syncStatus`. */
   #status: SyncStatus | undefined
   #isDraining = false
   /** Since when no replica has had the served head, if none has. */
   #unheld: { readonly number: number; readonly sinceMs: number } | undefined
-  /** The last served head that a working node shared, and until when. */
+  /** The last served head that was also the head of a working node, and when that was last observed. */
   #quiet: { readonly number: number; readonly atMs: number } | undefined
 
   constructor(maxLag: MaxLag | undefined, deps: HealthDeps) {
@@ -91,28 +106,32 @@ export class Health {
 
   /** Handles `GET /ready`. A maximum lag in the query, or else in `X-Max-Lag`, replaces `--max-lag`. */
   async ready({ target, headers }: RpcHttpRequest): Promise<RpcHttpResponse> {
-    const given = /[?&]max-lag(?:=([^&]*))?(?:&|$)/.exec(target)
-    const lagText = given === null ? headers['x-max-lag'] : (given[1] ?? '')
+    const query = /[?&]max-lag(?:=([^&]*))?(?:&|$)/.exec(target)
+    const lagText = query === null ? headers['x-max-lag'] : (query[1] ?? '')
     const maxLag = lagText === undefined ? this.#maxLag : parseMaxLag(lagText)
     if (lagText !== undefined && maxLag === undefined) return text(400, `max-lag must be ${MAX_LAG_FORMS}`)
+
     if (Number.isFinite(maxLag?.lagSeconds))
       await Promise.race([this.#readTimestamp(), this.#deps.clock.sleep(TIMESTAMP_WAIT_MS)])
+
     const reason = this.#whyDraining() ?? this.#whyUnableToServe() ?? this.#whyTooOld(maxLag)
     return readyResponse(reason, this.#deps.condition())
   }
 
-  /** Returns what a caller gets who reads at the head, and why `/ready` fails if it does. */
+  /** Returns how reads at the head are served, and why `/ready` fails if it does. */
   describe(): Pick<GatewayStatus, 'service' | 'notReadyReason' | 'isDraining'> {
     const { head, conditions } = this.#deps
     const unable = this.#whyUnableToServe()
     const served = head.served()
     const notReadyReason = this.#whyDraining() ?? unable ?? this.#whyTooOld(this.#maxLag)
     const readiness = { notReadyReason, isDraining: this.#isDraining }
+
     if (unable !== undefined) {
       const lacksLease = served !== undefined && !('isOwn' in served) && conditions.has('gateway/no-lease')
       const hasFinalized = lacksLease && this.#responsive('replica').length > 0
       return { service: hasFinalized ? 'finalized blocks only' : 'refusing', ...readiness }
     }
+
     if (!head.isReady() || conditions.has('gateway/following-node'))
       return { service: 'through the node', ...readiness }
     return { service: this.syncStatus() === undefined ? 'serving' : 'stale head', ...readiness }
@@ -124,27 +143,36 @@ export class Health {
     const served = head.served()?.head.number
     const currentBlock = served ?? 0
     const highestBlock = Math.max(currentBlock, pins.highest())
+
     const isOverLimit = this.#whyTooOld(this.#maxLag) !== undefined
     const isBehind = served !== undefined && this.#isLagging(currentBlock, highestBlock)
     conditions.set('gateway/head-behind', isBehind, { served, highest: highestBlock })
+
     const isCurrent = served !== undefined && !this.#hasStopped(served) && !isBehind && !isOverLimit
     const before = this.#status
     const startingBlock = Math.min(before?.startingBlock ?? currentBlock, currentBlock)
     this.#status = isCurrent ? undefined : { startingBlock, currentBlock, highestBlock }
-    if (
+
+    const hasChanged =
       before?.currentBlock !== this.#status?.currentBlock ||
       before?.highestBlock !== this.#status?.highestBlock
-    )
+    if (hasChanged) {
       for (const changed of this.#watchers) changed(this.#status)
+    }
     return this.#status
   }
 
-  /** A subscriber that arrives while the head is not current is told so at once. */
+  /**
+   * Subscribes to changes of the sync status. If the head is not current, the subscriber is called at once.
+   */
   readonly watch: WatchSyncStatus = (changed) => {
     const status = this.syncStatus()
     if (status !== undefined) changed(status)
+
     this.#watchers.add(changed)
-    return () => void this.#watchers.delete(changed)
+    return () => {
+      this.#watchers.delete(changed)
+    }
   }
 
   #whyDraining(): string | undefined {
@@ -153,35 +181,44 @@ export class Health {
       : undefined
   }
 
+  /** Returns why neither a replica nor a node can serve reads at the head, or undefined if one can. */
   #whyUnableToServe(): string | undefined {
     const { head, links, standIn, pins, conditions } = this.#deps
     const served = head.served()
     const identity = links.identity()
+
     if (served === undefined)
       return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the node to sync'
     if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)
       return 'the head is the genesis block of a public chain: the node has not synced yet'
+
     if (head.isReady()) return undefined
     if (conditions.has('gateway/no-lease') && !('isOwn' in served))
       return `this gateway has no read lease from the coordinator of its group: it serves only blocks up to finalized block ${served.finalized.number}, by number or hash`
+
+    // Without a replica, the gateway is ready only while a node can serve reads at the served head.
     const noReplica = `no replica that this gateway can reach has the served head, block ${served.head.number}`
     if (!standIn.isAvailable()) return `${noReplica}, and no node can serve reads instead`
     if ((standIn.leftForMs(served) ?? 0) >= REORG_MS_MAX)
       return `${noReplica}, and the nodes have left that block`
+
     const blocks = pins.highest() - served.head.number
     return blocks > STAND_IN_LAG_BLOCKS_MAX
       ? `${noReplica}, and the nodes are ${blocks} blocks ahead, so they will not keep its state`
       : undefined
   }
 
+  /** Returns how the served head exceeds a maximum lag, or undefined if it does not. */
   #whyTooOld(maxLag: MaxLag | undefined): string | undefined {
     const { head, pins, clock } = this.#deps
     const served = head.served()?.head.number
     if (maxLag === undefined || served === undefined) return undefined
     const { lagBlocks, lagSeconds } = maxLag
+
     const blocks = pins.highest() - served
     if (blocks > lagBlocks)
       return `the served head is ${blocks} behind the node's block ${served + blocks}, and max-lag is ${lagBlocks}`
+
     if (lagSeconds === Infinity) return undefined
     if (this.#timestamp === undefined) return "the served head's timestamp is not known yet"
     const seconds = Math.floor(clock.wallMs() / 1_000) - this.#timestamp
@@ -190,26 +227,39 @@ export class Health {
       : undefined
   }
 
-  /** Every block takes a moment to reach the replicas, so lag is judged by how long blocks have been waiting. */
+  /**
+   * Returns true if the served head is behind the nodes. Every block takes a moment to reach the replicas, so lag is
+   * judged by how long blocks have been waiting.
+   */
   #isLagging(served: number, highest: number): boolean {
     const nowMs = this.#deps.clock.nowMs()
-    const unserved = this.#unserved.filter(({ number }) => number > served && number <= highest)
-    const last = unserved.at(-1)
-    if (highest > (last?.number ?? served)) {
-      const isMerged = last !== undefined && (unserved.length === SIGHTINGS_MAX || nowMs - last.atMs < 250)
-      unserved[unserved.length - Number(isMerged)] = { number: highest, atMs: isMerged ? last.atMs : nowMs }
-    }
-    this.#unserved = unserved
+    this.#updateUnserved(served, highest, nowMs)
     if (highest - served > (this.#maxLag?.lagBlocks ?? Infinity)) return true
-    return unserved.some(
-      ({ number, atMs }) =>
-        nowMs - atMs >= (number - served >= LAG_BLOCKS.count ? LAG_BLOCKS.waitMs : LAG_MS_MAX),
-    )
+
+    return this.#unserved.some(({ number, atMs }) => {
+      const waitMsMax = number - served >= LAG_BLOCKS.count ? LAG_BLOCKS.waitMs : LAG_MS_MAX
+      return nowMs - atMs >= waitMsMax
+    })
+  }
+
+  /** Drops the blocks that were served or reorged out from `#unserved`, and adds the highest block if it is new. */
+  #updateUnserved(served: number, highest: number, nowMs: number): void {
+    const unserved = this.#unserved.filter(({ number }) => number > served && number <= highest)
+    this.#unserved = unserved
+
+    const last = unserved.at(-1)
+    if (highest <= (last?.number ?? served)) return
+
+    if (last !== undefined && (unserved.length === SIGHTINGS_MAX || nowMs - last.atMs < SIGHTING_MERGE_MS)) {
+      unserved[unserved.length - 1] = { number: highest, atMs: last.atMs }
+    } else {
+      unserved.push({ number: highest, atMs: nowMs })
+    }
   }
 
   /**
-   * Returns true if the served head is too old or has no replica, or all nodes are syncing. A head that
-   * a working node shares has not stopped, however old it is: the chain is quiet.
+   * Returns true if the served head is too old or has no replica, or all nodes are syncing. If a working node
+   * has the same head, it returns false however old that head is, because the chain is merely idle.
    */
   #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>
@@ -219,10 +269,13 @@ export class Health {
     const holders = statusesOf('replica').filter(
       ({ head }) => head !== undefined && head.head.number >= served,
     )
-    // Only replicas judge the head's age, so a head that none has is judged by how long it stays.
+
+    // Track for how long no replica has had this head. That replaces the check of its age, which only
+    // replicas make.
     const nowMs = this.#deps.clock.nowMs()
     if (holders.length > 0) this.#unheld = undefined
     else if (this.#unheld?.number !== served) this.#unheld = { number: served, sinceMs: nowMs }
+
     const isQuiet = statusesOf('master').some(
       (status) =>
         status.kind === 'masterStatus' &&
@@ -231,10 +284,13 @@ export class Health {
         !status.conditions?.includes('master/client-syncing'),
     )
     if (isQuiet) this.#quiet = { number: served, atMs: nowMs }
-    // The first block after a pause takes a moment like any other.
+
+    // After an idle period, allow the next block the usual time to be served, although the served head is
+    // old.
     const isResuming =
       this.#unserved.length > 0 && this.#quiet?.number === served && nowMs - this.#quiet.atMs < LAG_MS_MAX
     if (isQuiet || isResuming) return false
+
     return (
       nowMs - (this.#unheld?.sinceMs ?? nowMs) >= UNHELD_MS_MAX ||
       areAllIn('head/stale', holders) ||
@@ -242,6 +298,7 @@ export class Health {
     )
   }
 
+  /** Updates the condition for members that share an id. It counts only the first stream of each replica. */
   #reportDuplicateIds(): void {
     const members = [...this.#responsive('replica'), ...this.#responsive('master')]
     const byName = Map.groupBy(
@@ -249,6 +306,7 @@ export class Health {
       ({ member }) => `${member.role} ${member.cluster}/${member.generation} ${member.name}`,
     )
     const same = [...byName.values()].find((links) => links.length > 1)
+
     this.#deps.conditions.set(
       'gateway/duplicate-id',
       same !== undefined,
@@ -263,6 +321,7 @@ export class Health {
   async #readTimestamp(): Promise<void> {
     const served = this.#deps.head.served()
     if (served === undefined) return
+
     this.#isReadingTimestamp = true
     this.#timestamp = (await this.#deps.pins.timestampOf(served)) ?? this.#timestamp
     this.#isReadingTimestamp = false

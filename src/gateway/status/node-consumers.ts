@@ -14,7 +14,10 @@ const SLOT_MS = 5_000
 const SLOTS = 12
 const ADDRESS = /^0x[\da-f]{40}$/i
 const SELECTOR = /^0x[\da-f]{8}/i
-/** The methods whose first parameter is a contract. That of a balance or a nonce is usually a user. */
+/**
+ * The methods whose first parameter is a contract. Balances and nonces are left out, because their address is
+ * usually a user's.
+ */
 const CONTRACT_READS: readonly string[] = ['eth_getStorageAt', 'eth_getCode']
 
 type Counters = Map<string, Omit<NodeConsumer, 'calls'> & { calls: number }>
@@ -37,7 +40,7 @@ export class NodeConsumers {
   ): void {
     if (!outcomes?.some(({ origin }) => origin?.source === 'node')) return
 
-    // Parse a body that was only scanned. That costs little beside a call to a node.
+    // Parse the body if it was only scanned so far. That costs little compared with a call to a node.
     const calls = input.kind === 'calls' ? input : readCalls(input.body)
     if (typeof calls === 'string') return
 
@@ -98,7 +101,14 @@ function increment(counters: Counters, consumer: Omit<NodeConsumer, 'calls'>): v
   const id = `${consumer.name} ${consumer.reason}`
   const known = counters.get(id)
 
-  if (known !== undefined) known.calls++
-  else if (counters.size < COUNTERS_MAX) counters.set(id, { ...consumer, calls: 1 })
-  else for (const [other, counter] of counters) if (--counter.calls === 0) counters.delete(other)
+  if (known !== undefined) {
+    known.calls++
+  } else if (counters.size < COUNTERS_MAX) {
+    counters.set(id, { ...consumer, calls: 1 })
+  } else {
+    for (const [other, counter] of counters) {
+      counter.calls--
+      if (counter.calls === 0) counters.delete(other)
+    }
+  }
 }

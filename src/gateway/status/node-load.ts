@@ -1,17 +1,26 @@
 /** Estimates what a gateway's recent calls would cost a node, which decides whether the head may follow that node. */
 import type { Method } from '#ethereum/rpc/methods/method-table.ts'
 
-/** The time for which a call would hold a master's permit, including the checks that pin it to a block. */
+/**
+ * The estimated time that a forwarded call of each class is in flight at a master, including the checks that
+ * pin it to a block.
+ */
 const NODE_MS = { light: 5, scan: 20, compute: 20 } satisfies Record<Method['costClass'], number>
 /** The time constant of the moving average. */
 const WINDOW_MS = 10_000
 
 export class NodeLoad {
+  /** The estimated node time of the calls since the last sample. */
   #workMs = 0
   #average = 0
   #sampledMs: number | undefined
 
-  /** @param replicaMs how long a replica took, or 0. A node is not faster at a call that is more than a lookup. */
+  /**
+   * Adds one call. Unless it is a simple lookup, a node is assumed to take at least as long as the replica
+   * did.
+   *
+   * @param replicaMs how long a replica took, or 0
+   */
   add(costClass: Method['costClass'], replicaMs: number): void {
     this.#workMs += Math.max(NODE_MS[costClass], costClass === 'light' ? 0 : replicaMs)
   }

@@ -10,10 +10,11 @@ const RECENT_SECONDS = 4
 export interface Rate {
   count(): void
   total(): number
+  /** Returns the count of the last full second. */
   perSecond(): number
-  /** Includes the current second. */
+  /** Returns the count of the last minute, including the current second. */
   inLastMinute(): number
-  /** Counts the last few seconds and the current one. */
+  /** Returns the count of the last few seconds, including the current one. */
   recently(): number
 }
 
@@ -23,31 +24,35 @@ export function createRate(clock: Clock): Rate {
   let inSecond = 0
   /** Counts of the past full seconds, newest last. */
   let before: readonly number[] = []
-  const turn = (): void => {
+
+  /** Moves the window to the current second. */
+  const advance = (): void => {
     const now = Math.floor(clock.nowMs() / 1_000)
     if (now === second) return
-    const quiet = Array.from({ length: Math.min(SECONDS, now - second - 1) }, () => 0)
-    before = [...before, inSecond, ...quiet].slice(-SECONDS)
+
+    const idle = Array.from({ length: Math.min(SECONDS, now - second - 1) }, () => 0)
+    before = [...before, inSecond, ...idle].slice(-SECONDS)
     second = now
     inSecond = 0
   }
+
   return {
     count() {
-      turn()
+      advance()
       total++
       inSecond++
     },
     total: () => total,
     perSecond() {
-      turn()
+      advance()
       return before.at(-1) ?? 0
     },
     recently() {
-      turn()
+      advance()
       return before.slice(-RECENT_SECONDS).reduce((sum, count) => sum + count, inSecond)
     },
     inLastMinute() {
-      turn()
+      advance()
       return before.reduce((sum, count) => sum + count, inSecond)
     },
   }

@@ -7,10 +7,11 @@ import type { Source } from '#gateway/calls/origin.ts'
 
 export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>
-  /** Those of the replicas' reads that were also compared with a dev node. */
+  /** The number of reads that a replica served and that were also compared with a dev node. */
   readonly compared: number
-  /** The reads that were calls or estimates, and those of them that needed a node or an upstream. */
+  /** The number of `eth_call` and `eth_estimateGas` reads. */
   readonly calls: number
+  /** How many of those `calls` needed a node or an upstream. */
   readonly forwardedCalls: number
   /** The reads that most often needed the node or an upstream, most frequent first. */
   readonly forwarded: readonly {
@@ -22,7 +23,7 @@ export interface ReadsSummary {
   }[]
 }
 
-/** Reads are counted by the identity of this object. */
+/** A category of reads. Counts are keyed by this object's identity, so use one object for each category. */
 export interface ReadKind {
   readonly method: string
   readonly source: Source
@@ -31,10 +32,11 @@ export interface ReadKind {
 
 const SLOT_MS = 5_000
 const SLOTS = 12
+/** The length of the list `ReadsSummary.forwarded`. */
 export const FORWARDED_MAX = 5
 
 export class RecentReads {
-  /** Oldest first. */
+  /** The counts of each five seconds, oldest first. */
   #slots: { readonly endMs: number; readonly counts: Map<ReadKind, { value: number }> }[] = []
 
   count(kind: ReadKind, nowMs: number): void {
@@ -43,6 +45,7 @@ export class RecentReads {
       slot = { endMs: nowMs + SLOT_MS, counts: new Map() }
       this.#slots = [...this.#slots.slice(1 - SLOTS), slot]
     }
+
     const count = slot.counts.get(kind)
     if (count === undefined) slot.counts.set(kind, { value: 1 })
     else count.value++
@@ -54,19 +57,23 @@ export class RecentReads {
     let compared = 0
     let calls = 0
     let forwardedCalls = 0
+
     for (const { endMs, counts } of this.#slots) {
       if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
+
       for (const [{ method, source, reason }, { value }] of counts) {
         bySource[source] += value
         if (source === 'replica' && reason === 'dev_node') compared += value
         if (isCall(method)) calls += value
         if (reason === undefined || source === 'replica') continue
+
         if (isCall(method)) forwardedCalls += value
         const key = `${method} ${reason}`
         const count = value + (forwarded.get(key)?.count ?? 0)
         forwarded.set(key, { method, reason, text: FORWARD_REASONS[reason], count })
       }
     }
+
     const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
     return { bySource, compared, calls, forwardedCalls, forwarded: sorted.slice(0, FORWARDED_MAX) }
   }

@@ -7,15 +7,21 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Clock } from '#base/io/clock.ts'
 
 /**
- * Enough for a reader that polls once per second to see every head of a chain with one-second blocks, and of
- * most faster chains.
+ * The number of recent heads in a status. It lets a reader that polls once per second see every head of a
+ * chain with one-second blocks, and of most faster chains.
  */
 const HEADS_KEPT = 16
-/** Members send at least two statuses per second. This timeout is for display only: routing reacts sooner. */
+/**
+ * The time without a status after which a member is shown as unresponsive. Members send at least two per
+ * second. This timeout is for display only: routing reacts sooner.
+ */
 const SILENT_MS = 1_000
-/** The state of a replica, and that of a master's node. */
+/** The states in which a member serves: `ready` for a replica, and `connected` for a master's node. */
 const SERVING: readonly unknown[] = ['ready', 'connected']
-/** A member may get a new address at each start. Above this, the one that left longest ago is forgotten. */
+/**
+ * The number of members that are remembered; the least recently used is forgotten. A limit is needed because
+ * a member may get a new address at each start.
+ */
 export const MEMBERS_MAX = 2_048
 
 export interface ServedHead {
@@ -61,8 +67,8 @@ export interface StatusTimestamps {
    */
   stateSeconds(address: string): number | null
   /**
-   * Returns true if data that none of these members has served may only be out of reach: none of them serves, or one
-   * or its node has stopped serving within the last `withinMs`.
+   * Returns true if missing data may only be unreachable for now. That is so if none of these members is
+   * serving, or if one of them, or its node, has stopped serving within the last `withinMs`.
    */
   hasOutage(addresses: readonly string[], withinMs: number): boolean
 }
@@ -74,15 +80,21 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
     string,
     { readonly state: string; readonly sinceMs: number; lastSeenMs: number; isLinked: boolean }
   >({ max: MEMBERS_MAX })
+  /** When each replica applied a block, by block hash and then by replica id. */
   const applied = new LRUCache<string, Map<string, number>>({ max: HEADS_KEPT })
+
   const isResponsive = (address: string): boolean => {
     const member = members.get(address)
     return member?.isLinked === true && clock.nowMs() - member.lastSeenMs < SILENT_MS
   }
+
+  /** Returns for how long a member has been in its state, or silent. An unknown member counts from the start. */
   const stateMs = (address: string): number => {
     const known = members.get(address)
-    return clock.nowMs() - (known?.[isResponsive(address) ? 'sinceMs' : 'lastSeenMs'] ?? startedMs)
+    const sinceMs = isResponsive(address) ? known?.sinceMs : known?.lastSeenMs
+    return clock.nowMs() - (sinceMs ?? startedMs)
   }
+
   return {
     upSeconds: () => Math.floor((clock.nowMs() - startedMs) / 1_000),
     headMoved(head) {
@@ -114,8 +126,10 @@ export function createStatusTimestamps(clock: Clock): StatusTimestamps {
     isResponsive,
     stateSeconds: (address) => (members.has(address) ? Math.floor(stateMs(address) / 1_000) : null),
     hasOutage(addresses, withinMs) {
-      const away = addresses.filter((one) => !isResponsive(one) || !SERVING.includes(members.get(one)?.state))
-      return away.length === addresses.length || away.some((one) => stateMs(one) <= withinMs)
+      const unavailable = addresses.filter(
+        (one) => !isResponsive(one) || !SERVING.includes(members.get(one)?.state),
+      )
+      return unavailable.length === addresses.length || unavailable.some((one) => stateMs(one) <= withinMs)
     },
   }
 }

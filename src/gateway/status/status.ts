@@ -27,7 +27,7 @@ import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 
 export interface GatewayStatus {
   readonly id: string
-  /** What a caller gets who reads at the head. */
+  /** How reads at the head are served. */
   readonly service: 'serving' | 'stale head' | 'through the node' | 'finalized blocks only' | 'refusing'
   /** Present while `/ready` fails. */
   readonly notReadyReason?: string | undefined
@@ -66,7 +66,7 @@ export interface GatewayStatus {
   readonly stopped?: StopReport | undefined
   /** Present while a master has no trusted rules for its node's head. `source` is where its state comes from. */
   readonly rules?: (UntrustedRules & { readonly source?: string | undefined }) | undefined
-  /** Present together with `rules`: the masters' reports on portable calls, as one. */
+  /** The masters' merged reports on portable calls. Present together with `rules`. */
   readonly portable?: PortableSummary | undefined
   /** Codes of the gateway's active conditions (base/telemetry/condition-table.ts). */
   readonly conditions: readonly ConditionCode[]
@@ -80,7 +80,7 @@ export interface GatewayStatus {
   readonly recent: { readonly requests: number; readonly failed: number }
   /** The methods whose latest calls were all rejected or timed out. */
   readonly failingMethods?: readonly string[]
-  /** Who served the reads. Absent in the status of an older release. */
+  /** The reads of the last minute, by their source. Absent in the status of an older release. */
   readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
@@ -90,7 +90,7 @@ export interface GatewayStatus {
 }
 
 export interface WorkerSummary {
-  /** Counted from 1. A replacement has the number of its predecessor. */
+  /** The worker's number, counted from 1. A replacement has the number of its predecessor. */
   readonly number: number
   readonly pid: number
   readonly state: 'starting' | 'ready' | 'unready' | 'unresponsive' | 'draining'
@@ -127,7 +127,10 @@ export interface ReplicaSummary
   readonly conditions: readonly ConditionCode[]
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
-  /** True if its store was attached to a running node, and so started with partial state (docs/internals/replica.md#state-sync). */
+  /**
+   * True if its store was attached to a running node, and so started with partial state
+   * (docs/internals/replica.md#state-sync).
+   */
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
@@ -175,17 +178,22 @@ export interface StatusInputs
   >
 }
 
+/** Builds the response of `GET /status`. */
 export function describeGateway(inputs: StatusInputs): GatewayStatus {
   const { served, links, times } = inputs
   const heads = times.heads()
   const identity: Identity | undefined = links.identity()
-  const known = links.all('replica').flatMap((link) => replicaStatus(link.lastStatus()?.status) ?? [])
-  const verified = Math.max(-1, ...known.map((status) => status.verifiedNumber ?? -1))
-  const masters = responsiveMasters(inputs)
+
+  const replicas = links.all('replica').flatMap((link) => replicaStatus(link.lastStatus()?.status) ?? [])
+  const verified = Math.max(-1, ...replicas.map((status) => status.verifiedNumber ?? -1))
   const highest = Math.max(
     served?.head.number ?? 0,
-    ...known.map((s) => s.announcedNumber ?? s.head.head.number),
+    ...replicas.map((status) => status.announcedNumber ?? status.head.head.number),
   )
+
+  const masters = responsiveMasters(inputs)
+  const untrusted = masters.find(({ rules }) => rules)
+
   return {
     id: inputs.id,
     service: inputs.service,
@@ -195,14 +203,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     cluster: identity?.cluster ?? null,
     chainId: identity?.chainId ?? null,
     generation: identity?.generation ?? null,
-    head:
-      served === undefined
-        ? null
-        : {
-            ...served.head,
-            position: feedPositionOf(served),
-            ageSeconds: Math.floor((heads[0]?.ageMs ?? 0) / 1_000),
-          },
+    head: describeHead(served, heads),
     ...(inputs.group && { group: inputs.group }),
     ...(inputs.syncing && { syncing: inputs.syncing }),
     heads,
@@ -215,33 +216,43 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     mismatch: masters.find(({ mismatch }) => mismatch !== undefined)?.mismatch,
     stopped: masters.find(({ stopped }) => stopped !== undefined)?.stopped,
-    rules: masters.flatMap(({ rules, client }) =>
-      rules ? { ...rules, source: client.profile?.source } : [],
-    )[0],
+    rules: untrusted?.rules && { ...untrusted.rules, source: untrusted.client.profile?.source },
     portable: mergePortable(masters.flatMap(({ portable }) => portable ?? [])),
     conditions: inputs.conditions,
     ...inputs.traffic,
   }
 }
 
-/** Replicas stop if any master says so, but one node whose probes succeed is enough for them. */
-function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
-  const first = all.find(({ state }) => state !== 'on') ?? all[0]
-  return (
-    first && {
-      state: first.state,
-      samples: all.reduce((sum, { samples }) => sum + samples, 0),
-      problem: all.every(({ problem }) => problem) ? first.problem : undefined,
-      difference: all.find(({ difference }) => difference)?.difference,
-    }
-  )
+function describeHead(served: HeadContext | undefined, heads: readonly ServedHead[]): GatewayStatus['head'] {
+  if (served === undefined) return null
+
+  const ageSeconds = Math.floor((heads[0]?.ageMs ?? 0) / 1_000)
+  return { ...served.head, position: feedPositionOf(served), ageSeconds }
 }
 
+/**
+ * Merges the masters' reports on portable calls as replicas interpret them. Any master's state other than `on` wins,
+ * whereas a problem counts only if all masters have one, because one node whose probes succeed is enough.
+ */
+function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
+  const first = all.find(({ state }) => state !== 'on') ?? all[0]
+  if (first === undefined) return undefined
+
+  return {
+    state: first.state,
+    samples: all.reduce((sum, { samples }) => sum + samples, 0),
+    problem: all.every(({ problem }) => problem) ? first.problem : undefined,
+    difference: all.find(({ difference }) => difference)?.difference,
+  }
+}
+
+/** Summarizes one replica. Its lag is measured from the block number `highest`. */
 function describeReplica(address: string, inputs: StatusInputs, highest: number): ReplicaSummary {
   const streams = inputs.links.all('replica').filter(({ group }) => group === address)
-  // All streams read one store, so the status of any will do.
+  // Use the status of any connected stream, because all of them read the same store.
   const link = inputs.links.get(address) ?? streams[0]
   const status = inputs.times.isResponsive(address) ? replicaStatus(link?.lastStatus()?.status) : undefined
+
   return {
     address,
     id: inputs.links.nameOf(address),
@@ -277,6 +288,7 @@ function describeMaster(address: string, { links, times }: StatusInputs): Master
   const link = links.get(address)
   const status = times.isResponsive(address) ? masterStatus(link?.lastStatus()?.status) : undefined
   const client = status?.client
+
   return {
     address,
     id: links.nameOf(address),

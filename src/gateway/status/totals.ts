@@ -1,4 +1,7 @@
-/** The status of a gateway of several processes: the traffic of all workers, and the view of one of them. */
+/**
+ * Builds the status of a gateway with several worker processes. The traffic is summed over all workers, and
+ * the other fields come from the worker that responds.
+ */
 import type { Source } from '#gateway/calls/origin.ts'
 import { FORWARDED_MAX, type ReadsSummary } from './recent-reads.ts'
 import type { GatewayStatus, WorkerSummary } from './status.ts'
@@ -42,6 +45,7 @@ export function sumStatuses(
   const inFlight = new Map<string, number>()
   for (const member of statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters]))
     inFlight.set(member.address, (inFlight.get(member.address) ?? 0) + member.inFlight)
+
   const fields = {
     ...primary,
     requests: primary.requests + sum('requests'),
@@ -63,12 +67,14 @@ export function sumStatuses(
 /** Returns a worker's status as that of the whole gateway. */
 export function withTotals(own: GatewayStatus, totals: Totals | undefined): GatewayStatus {
   if (totals === undefined) return own
+
   const { fields, inFlight } = totals
   const counted = <T extends { readonly address: string }>(member: T): T => ({
     ...member,
     inFlight: inFlight.get(member.address) ?? 0,
   })
   const isCoordinator = fields.workers?.some((worker) => worker.isCoordinator) === true
+
   return {
     ...own,
     ...fields,
@@ -81,6 +87,7 @@ export function withTotals(own: GatewayStatus, totals: Totals | undefined): Gate
 function sumReads(all: readonly ReadsSummary[]): ReadsSummary {
   const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
   const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
+
   for (const reads of all) {
     for (const [source, count] of Object.entries(reads.bySource)) bySource[source as Source] += count
     for (const one of reads.forwarded) {
@@ -88,6 +95,7 @@ function sumReads(all: readonly ReadsSummary[]): ReadsSummary {
       forwarded.set(key, { ...one, count: one.count + (forwarded.get(key)?.count ?? 0) })
     }
   }
+
   const sum = (field: 'compared' | 'calls' | 'forwardedCalls'): number =>
     all.reduce((total, one) => total + one[field], 0)
   return {

@@ -11,14 +11,14 @@ interface Announcement {
   readonly atMs: number
 }
 
-export interface Announcements<Client, One extends Announcement> {
+export interface Announcements<Node, One extends Announcement> {
   /**
-   * Records an announcement. Returns it if subscribers should be notified of it, and otherwise the one that it repeats,
-   * if that is remembered.
+   * Records an announcement. Returns that same object if subscribers should be notified. Otherwise it returns
+   * the earlier announcement that this one repeats, or undefined if that is not remembered.
    */
-  add(client: Client, one: One, nowMs: number): One | undefined
+  add(node: Node, announcement: One, nowMs: number): One | undefined
   /** Forgets a node. If it reconnects and announces all its transactions again, they do not count as new. */
-  lost(client: Client): void
+  lost(node: Node): void
 }
 
 /**
@@ -26,36 +26,46 @@ export interface Announcements<Client, One extends Announcement> {
  *
  * @param keptMax number of recent transactions to remember for each node
  */
-export function createAnnouncements<Client, One extends Announcement>(
+export function createAnnouncements<Node, One extends Announcement>(
   keptMax: number,
-): Announcements<Client, One> {
+): Announcements<Node, One> {
   /** When the newest evicted transaction was announced. */
   let forgottenMs = Number.NEGATIVE_INFINITY
-  // A size of 1 for each entry bounds the count, without the memory that `max` would preallocate.
+
+  // Bound the caches by giving each entry a size of 1, because the option `max` would preallocate their
+  // memory.
   const bound = { maxSize: keptMax, sizeCalculation: () => 1 }
+  /** For each transaction, the highest count of any node, and the announcement that first reached that count. */
   const seen = new LRUCache<Hex, { readonly times: number; readonly first: One }>({
     ...bound,
     dispose({ first: { atMs } }, _hash, reason) {
       if (reason === 'evict') forgottenMs = Math.max(forgottenMs, atMs)
     },
   })
-  const byClient = new Map<Client, LRUCache<Hex, number>>()
+  /** How often each node has announced each transaction. */
+  const byNode = new Map<Node, LRUCache<Hex, number>>()
+
   return {
-    add(client, one, nowMs) {
-      const { hash, atMs } = one
-      const own = byClient.get(client) ?? new LRUCache<Hex, number>(bound)
-      byClient.set(client, own)
+    add(node, announcement, nowMs) {
+      const { hash, atMs } = announcement
+      const own = byNode.get(node) ?? new LRUCache<Hex, number>(bound)
+      byNode.set(node, own)
       const times = (own.peek(hash) ?? 0) + 1
       own.set(hash, times)
+
       const known = seen.peek(hash)
       if (known !== undefined && times <= known.times) return times === known.times ? known.first : undefined
-      // A reconnected node may replay more than is remembered. If those counted as new, each would evict
-      // the next. Nodes receive a transaction at different times, so the older half of the remembered
-      // period is ignored too.
+
+      // Ignore an old announcement, which may have been evicted already. A reconnected node may replay more than is
+      // remembered, and if those counted as new, each would evict the next. Nodes receive a transaction at different
+      // times, so the older half of the remembered period is ignored too.
       if (nowMs - atMs > (nowMs - forgottenMs) / 2) return undefined
-      seen.set(hash, { times, first: one })
-      return one
+
+      seen.set(hash, { times, first: announcement })
+      return announcement
     },
-    lost: (client) => void byClient.delete(client),
+    lost(node) {
+      byNode.delete(node)
+    },
   }
 }

@@ -36,21 +36,24 @@ interface Deps {
 
 interface Reader extends Omit<SubscriptionReader, 'onNotification'> {
   readonly consumer: PendingReader
-  /** Undefined once the reader is closed. */
-  line: OwnerQueue<Reader, undefined> | undefined
+  /** The queue of the reader's notifications. Undefined once the reader is closed. */
+  queue: OwnerQueue<Reader, undefined> | undefined
 }
 
+/** Creates the relay. Callers that subscribe with the same parameters share one subscription at the node. */
 export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
   const broadcast = new Broadcast<Reader, undefined>(deps.clock, {
-    queueOf: ({ line }) => line,
+    queueOf: ({ queue }) => queue,
     deliver: ({ consumer }, result) => consumer.notify(result),
     onOverflow: ({ consumer }) => consumer.onLost('slow'),
   })
+
   const logFilters = new PendingLogFilters<Reader>()
   const deliver = (readers: ReadonlySet<Reader>, result: Uint8Array, params: string): void => {
     const matching = params === ALL_PENDING_LOGS ? logFilters.readersOf(result) : [...readers]
     if (matching === undefined) {
-      // End the subscriptions, because nobody can tell which of them would miss this notification.
+      // End all these subscriptions, because the notification is not a log and so cannot be matched with
+      // their filters.
       for (const { consumer } of [...readers]) consumer.onLost('unreadable')
       return
     }
@@ -60,51 +63,70 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
     broadcast.publish(current, [{ result, at: undefined }])
   }
   const subscribe = shareSubscriptions((params, reader) => subscribeAtMaster(params, reader, deps), deliver)
+
   const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
   /** For each distinct subscription, its readers and the caller whose permit it holds. */
   const usage = new Map<string, { readers: number; readonly callerKey: PendingReader['callerKey'] }>()
+
   return {
     has: (name, keyLists = {}) =>
       deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
     open(given, consumer) {
       const text = wellFormed(JSON.stringify(given))
-      // A node may close its connection for a large message, and with it everybody's subscriptions.
+      // Reject large parameters, because a node may close its connection for a large message, which would end
+      // everybody's subscriptions.
       if (text.length > PARAMS_BYTES_MAX)
         throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
 
       const criteria = pendingLogCriteria(given)
       const params = criteria === undefined ? text : ALL_PENDING_LOGS
+
+      // Only the first reader of a subscription needs a permit.
       if (!usage.has(params) && !permits.tryAcquire(consumer.callerKey))
         throw retryFailure('subscription_limit')
       const used = usage.get(params) ?? { readers: 0, callerKey: consumer.callerKey }
       usage.set(params, used)
       used.readers++
+
       const { promise: started, resolve, reject } = Promise.withResolvers<void>()
       let isStarted = false
       const reader: Reader = {
         consumer,
-        line: broadcast.queueOf(consumer.owner ?? consumer),
+        queue: broadcast.queueOf(consumer.owner ?? consumer),
         onStarted() {
           isStarted = true
           resolve()
         },
-        onEnded: (error) => (isStarted ? consumer.onLost('unreadable') : reject(new RpcFailure(error))),
+        onEnded(error) {
+          if (isStarted) consumer.onLost('unreadable')
+          else reject(new RpcFailure(error))
+        },
       }
+
       const removeFilter = criteria && logFilters.add(reader, criteria)
       const close = subscribe(params, reader)
+
       const stop = (): void => {
-        reader.line = undefined
+        reader.queue = undefined
         removeFilter?.()
         close()
         resolve()
-        if (--used.readers === 0 && usage.delete(params)) permits.release(used.callerKey)
+
+        used.readers--
+        if (used.readers > 0) return
+        if (usage.delete(params)) permits.release(used.callerKey)
       }
       return { started, stop }
     },
   }
 }
 
-/** Subscribes at one master after another until a node accepts, and ends if that one stays unavailable. */
+/**
+ * Subscribes at one master after another until a node accepts. The subscription ends if that node then stays
+ * unavailable.
+ *
+ * @returns the function that unsubscribes
+ */
 function subscribeAtMaster(
   params: string,
   reader: SubscriptionReader,
@@ -117,17 +139,28 @@ function subscribeAtMaster(
     timer?.cancel()
     unsubscribe?.()
   }
-  /** A node that stays behind has nothing to notify, so it is left if another one has. */
-  const usable = (current = masters.current()) => (current.length > 0 ? current : masters.ordered())
-  /** @param refusal the error of the first master */
+
+  /**
+   * Lists the masters at which a subscription may stay. A node that is behind counts only if all are, because
+   * it sends nothing new.
+   */
+  const usable = (): readonly Link[] => {
+    const current = masters.current()
+    return current.length > 0 ? current : masters.ordered()
+  }
+
+  /** Subscribes at the first of these masters. If all refuse, it reports `refusal`, the error of the first. */
   const attempt = ([link, ...others]: readonly Link[], refusal?: RpcError): void => {
     if (link === undefined) return reader.onEnded(refusal ?? coverage.masterError())
+
     let isStarted = false
     const onEnded = (error: RpcError): void => {
       stop()
       if (isStarted) reader.onEnded(error)
       else attempt(others, refusal ?? error)
     }
+
+    // End the subscription if this master has not been usable for too long.
     const check = (availableMs: number): void => {
       if (clock.nowMs() - availableMs >= OUTAGE_MS_MAX) return onEnded(retryError('client_unavailable'))
       timer = clock.after(CHECK_INTERVAL_MS, () =>
@@ -135,19 +168,23 @@ function subscribeAtMaster(
       )
     }
     check(clock.nowMs())
+
     const onStarted = (): void => {
       isStarted = true
       reader.onStarted()
     }
     unsubscribe = link.subscribe(params, { onStarted, onEnded, onNotification: reader.onNotification })
   }
+
+  // Wait briefly until some node is available. The callback sends nothing, and only ends that wait.
   const limits = { untilMs: clock.nowMs() + CHECK_INTERVAL_MS, caller: closed }
   void forward
     .toAllNodes(async () => ({ kind: 'answer' }), limits)
     .then(() => {
-      // The node that serves reads of `pending` comes first, so that these agree with the notifications.
+      // Try the node that serves reads of `pending` first, so that those reads agree with the notifications.
       if (!closed.signal.aborted) attempt([...new Set([...masters.atHead(), ...masters.ordered()])])
     })
+
   return () => {
     closed.abort()
     stop()

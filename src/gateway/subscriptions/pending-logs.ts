@@ -65,6 +65,7 @@ export function pendingLogCriteria([name, filter, ...others]: readonly unknown[]
   return { addresses, topics: topics.slice(0, topics.findLastIndex((any) => any.length > 0) + 1) }
 }
 
+/** Returns true if the remaining fields of a filter are a valid block range or block hash, and nothing else. */
 function isBlockSelection({ fromBlock, toBlock, blockHash, ...unknown }: Record<string, unknown>): boolean {
   if (Object.keys(unknown).length > 0) return false
 
@@ -73,7 +74,10 @@ function isBlockSelection({ fromBlock, toBlock, blockHash, ...unknown }: Record<
   return ends.every((end) => isText(end, BLOCK))
 }
 
-/** Decodes a value or a list of values. An empty list is a wildcard. */
+/**
+ * Decodes a value or a list of values. Returns an empty list for a wildcard, and undefined if a value is
+ * malformed.
+ */
 function alternativesOf(given: unknown, form: RegExp): string[] | undefined {
   const list: readonly unknown[] = Array.isArray(given) ? given : [given]
   const values = list.filter((one) => one != null)

@@ -3,8 +3,9 @@
  * deduplicated. The gateway subscribes at the masters only while a subscription or a filter needs them. Links
  * carry full transactions only while one of those wants them; `full-transactions.ts` fetches any that are missing.
  *
- * Gateways receive the masters' announcements in different orders, so a position that holds at all of them is an offset
- * in each master's stream. A transaction is before it if any of its announcements is.
+ * Gateways receive the masters' announcements in different orders, so a position that is valid at every
+ * gateway consists of one offset in each master's stream. A transaction precedes a position if any of its
+ * announcements does.
  */
 import { LRUCache } from 'lru-cache'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -23,7 +24,7 @@ const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Polling interval while waiting for each master to confirm the subscription. */
 const POLL_INTERVAL_MS = 5
-/** A master begins a new stream at each start, and the oldest are forgotten. */
+/** The number of streams that are remembered. A master begins a new stream at each start. */
 const STREAMS_MAX = 64
 
 export interface Announced {
@@ -42,8 +43,8 @@ export interface Pending {
   /** Subscribes to pending transactions until the returned function is called. */
   subscribe(form: PendingForm, onAnnounced?: (announced: readonly Announced[]) => void): () => void
   /**
-   * Resolves when every master has started reporting, or has had half a second to do so. Returns undefined if that
-   * is so already, or if there are no subscribers.
+   * Resolves when every master has started reporting, or has had half a second to do so. Returns undefined if
+   * there is nothing to wait for.
    */
   whenStarted(): Promise<void> | undefined
   /**
@@ -53,88 +54,120 @@ export interface Pending {
   end(): number
   /** Returns the buffered transactions from this cursor on. */
   from(cursor: number): readonly Announced[]
-  /** Returns the position after `from` and after all buffered transactions but `left`, which must be the newest. */
+  /**
+   * Returns the position after all buffered transactions, and not before `from`.
+   *
+   * @param left the newest buffered transactions, which must stay after the position because they are not
+   * delivered yet
+   */
   position(from: StreamOffsets, left?: readonly Announced[]): StreamOffsets
-  /** Returns true if a responsive master has yet to send some of what precedes this position. */
+  /** Returns true if a responsive master has not yet sent all its announcements up to this position. */
   isBehind(position: StreamOffsets): boolean
   /** Registers a connected master. Called at least once for each link. */
   linked(link: Link): void
+  /** Handles a master's announcements. An empty batch confirms the subscription. */
   receive(link: Link, batch: PendingBatch): void
   lost(link: Link): void
 }
 
 export function createPending(deps: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
   const { clock, metrics } = deps
+
   /** For each master, until when callers wait for it to start reporting. */
   const masters = new Map<Link, number>()
   const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link, Announced>(KEPT_MAX)
   const kept = new RecentTransactions<Announced>(KEPT_MAX)
+  /** The master of each stream, and the offset up to which the stream was received. */
   const streams = new LRUCache<number, { readonly by: Link; readonly end: number }>({ max: STREAMS_MAX })
   let fullSubscribers = 0
   let wanted: PendingForm | 'none' = 'none'
 
+  const neededForm = (): PendingForm | 'none' => {
+    if (fullSubscribers > 0) return 'full'
+    return subscribers.size > 0 ? 'hash' : 'none'
+  }
+
+  /** Changes the subscription at all masters, if the subscribers now need another form. */
   const updateWanted = (): void => {
-    const form = fullSubscribers > 0 ? 'full' : subscribers.size > 0 ? 'hash' : 'none'
+    const form = neededForm()
     if (form === wanted) return
+
     wanted = form
     for (const link of masters.keys()) {
       masters.set(link, clock.nowMs() + WAIT_MS)
       link.wantPending(form)
     }
   }
-  const isBeginning = (): boolean => subscribers.size > 0 && clock.nowMs() < Math.max(...masters.values())
-  const begin = async (): Promise<void> => {
+
+  const isStarting = (): boolean => subscribers.size > 0 && clock.nowMs() < Math.max(...masters.values())
+  const waitUntilStarted = async (): Promise<void> => {
     const untilMs = clock.nowMs() + WAIT_MS
-    while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
+    while (isStarting() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
   }
+
   return {
     subscribe(form, onAnnounced = () => {}) {
-      const one = (announced: readonly Announced[]): void => onAnnounced(announced)
-      subscribers.add(one)
+      // Wrap the callback, so that each subscription has its own entry even if two share a callback.
+      const subscriber = (announced: readonly Announced[]): void => onAnnounced(announced)
+      subscribers.add(subscriber)
       if (form === 'full') fullSubscribers++
       updateWanted()
+
       return () => {
-        if (!subscribers.delete(one)) return
+        if (!subscribers.delete(subscriber)) return
         if (form === 'full') fullSubscribers--
         updateWanted()
         if (subscribers.size > 0) return
-        // Masters replay the newest transactions on the next subscription.
+
+        // Forget all transactions after the last subscriber. The masters replay the newest ones on the next
+        // subscription.
         announcements = createAnnouncements(KEPT_MAX)
         kept.clear()
         streams.clear()
       }
     },
-    whenStarted: () => (isBeginning() ? begin() : undefined),
+    whenStarted: () => (isStarting() ? waitUntilStarted() : undefined),
     end: () => kept.end,
     from: (cursor) => kept.from(cursor),
     position(from, left = []) {
+      // End each stream at its last received offset, or at the first transaction of `left` in it.
       const ends = new Map([...streams.entries()].map(([stream, { end }]) => [stream, end]))
       for (const [stream, offset] of left.flatMap(({ offsets }) => offsets))
         ends.set(stream, Math.min(offset, ends.get(stream) ?? offset))
+
       const position = new Map(from)
       for (const [stream, end] of ends) position.set(stream, Math.max(end, position.get(stream) ?? 0))
       return [...position].slice(-STREAMS_MAX)
     },
     isBehind: (position) =>
       position.some(([stream, offset]) => {
-        const { by, end = offset } = streams.peek(stream) ?? {}
-        return by !== undefined && end < offset && masters.has(by) && isResponsive(by, clock)
+        const known = streams.peek(stream)
+        return (
+          known !== undefined && known.end < offset && masters.has(known.by) && isResponsive(known.by, clock)
+        )
       }),
     receive(by, { stream, offset, transactions }) {
       if (subscribers.size === 0) return // sent before the master received the unsubscribe
       if (transactions.length === 0) masters.set(by, -Infinity)
+
       const nowMs = clock.nowMs()
       streams.set(stream, { by, end: offset + transactions.length })
-      const announced = transactions.flatMap(({ hash, ageMs, json }, i) => {
+
+      const announced: Announced[] = []
+      for (const [i, { hash, ageMs, json }] of transactions.entries()) {
         const one: Announced = { hash, atMs: nowMs - ageMs, by, offsets: [] }
         const first = announcements.add(by, one, nowMs)
+
+        // Record this stream's offset on the first announcement, even if this one only repeats it.
         if (first?.offsets.every(([other]) => other !== stream)) first.offsets.push([stream, offset + i])
-        if (first !== one) return []
+        if (first !== one) continue
+
         one.json = json && JSON.stringify(pendingObject(JSON.parse(json)))
-        return one
-      })
+        announced.push(one)
+      }
       if (announced.length === 0) return
+
       metrics.pendingTransactions.add(announced.length)
       for (const one of announced) kept.add(one)
       for (const onAnnounced of subscribers) onAnnounced(announced)

@@ -1,4 +1,7 @@
-/** Assembles the sources of a gateway's events, which subscriptions and filters share: the chain and the nodes' pools. */
+/**
+ * Assembles the sources of a gateway's events, which subscriptions and filters share: the chain and the
+ * nodes' pools.
+ */
 import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
@@ -37,8 +40,10 @@ interface Deps {
 
 export type Subscriptions = ReturnType<typeof startSubscriptions>
 
+/** Starts the event sources. Call the result's `headMoved` with each new served head. */
 export function startSubscriptions(deps: Deps, scope: Scope) {
-  const { options, links, masters, times, clock, log, metrics } = deps
+  const { options, links, masters, coverage, forward, times, clock, log, metrics } = deps
+
   const request = deps.reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
   const hasOutage = (): boolean =>
     times.hasOutage(
@@ -47,23 +52,34 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
     )
   const eventMetrics = createEventMetrics(deps.meter)
   const events = createChainEvents({ request, hasOutage, clock, log, metrics: eventMetrics }, scope)
-  const pending = createPending(deps)
-  const pendingObjects = createPendingTransactionFetcher(deps)
+
+  const pending = createPending({ clock, metrics })
+  const pendingObjects = createPendingTransactionFetcher({ masters, clock })
+
   return {
     events,
     hasOutage,
     pending,
     pendingObjects,
-    /** What a WebSocket's session needs to subscribe. */
+    /** The event sources that a WebSocket session subscribes to. */
     sockets: {
       events,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
-      clientSubscriptions: createClientSubscriptions({ ...deps, forwardLists: options }),
+      clientSubscriptions: createClientSubscriptions({
+        masters,
+        forward,
+        coverage,
+        forwardLists: options,
+        clock,
+      }),
       metrics: eventMetrics,
     },
     headMoved(decided: DecidedHead): void {
-      if (isNodeHead(decided))
+      // The feed has no head moves for a node head, so take the blocks that lead to it from the masters' reports.
+      if (isNodeHead(decided)) {
         for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
+      }
+
       events.served(decided)
     },
   }

@@ -9,8 +9,9 @@ import { withClockDrift } from './coordinator.ts'
 import { continues, type Peer, type TermPromise, type Withdrawal } from './messages.ts'
 
 /**
- * An election in the control store starts the next whole term, and a transfer (A9) adds this fraction. Transfers
- * therefore never take the number of an election that they do not know of. A power of two keeps the sums exact.
+ * The amount that a transfer (A9) adds to the term. An election in the control store starts the next whole
+ * term, so a transfer never takes the number of an election that it does not know of. A power of two keeps
+ * the sums exact.
  */
 const TRANSFER_STEP = 2 ** -24
 
@@ -23,7 +24,7 @@ export interface Election {
   readonly voters: readonly Peer[]
 }
 
-/** The coordinator's side, for one term. */
+/** The coordinator's state for one term: its voters and their promises. */
 export interface Authority {
   readonly self: string
   readonly term: number
@@ -49,6 +50,7 @@ export function promisersOf(authority: Authority): Peer[] {
   return possibleVoters(authority).filter(({ id }) => id !== authority.self)
 }
 
+/** Returns when a gateway's promise expires, or -Infinity if it has given none. */
 export function promisedUntilMs({ promises }: Authority, id: string): number {
   return promises.get(id)?.untilMs ?? -Infinity
 }
@@ -56,9 +58,11 @@ export function promisedUntilMs({ promises }: Authority, id: string): number {
 /** Records a promise (A2). It counts from the heartbeat that it answers, so a delay can only shorten it. */
 export function recordPromise(authority: Authority, from: Peer, { term, sentMs, forMs }: TermPromise): void {
   if (term !== authority.term) return
+
   const untilMs = Math.max(promisedUntilMs(authority, from.id), sentMs + forMs)
   const peer = { id: from.id, address: from.address }
   authority.promises.set(from.id, { ...peer, untilMs })
+
   // A7: a restarted voter takes its predecessor's place.
   const isReplaced = (id: string): boolean =>
     continues(from.id, id) && untilMs >= promisedUntilMs(authority, id)
@@ -71,6 +75,7 @@ export function recordWithdrawal(authority: Authority, from: Peer, { term }: Wit
     editVoters(authority, (voters) => voters.filter(({ id }) => !continues(from.id, id)))
 }
 
+/** Applies a change to the confirmed voters, and to those of a pending write. */
 function editVoters(authority: Authority, edit: (voters: readonly Peer[]) => Peer[]): void {
   authority.voters = edit(authority.voters)
   authority.writing &&= edit(authority.writing)
@@ -101,6 +106,7 @@ export function changeVoters(authority: Authority, removed: readonly string[], n
   const added = [...promises.values()].filter(({ id, untilMs }) => nowMs < untilMs && !includes(voters, id))
   const next = [...voters, ...added].filter(({ id }) => !removed.includes(id))
   if (next.length === voters.length && next.every(({ id }) => includes(voters, id))) return
+
   authority.writing ??= next.map(({ id, address }) => ({ id, address }))
 }
 
@@ -110,27 +116,42 @@ export function confirmVoters(authority: Authority): void {
   authority.writing = undefined
 }
 
-/** The side of a gateway that gives promises, and may start a term. */
+/** The state of a gateway that gives promises, and may start a term. */
 export interface Candidate {
   readonly self: Peer
   /** The promises of this gateway's earlier incarnations have expired by this time. */
   readonly forgottenUntilMs: number
+  /** This incarnation's promises have expired by this time. */
   promisedUntilMs: number
   /** The newest term that is known to exist, and since when. */
   known: { readonly term: number; readonly sinceMs: number }
-  /** A write of the term after this one, on this revision of the head record, may still take effect or has. */
+  /**
+   * Set once this gateway has tried to write the next term over the record with this term and revision. That
+   * write has taken effect, or still may.
+   */
   claim: { readonly term: number; readonly revision: number } | undefined
-  /** The voters when this gateway was last one of them. They ran beside it, so none is its predecessor. */
+  /**
+   * The voters when this gateway was last one of them. They ran at the same time as it, so none is its
+   * earlier incarnation.
+   */
   contemporaries: readonly Peer[]
-  /** The last coordinator that has reacted to this gateway, and so is not its predecessor either. */
+  /**
+   * The last coordinator that has responded to this gateway, and so is not its earlier incarnation either.
+   */
   liveCoordinator: string | undefined
-  /** The last incarnation of this gateway that has withdrawn. No term starts in its place, or in that of an earlier one. */
+  /**
+   * The id of this gateway's last incarnation that has withdrawn. This gateway starts no term as the
+   * successor of that incarnation, or of an earlier one.
+   */
   withdrawn: string | undefined
   /** The newest transfer that this gateway has sent or received, until the head record shows it. */
   transferred: Election | undefined
 }
 
-/** What binds the later incarnations of a gateway. It is on disk before a claim, a withdrawal or a transfer is sent. */
+/**
+ * The state that a gateway's later incarnations must respect. It is on disk before a claim, a withdrawal or a
+ * transfer is sent.
+ */
 export interface Commitments extends Partial<Pick<Candidate, 'claim' | 'withdrawn' | 'transferred'>> {
   readonly term: number
 }
@@ -140,10 +161,13 @@ export function commitmentsOf({ known, claim, withdrawn, transferred }: Candidat
   return { term: known.term, claim, withdrawn, transferred }
 }
 
-/** Binds a gateway that has just started to the commitments of its previous incarnation (A7). */
+/** Restores the commitments of the previous incarnation in a gateway that has just started (A7). */
 export function restoreCommitments(candidate: Candidate, saved: Commitments): void {
   const { term, claim, withdrawn, transferred } = saved
-  Object.assign(candidate, { known: { ...candidate.known, term }, claim, withdrawn, transferred })
+  candidate.known = { ...candidate.known, term }
+  candidate.claim = claim
+  candidate.withdrawn = withdrawn
+  candidate.transferred = transferred
 }
 
 /**
@@ -172,18 +196,24 @@ export function givePromise(
   nowMs: number,
 ): TermPromise | undefined {
   if (!maySupport(candidate, term)) return undefined
+
   learnTerm(candidate, term, nowMs)
   candidate.promisedUntilMs = Math.max(candidate.promisedUntilMs, nowMs + withClockDrift(forMs))
   return { kind: 'promise', term, sentMs, forMs }
 }
 
+/** A5: returns false if this gateway knows a later term, or may have started one. */
 function maySupport(candidate: Candidate, term: number): boolean {
   return term >= candidate.known.term && Math.floor(term) > (candidate.claim?.term ?? 0)
 }
 
-/** Gives up the right to start a term, unless this gateway may have used it (A8). */
+/**
+ * Gives up the right to start a term, and returns the message to send (A8). Returns undefined if this gateway
+ * may already have started one.
+ */
 export function withdraw(candidate: Candidate, term: number): Withdrawal | undefined {
   if (!maySupport(candidate, term)) return undefined
+
   candidate.withdrawn = candidate.self.id
   return { kind: 'withdrawal', term }
 }
@@ -195,10 +225,13 @@ export function acceptTransfer(
   nowMs: number,
 ): boolean {
   if (term === candidate.known.term || Number.isInteger(term) || !maySupport(candidate, term)) return false
+
   learnTerm(candidate, term, nowMs)
   candidate.transferred = { term, holder, voters }
   if (holder?.id !== candidate.self.id) return false
-  candidate.withdrawn = undefined // some gateway must remain that may start a term
+
+  // The recipient is a voter again, because some gateway must remain that may start a term.
+  candidate.withdrawn = undefined
   return true
 }
 
@@ -207,12 +240,13 @@ export function unrecordedTransfer(
   { transferred }: Candidate,
   { term, holder }: Election,
 ): Election | undefined {
-  return holder && transferred && transferred.term > term && descendsFrom(transferred.term, term)
-    ? transferred
-    : undefined
+  if (holder === undefined || transferred === undefined) return undefined
+
+  const isUnrecorded = transferred.term > term && descendsFrom(transferred.term, term)
+  return isUnrecorded ? transferred : undefined
 }
 
-/** Notes that this gateway has stopped coordinating, so that it does not underestimate its own authority later. */
+/** Records that this gateway had authority until now, so that `authorityEndMs` returns no earlier time. */
 export function stepDown(candidate: Candidate, nowMs: number): void {
   candidate.promisedUntilMs = Math.max(candidate.promisedUntilMs, nowMs)
 }
@@ -223,13 +257,16 @@ export function observeElection(
   { term, voters, revision }: Election & { readonly revision: number },
   nowMs: number,
 ): void {
-  // At another revision the write can no longer take effect. If it has, the record shows a later term.
+  // Drop the claim if the revision has changed. The write can no longer take effect, and if it already has,
+  // the record shows a later term.
   if (candidate.claim?.revision !== revision) candidate.claim = undefined
+
   if (includes(voters, candidate.self.id)) candidate.contemporaries = voters
   if (term >= (candidate.transferred?.term ?? Infinity)) candidate.transferred = undefined
   learnTerm(candidate, term, nowMs)
 }
 
+/** Makes `term` the known term, unless the known one is the same or has followed it by transfers. */
 function learnTerm(candidate: Candidate, term: number, nowMs: number): void {
   if (!descendsFrom(candidate.known.term, term)) candidate.known = { term, sinceMs: nowMs }
 }
@@ -240,14 +277,18 @@ function learnTerm(candidate: Candidate, term: number, nowMs: number): void {
  */
 export function authorityEndMs(candidate: Candidate, { holder, voters }: Election, nowMs: number): number {
   if (holder === undefined || voters.length === 0) return nowMs
-  // An earlier term may have had authority until the observed one began.
+
+  // Count from when this gateway learnt of the observed term at the earliest, because an earlier term may
+  // have had authority until then.
   const { sinceMs } = candidate.known
   const endMs = Math.max(sinceMs, candidate.promisedUntilMs)
+
   const remaining = voters.filter(({ id }) => !continues(candidate.withdrawn ?? '', id))
   if (includes(remaining, candidate.self.id)) return endMs
-  return remaining.some((voter) => isPredecessor(candidate, voter))
-    ? Math.max(endMs, candidate.forgottenUntilMs)
-    : Infinity
+
+  // A6: a restarted voter must also wait for the promises that it has forgotten.
+  const isRestartedVoter = remaining.some((voter) => isPredecessor(candidate, voter))
+  return isRestartedVoter ? Math.max(endMs, candidate.forgottenUntilMs) : Infinity
 }
 
 /**
@@ -262,6 +303,7 @@ export function claimTerm(
 ): number | undefined {
   const endedMs = authorityEndMs(candidate, observed, nowMs)
   if (nowMs < endedMs) return undefined
+
   candidate.claim = { term: observed.term, revision: observed.revision }
   return endedMs
 }

@@ -30,13 +30,20 @@ import {
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
-/** Stands for members that are not known. It never reports, so the coordinator waits until their leases expire. */
+/**
+ * A placeholder for members that are not known. It never reports, so the coordinator waits until their leases
+ * expire.
+ */
 export const UNKNOWN_MEMBER = '?'
 /**
- * C7: a gateway that is late twice within the window gets zero-length leases. The probation is the shorter of the two,
- * so a gateway is back to normal soon after a network fault, and one that is still slow returns to it at its next delay.
+ * C7: a gateway that is late twice within this window is put on *probation*, during which it gets zero-length
+ * leases.
  */
 const LATE_WINDOW_MS = 60_000
+/**
+ * The length of a probation. It is shorter than the window, so a gateway is back to normal soon after a network fault,
+ * whereas one that is still slow is put on probation again at its next delay.
+ */
 const PROBATION_MS = 25_000
 
 /** Returns how long to wait on this clock until `ms` have passed on every clock. */
@@ -60,11 +67,13 @@ interface MemberState {
   /** Nonce of its newest open lease request, or 0. */
   nonce: number
   report: Report | undefined
-  /** It is not expected to reply to `close`, so no head switch starts while it may hold a lease. */
+  /** True if it is not expected to reply to `close`. No head switch starts that would have to wait for it. */
   isSuspect: boolean
+  /** When it last failed to reply to `close` in time. */
   lateMs: number
+  /** The end of its probation (C7). */
   shortUntilMs: number
-  /** It has replied to the `close` of the current round. */
+  /** True once it has replied to the `close` of the current round. */
   hasConfirmed: boolean
   /** False if it is known to have no ceiling (G6), so that a head switch need not inform it. */
   mayHaveCeiling: boolean
@@ -92,10 +101,13 @@ export interface Coordinator {
   ledger: Ledger
   /** A pending write. The driver stores it in the control store and then sends `recorded`. */
   writing: Ledger | undefined
+  /** The newest proposed head. */
   ready: GroupHead | undefined
+  /** The newest proposed head that no earlier term can have passed (T3). */
   end: GroupHead | undefined
-  /** Those that came with `ready`, and with `end`. */
+  /** The feed's rollbacks as of `ready`. */
   rollbacks?: Rollbacks | undefined
+  /** The feed's rollbacks as of `end`. */
   endRollbacks?: Rollbacks | undefined
 }
 
@@ -148,7 +160,10 @@ export interface Handover {
   readonly endedMs: number
   /** The head of its own lease, if that was still valid at `endedMs`. No head switch can have followed it (T0). */
   readonly held: GroupHead | undefined
-  /** The gateways that may still hold a lease, if the previous coordinator has named them. Otherwise all members may. */
+  /**
+   * The gateways that may still hold a lease, if the previous coordinator has named them. Otherwise all
+   * members may.
+   */
   readonly holders?: readonly string[] | undefined
 }
 
@@ -204,7 +219,9 @@ function createMemberState(untilMs: number, lastMessageMs: number): MemberState 
 export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowMs: number): readonly Send[] {
   recordInput(view, input, nowMs)
   if (nowMs >= view.authorityUntilMs) return []
+
   takeOver(view, nowMs)
+
   // Each step may change the phase for the next. Open lease requests are served between two head switches.
   const sends = [
     ...finishHeadSwitch(view, nowMs),
@@ -213,11 +230,14 @@ export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowM
     ...beginHeadSwitch(view, nowMs),
     ...finishHeadSwitch(view, nowMs),
   ]
-  // A gateway gets no lease while its removal is pending, so no write starts while the control store is down.
+
+  // Start a write only when the control store has just answered a read. A gateway gets no lease while its
+  // removal is pending, which would last as long as an outage of the store.
   if (input.kind === 'read') view.writing ??= nextLedger(view, nowMs, input.isFloorDue)
   return sends
 }
 
+/** Stores an input in the state, without deciding or sending anything. */
 function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number): void {
   const { phase } = view
   switch (input.kind) {
@@ -235,7 +255,10 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
     case 'ready':
       view.ready = input.head
       view.rollbacks = input.rollbacks
-      if (input.isEnd) Object.assign(view, { end: input.head, endRollbacks: input.rollbacks })
+      if (input.isEnd) {
+        view.end = input.head
+        view.endRollbacks = input.rollbacks
+      }
       return
     case 'switch':
       if (input.from === 'any' || (phase.kind !== 'closing' && sameHead(lastKnown(view), input.from)))
@@ -253,34 +276,49 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
   }
 }
 
+/** Records a gateway's message: its departure, its lease request or its report. */
 function receive(
   view: Coordinator,
   { from, message }: CoordinatorInput & { kind: 'message' },
   nowMs: number,
 ): void {
   if (!view.gateways.has(from) && view.gateways.size >= GATEWAYS_MAX && !view.voters.includes(from)) return
+
   const gateway = view.gateways.get(from) ?? createMemberState(-Infinity, nowMs)
   view.gateways.set(from, gateway)
+
   if (message.kind === 'leave') {
-    // If it left an earlier term, its next incarnation may have got a lease in its place (C1).
-    const untilMs = gateway.report ? -Infinity : Math.min(gateway.untilMs, view.inheritedUntilMs)
-    Object.assign(gateway, { untilMs, lastMessageMs: -Infinity, nonce: 0, mayHaveCeiling: false })
+    // Unless it has reported in this term, keep waiting for an inherited lease. It may have left during an earlier
+    // term, which may then have given its next incarnation a lease in its place (C1).
+    gateway.untilMs = gateway.report ? -Infinity : Math.min(gateway.untilMs, view.inheritedUntilMs)
+    gateway.lastMessageMs = -Infinity
+    gateway.nonce = 0
+    gateway.mayHaveCeiling = false
     return
   }
-  Object.assign(gateway, {
-    lastMessageMs: nowMs,
-    isSuspect: false,
-    nonce: Math.max(gateway.nonce, message.nonce),
-  })
+
+  gateway.lastMessageMs = nowMs
+  gateway.isSuspect = false
+  gateway.nonce = Math.max(gateway.nonce, message.nonce)
+
   const isOfRound = compareRounds(message.round, view.round) === 0
   if (isOfRound && message.kind === 'report') gateway.report = message
-  if (isOfRound && view.phase.kind === 'closing')
-    Object.assign(gateway, { untilMs: -Infinity, hasConfirmed: true })
-  if (nowMs >= gateway.shortUntilMs) return
-  // It has learnt of this round from a lease, and probation begins with a round, so that lease had no duration.
-  if (isOfRound && view.phase.kind === 'open') gateway.mayHaveCeiling = false
-  // Until then the round must stay open, or a slow voter would miss one `close` after another.
-  gateway.isSuspect = gateway.mayHaveCeiling && view.voters.includes(from) && isRecorded(view, from)
+
+  // C2: while the head is closing, a request from the current round returns the lease.
+  if (isOfRound && view.phase.kind === 'closing') {
+    gateway.untilMs = -Infinity
+    gateway.hasConfirmed = true
+  }
+
+  const isOnProbation = nowMs < gateway.shortUntilMs
+  if (isOnProbation) {
+    // C7: a message from the current open round shows that the gateway has no ceiling. It can have learnt of that
+    // round only from a lease, and that lease had zero length, because a probation begins together with a round.
+    if (isOfRound && view.phase.kind === 'open') gateway.mayHaveCeiling = false
+
+    // Start no head switch until a voter has shown that, or a slow voter would miss one `close` after another.
+    gateway.isSuspect = gateway.mayHaveCeiling && view.voters.includes(from) && isRecorded(view, from)
+  }
 }
 
 /** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
@@ -288,17 +326,32 @@ function takeOver(view: Coordinator, nowMs: number): void {
   if (view.phase.kind !== 'takeover') return
   const { gateways, ledger, ready, end } = view
   const known = lastKnown(view)
+
+  // T1: a gateway has reported a valid lease, so its head is still the leased one.
   const valid = [...gateways.values()].find(({ report }) => report?.valid !== undefined)?.report?.valid
-  if (valid !== undefined) view.phase = { kind: 'open', served: valid }
-  else if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
+  if (valid !== undefined) {
+    view.phase = { kind: 'open', served: valid }
+    return
+  }
+
+  // T2: all members have reported, and none has a valid lease.
+  if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
     for (const gateway of gateways.values()) gateway.untilMs = -Infinity
-    // The proposal may predate the report of a node head, and so was not checked against it (N5).
+
+    // Keep a node head as it is. The proposal may predate its report, and so was not checked against it (rule N5 in
+    // ../machine/README.md).
     view.phase = { kind: 'open', served: isNodeHead(known) ? known : nextAfter(known, ready, view.rollbacks) }
-  } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
+    return
+  }
+
+  // T3: all earlier leases have expired, and none of them was on a head after `end`.
+  if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
     const served = nextAfter(known, end, view.endRollbacks)
-    // A node head bounds only the block, and may predate a report with a later position.
-    const isBound = !(isNodeHead(end) || isNodeHead(known)) || served.head.number >= end.head.number
-    if (isBound) view.phase = { kind: 'open', served }
+
+    // If either is a node head, also require the block of `end`. A node head bounds only the block, and may predate
+    // a report with a later position.
+    const involvesNodeHead = isNodeHead(end) || isNodeHead(known)
+    if (!involvesNodeHead || served.head.number >= end.head.number) view.phase = { kind: 'open', served }
   }
 }
 
@@ -321,52 +374,68 @@ export function nextAfter(
   proposed: GroupHead | undefined,
   rollbacks?: Rollbacks,
 ): GroupHead {
+  if (proposed === undefined || isLater(served, proposed)) return served
+
   const mayFollow =
-    proposed !== undefined &&
-    !isLater(served, proposed) &&
-    (isNodeHead(served) || isNodeHead(proposed)
+    isNodeHead(served) || isNodeHead(proposed)
       ? mayFollowNodeHead(served, proposed)
-      : !fallsShortOf(withinFeed(served), proposed, rollbacks)) &&
-    proposed.finalized.number >= served.finalized.number
-  return mayFollow ? proposed : served
+      : !fallsShortOf(withinFeed(served), proposed, rollbacks)
+  return mayFollow && proposed.finalized.number >= served.finalized.number ? proposed : served
 }
 
 /** C2: resends `requestReport` or `close` to a gateway whose lease request shows that it may have missed it. */
 function remind({ phase, round }: Coordinator, to: string, message: ToCoordinator): Send[] {
   if (phase.kind === 'open' || message.kind === 'leave') return []
+
   if (phase.kind === 'takeover')
     return message.kind === 'request' ? [{ to, message: { kind: 'requestReport', round } }] : []
+
   const { target } = phase
   return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round, target } }] : []
 }
 
+/** C2: issues a lease to each gateway that has an open request. */
 function serveLeaseRequests(view: Coordinator, nowMs: number): Send[] {
-  return [...view.gateways].flatMap((entry) => (entry[1].nonce === 0 ? [] : issueLease(view, entry, nowMs)))
+  return [...view.gateways]
+    .filter(([, { nonce }]) => nonce !== 0)
+    .flatMap((entry) => issueLease(view, entry, nowMs))
 }
 
+/**
+ * Issues a lease on the open head, if the gateway is recorded. The lease has zero length if the gateway has not
+ * requested it, or is on probation.
+ */
 function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberState], nowMs: number): Send[] {
   const { phase, round } = view
+  if (phase.kind !== 'open' || !isRecorded(view, to)) return []
+
   const { nonce } = gateway
   const forMs = nonce === 0 || nowMs < gateway.shortUntilMs ? 0 : view.leaseDurationMs
-  if (phase.kind !== 'open' || !isRecorded(view, to)) return []
-  if (forMs > 0) gateway.untilMs = Math.max(gateway.untilMs, nowMs + withClockDrift(forMs))
-  gateway.mayHaveCeiling ||= forMs > 0
+  if (forMs > 0) {
+    gateway.untilMs = Math.max(gateway.untilMs, nowMs + withClockDrift(forMs))
+    gateway.mayHaveCeiling = true
+  }
+
   gateway.nonce = 0
   return [{ to, message: { kind: 'lease', round, head: phase.served, nonce, forMs } }]
 }
 
-/** C1: checks that the head record lists a gateway or its predecessor, whether or not a pending write has taken effect. */
+/**
+ * C1: checks that the head record lists a gateway or its predecessor, whether or not a pending write has
+ * taken effect.
+ */
 export function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): boolean {
   return [ledger, writing].every(({ members }) => members.some((member) => continues(id, member)))
 }
 
 /**
- * Returns the ledger for a coordinator that takes over without the control store (A9). It is valid whether or not a
- * pending write takes effect, so there is none while a feed switch is being written.
+ * Returns the ledger for a coordinator that takes over without the control store (A9). The result must be
+ * valid whether or not a pending write takes effect, so it is undefined while a feed switch is being written.
  */
 export function ledgerToTransfer(view: Coordinator): Ledger | undefined {
   const { ledger, writing = ledger } = view
   if (switchesOf(writing.floor) !== switchesOf(ledger.floor)) return undefined
+
   const certain = [...ledger.members, ...writing.members].filter((id) => isRecorded(view, id))
   return { members: [...new Set([...certain, UNKNOWN_MEMBER])], floor: writing.floor }
 }
@@ -376,30 +445,36 @@ function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isSwitching) return []
+
   const target = nextAfter(raiseTo(phase.served, ledger.floor), view.ready, view.rollbacks)
   if (sameHead(target, phase.served)) return []
+
   const awaited = awaitedAt(view, nowMs)
   if (awaited.some((id) => view.gateways.get(id)?.isSuspect ?? true)) return []
+
   enter(view, { kind: 'closing', served: phase.served, target, ticks: 0, isOverdue: false })
   return awaited.map((to) => ({ to, message: { kind: 'close', round: view.round, target } }))
 }
 
 /**
- * C4 commits the head switch. C5 aborts it and reopens the old head, so that the others need not wait for an
- * unresponsive gateway's lease to expire.
+ * Commits the head switch once no gateway is awaited (C4). After the timeout it reopens the old head instead
+ * (C5), so that the others need not wait for an unresponsive gateway's lease to expire.
  */
 function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase } = view
   if (phase.kind !== 'closing') return []
   const silent = awaitedAt(view, nowMs)
+
   if (silent.length === 0) {
     enter(view, { kind: 'open', served: phase.target })
     return [...view.gateways].flatMap((entry) => issueLease(view, entry, nowMs))
   }
+
   if (!phase.isOverdue) return []
   for (const gateway of silent.flatMap((id) => view.gateways.get(id) ?? [])) {
     if (nowMs < gateway.lateMs + LATE_WINDOW_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
-    Object.assign(gateway, { isSuspect: true, lateMs: nowMs })
+    gateway.isSuspect = true
+    gateway.lateMs = nowMs
   }
   enter(view, { kind: 'open', served: phase.served })
   return []
@@ -407,7 +482,7 @@ function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
 
 /** Returns the gateways that must still reply before the head may move: lease holders (C4) and voters (C8). */
 function awaitedAt({ gateways, voters }: Coordinator, nowMs: number): string[] {
-  const holders = [...gateways].flatMap(([id, { untilMs }]) => (nowMs < untilMs ? id : []))
+  const holders = [...gateways].filter(([, { untilMs }]) => nowMs < untilMs).map(([id]) => id)
   const uninformed = voters.filter((id) => {
     const voter = gateways.get(id)
     return voter === undefined || (voter.mayHaveCeiling && !voter.hasConfirmed)
@@ -415,6 +490,7 @@ function awaitedAt({ gateways, voters }: Coordinator, nowMs: number): string[] {
   return [...new Set([...holders, ...uninformed])]
 }
 
+/** Changes the phase, and starts the next round. */
 function enter(view: Coordinator, phase: Coordinator['phase']): void {
   view.phase = phase
   view.round = { term: view.round.term, step: view.round.step + 1 }
@@ -422,21 +498,27 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
 }
 
 /**
- * C1 and C6: adds the gateways that request leases and removes those that have left. Returns undefined if
- * nothing changes.
+ * Returns the ledger to write next, or undefined if nothing has changed. It adds the gateways that request
+ * leases, removes those that have left, and raises the floor (C1 and C6).
  */
 function nextLedger(view: Coordinator, nowMs: number, isFloorDue = false): Ledger | undefined {
   const { phase, gateways, ledger, leaseDurationMs } = view
-  // A record that was lost or restored may predate a feed switch.
+
+  // Record the current feed again if the record predates a feed switch, because it was lost or restored.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'takeover') return undefined
+
   for (const [id, { untilMs, lastMessageMs }] of gateways)
     if (nowMs >= Math.max(untilMs, lastMessageMs + leaseDurationMs)) gateways.delete(id)
+
   const floor = latest(ledger.floor, raiseTo(phase.served, ledger.floor))
   const hasSameMembers =
     gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
-  // C9: a successor must know that the end of the feed is no bound.
+
+  // Write the floor if it is due (C10), and always when the head moves between the feed and a node (C9). A
+  // successor must know when the end of the feed is no upper bound.
   const isFloorStale = isFloorDue ? floor !== ledger.floor : isNodeHead(floor) !== isNodeHead(ledger.floor)
   if (hasSameMembers && !isFloorStale) return undefined
+
   return { members: [...gateways.keys()], floor }
 }

@@ -20,11 +20,16 @@ export interface Holder {
   round: Round
   /** The head of the newest lease, even if that lease has expired. */
   head: GroupHead | undefined
+  /** When the lease expires. */
   untilMs: number
-  /** While this gateway is a voter, the term of `round` leases no later head without telling it first (G6 and C8). */
+  /**
+   * The latest head that the term of `round` may lease. While this gateway is a voter, the coordinator leases
+   * no later head without sending it a `close` first (G6 and C8).
+   */
   ceiling: { readonly head: GroupHead; readonly round: Round } | undefined
   /** Nonce of the newest lease request. */
   nonce: number
+  /** The latest lease requests, with the time at which each was sent. */
   requests: readonly { readonly nonce: number; readonly sentMs: number }[]
 }
 
@@ -80,6 +85,7 @@ export function releaseLeases(holder: Holder): void {
  */
 export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): ToCoordinator | undefined {
   if (compareRounds(message.round, holder.round) < 0) return undefined
+
   holder.round = message.round
   switch (message.kind) {
     case 'lease':
@@ -100,6 +106,7 @@ function acceptLease(holder: Holder, { round, head, nonce, forMs }: Lease): void
     holder.head = head
     holder.untilMs = -Infinity
   }
+
   // Measure from the request, not from arrival: a lease that sat in a buffer during a pause must be expired
   // when it is read.
   const request = holder.requests.find((one) => one.nonce === nonce)

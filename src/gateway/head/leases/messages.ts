@@ -19,7 +19,10 @@ export interface GroupHead extends DecidedHead {
   readonly feed: string
 }
 
-/** Enough for 100 records per second over 30 years, and for 90,000 feed switches. */
+/**
+ * The range of indexes for each feed. It is enough for 100 records per second over 30 years, and leaves room
+ * for 90,000 feed switches.
+ */
 const POSITIONS_PER_FEED = 1e11
 
 /**
@@ -30,10 +33,12 @@ export function indexOf(switches: number, feedPosition: number): number {
   return switches * POSITIONS_PER_FEED + feedPosition
 }
 
+/** Returns the number of feed switches in a head's index. */
 export function switchesOf({ position }: DecidedHead): number {
   return Math.floor(position / POSITIONS_PER_FEED)
 }
 
+/** Returns the feed position in a head's index. */
 export function feedPositionOf({ position }: DecidedHead): number {
   return position % POSITIONS_PER_FEED
 }
@@ -43,18 +48,23 @@ export function withinFeed(head: DecidedHead): DecidedHead {
   return { ...head, position: feedPositionOf(head) }
 }
 
-/** Compares by position and step, then by block number, because a head can be corrected at the same position. */
+/**
+ * Returns true if `a` is later than `b`. It compares position and step, and then the block number, because a
+ * head can be corrected at the same position.
+ */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (compareHeads(a, b) || a.head.number - b.head.number) > 0
 }
 
+/** Returns the latest of these heads, or the first of those that are equally late. */
 export function latest(first: GroupHead, ...others: readonly (GroupHead | undefined)[]): GroupHead {
   return others.reduce<GroupHead>((best, one) => (one && isLater(one, best) ? one : best), first)
 }
 
 /**
- * T4: returns a head that is not older than any of these, which may come from different terms. A node head with higher
- * blocks may be the newest despite an earlier position, so it is moved to the latest position.
+ * Returns a head that is not older than any of these, which may come from different terms (rule T4 in
+ * README.md). A node head with higher blocks may be the newest despite an earlier position, so it is moved to
+ * the latest position.
  */
 export function mergeHeads(
   first: GroupHead,
@@ -69,11 +79,11 @@ export function mergeHeads(
     one.head.number >= last.head.number &&
     one.finalized.number >= last.finalized.number &&
     (one.finalized.number > last.finalized.number || fallsShortOf(withinFeed(one), last, rollbacks))
-  const moved = [first, ...others].map((one) =>
-    one && mayBeNewer(one)
-      ? { ...one, position: last.position, step: Math.max(one.step ?? 0, (last.step ?? 0) + 1) }
-      : undefined,
-  )
+
+  const moved = [first, ...others].map((one) => {
+    if (one === undefined || !mayBeNewer(one)) return undefined
+    return { ...one, position: last.position, step: Math.max(one.step ?? 0, (last.step ?? 0) + 1) }
+  })
   return latest(last, ...moved)
 }
 
@@ -82,7 +92,7 @@ export function raiseTo(head: GroupHead, floor: GroupHead): GroupHead {
   return isLater(floor, head) ? mergeHeads(floor, [head]) : head
 }
 
-/** Within a coordinator's term, even steps are open and odd steps are closing. */
+/** One phase of a coordinator's term. In even steps the head is open, and in odd steps it is closing. */
 export interface Round {
   readonly term: number
   readonly step: number
@@ -153,7 +163,7 @@ export function durableIdOf(id: string): string {
   return id.replace(/\.\d+$/, '')
 }
 
-/** Requests a promise. The coordinator sends it even without authority. */
+/** The coordinator's periodic request for a promise. It is sent even without authority. */
 export interface Heartbeat {
   readonly kind: 'heartbeat'
   readonly term: number
@@ -166,7 +176,7 @@ export interface Heartbeat {
   readonly missing: readonly string[]
 }
 
-/** The sender will start no term within `forMs` of the heartbeat that was sent at `sentMs`. */
+/** A voter's promise to start no term within `forMs` of the heartbeat that was sent at `sentMs`. */
 export interface TermPromise {
   readonly kind: 'promise'
   readonly term: number
@@ -174,7 +184,10 @@ export interface TermPromise {
   readonly forMs: number
 }
 
-/** Neither the sender nor a later incarnation in its place will start a term, so `term` needs no promise of it (A8). */
+/**
+ * A voter's notice that neither it nor a later incarnation will start a term, so `term` no longer needs its
+ * promise (A8).
+ */
 export interface Withdrawal {
   readonly kind: 'withdrawal'
   readonly term: number

@@ -11,6 +11,14 @@ import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
  */
 export type HasBlock = (block: BlockRef) => boolean | undefined
 
+/**
+ * Why a head of another feed may not follow the served head:
+ * - `behind`: its block is lower.
+ * - `lowerFinalized`: its finalized or safe block is lower.
+ * - `unknown`: its chain could not be checked for the served finalized block.
+ * - `sibling`: it has another block at the served height.
+ * - `conflict`: its chain lacks the served finalized block.
+ */
 export type Objection = 'behind' | 'lowerFinalized' | 'unknown' | 'sibling' | 'conflict'
 
 /** Returns an objection that follows from block numbers alone, without querying the chain. */
@@ -26,10 +34,13 @@ export function objectionByNumbers(served: DecidedHead, next: DecidedHead): Obje
 export function objectionTo(served: DecidedHead, next: DecidedHead, has: HasBlock): Objection | undefined {
   const early = objectionByNumbers(served, next)
   if (early !== undefined) return early
+
   if (has(served.head) !== true) {
     if (next.head.number === served.head.number) return 'sibling'
     if (has(served.finalized) !== true) return has(served.finalized) === false ? 'conflict' : 'unknown'
   }
-  // A feed with a lower safe block may merely lag, unless a reorg has removed the served one.
+
+  // Reject a lower safe block, because the feed may merely lag. Accept it if a reorg has removed the served
+  // safe block.
   return next.safe.number < served.safe.number && has(served.safe) !== false ? 'lowerFinalized' : undefined
 }

@@ -30,6 +30,7 @@ export const RETAINED_CLAIMS_MAX = 64
 
 export type Role = 'replica' | 'master'
 
+/** One group's report of the head at one feed position. */
 interface Claim {
   readonly head: DecidedHead
   /** Identifies the head: equal heads have equal keys. */
@@ -41,7 +42,9 @@ interface Claim {
 
 interface Group {
   readonly role: Role
+  /** Its recent claims, by feed position. */
   readonly claims: Map<number, Claim>
+  /** The latest position that it has claimed. */
   newest: number
   /** True once one of its claims has matched a decision. */
   hasAgreed: boolean
@@ -52,7 +55,7 @@ interface Group {
 export interface Claims {
   readonly groups: Map<string, Group>
   /** Positions that were claimed since the last count. */
-  readonly named: Set<number>
+  readonly newlyClaimed: Set<number>
 }
 
 export type ClaimsInput =
@@ -91,7 +94,7 @@ export type ClaimsEffect =
   | { readonly kind: 'trust'; readonly group: string }
 
 export function createClaims(): Claims {
-  return { groups: new Map(), named: new Set() }
+  return { groups: new Map(), newlyClaimed: new Set() }
 }
 
 export function isTrusted(view: Claims, group: string): boolean {
@@ -105,10 +108,12 @@ export function isTrusted(view: Claims, group: string): boolean {
 export function vouchesFor(view: Claims, name: string, head: DecidedHead): boolean {
   const group = view.groups.get(name)
   if (group === undefined || group.agreementsNeeded > 0) return false
+
   const claim = group.claims.get(head.position)
   return claim === undefined ? group.hasAgreed : sameHead(claim.head, head)
 }
 
+/** Applies one input, in place. Only a count has effects. */
 export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEffect[] {
   switch (input.kind) {
     case 'claim':
@@ -134,33 +139,41 @@ function recordClaim(
     agreementsNeeded: 0,
   }
   view.groups.set(name, group)
+
   const { claims } = group
   const { position } = head
   const key = [head.head.hash, head.safe.hash, head.finalized.hash].join()
   if (claims.get(position)?.key === key) return
+
   claims.set(position, { head, key, claimedMs: nowMs, judgedBy: undefined })
   group.newest = Math.max(group.newest, position)
   if (claims.size > RETAINED_CLAIMS_MAX) claims.delete(Math.min(...claims.keys()))
-  view.named.add(position)
+  view.newlyClaimed.add(position)
 }
 
+/** Decides each position that may have changed, and updates which groups are trusted. */
 function count(
   view: Claims,
   { voters, from, nowMs }: ClaimsInput & { kind: 'count' },
 ): readonly ClaimsEffect[] {
-  const positions = new Set(view.named)
-  view.named.clear()
+  // Collect the newly claimed positions, and all claimed positions from `from` on.
+  const positions = new Set(view.newlyClaimed)
+  view.newlyClaimed.clear()
   for (const { claims, newest } of view.groups.values()) {
     if (claims.has(from)) positions.add(from)
-    // Most statuses report the served head and nothing later.
-    if (newest > from) for (const position of claims.keys()) if (position > from) positions.add(position)
+
+    // Skip the scan in the common case, in which the group has reported nothing after the served head.
+    if (newest <= from) continue
+    for (const position of claims.keys()) if (position > from) positions.add(position)
   }
+
   const effects: ClaimsEffect[] = []
   for (const position of [...positions].toSorted((a, b) => a - b)) {
     const tally = tallyClaims(view, position, voters)
     const key = decide(view, tally, { position, voters, nowMs })
     const decision = key === undefined ? undefined : tally.heads.get(key)
     if (decision !== undefined) judge(view, position, decision, effects)
+
     if (position < from || tally.byVoter.size === 0) continue
     const { sinceMs } = tally
     if (decision !== undefined) effects.push({ kind: 'decided', position, sinceMs, head: decision.head })
@@ -171,14 +184,17 @@ function count(
 
 /** All claims for one position. */
 interface Tally {
+  /** The key of each voter's claim. */
   readonly byVoter: Map<string, string>
   /** Claims of trusted masters that can confirm or contradict a voter's claim. */
   readonly byMaster: Set<string>
   /** One claim for each head. */
   readonly heads: Map<string, Claim>
+  /** When the first trusted voter claimed the position. */
   sinceMs: number
 }
 
+/** Collects the claims of the voters for one position and, if there are any, those of the masters. */
 function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<string>): Tally {
   const tally: Tally = {
     byVoter: new Map(),
@@ -186,6 +202,7 @@ function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<s
     heads: new Map(),
     sinceMs: Number.POSITIVE_INFINITY,
   }
+
   for (const [name, { role, claims, agreementsNeeded }] of groups) {
     const claim = claims.get(position)
     if (claim === undefined || role === 'master' || !voters.has(name)) continue
@@ -194,6 +211,7 @@ function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<s
     tally.heads.set(claim.key, claim)
   }
   if (tally.byVoter.size === 0) return tally
+
   for (const { role, claims, agreementsNeeded } of groups.values()) {
     const claim = claims.get(position)
     if (claim === undefined || role !== 'master') continue
@@ -210,20 +228,25 @@ function decide(
   at: { readonly position: number; readonly voters: ReadonlySet<string>; readonly nowMs: number },
 ): string | undefined {
   const { position, voters, nowMs } = at
+
+  // A majority decides, unless it is a single replica and a master opposes it.
   const vote = countVotes(voters, byVoter)
   const [first, ...more] = byVoter.keys()
   const isAlone = first !== undefined && more.length === 0
   const isOpposed = byMaster.size > 0 || (isAlone && isContradicted(view, first))
   if (vote.kind === 'decided' && !(isAlone && isOpposed)) return vote.claim
-  const named = new Set(byVoter.values())
-  const confirmed = [...named].filter((key) => byMaster.has(key))
+
+  // Fewer votes decide if the masters confirm exactly one of the claimed heads.
+  const claimed = new Set(byVoter.values())
+  const confirmed = [...claimed].filter((key) => byMaster.has(key))
   if (confirmed.length > 0) return confirmed.length === 1 ? confirmed[0] : undefined
-  // Without a master, one stuck replica out of two would stall the head. So half of the votes suffice if the
-  // other half has really fallen behind.
+
+  // Half of the votes decide if the other half has really fallen behind. Otherwise, without a master, one stuck
+  // replica out of two would stall the head.
   const isHalf =
-    named.size === 1 && !isOpposed && 2 * byVoter.size === voters.size && isReached(view, position)
+    claimed.size === 1 && !isOpposed && 2 * byVoter.size === voters.size && isReached(view, position)
   const others = [...voters].filter((name) => !byVoter.has(name))
-  return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...named][0] : undefined
+  return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...claimed][0] : undefined
 }
 
 /** Returns true if the position is plausible: a master has reached it, or no master is connected. */
@@ -233,14 +256,16 @@ function isReached({ groups }: Claims, position: number): boolean {
 }
 
 /**
- * True if, at the newest position that both have reported, a trusted master contradicts this group and none
- * confirms it. Reporting the next position first does not clear the contradiction.
+ * Returns true if, at the newest position that both this group and a trusted master have reported, no such
+ * master confirms the group's claim. So a group cannot clear a contradiction by reporting the next position
+ * first.
  */
 function isContradicted({ groups }: Claims, name: string): boolean {
   const own = groups.get(name)?.claims ?? []
   const masters = [...groups.values()].filter(
     ({ role, agreementsNeeded }) => role === 'master' && agreementsNeeded === 0,
   )
+
   let newest = -1
   let isConfirmed = true
   for (const [position, claim] of own) {
@@ -249,6 +274,7 @@ function isContradicted({ groups }: Claims, name: string): boolean {
     newest = position
     isConfirmed = masterClaims.some(({ key }) => key === claim.key)
   }
+
   return !isConfirmed
 }
 
@@ -272,11 +298,15 @@ function judge({ groups }: Claims, position: number, decision: Claim, effects: C
     const claim = group.claims.get(position)
     if (claim === undefined || claim.judgedBy === key) continue
     claim.judgedBy = key
+
     const wasTrusted = group.agreementsNeeded === 0
     group.hasAgreed ||= claim.key === key
     if (claim.key !== key) {
       group.agreementsNeeded = AGREEMENTS_TO_REGAIN_TRUST
       if (wasTrusted) effects.push({ kind: 'distrust', group: name, position })
-    } else if (!wasTrusted && --group.agreementsNeeded === 0) effects.push({ kind: 'trust', group: name })
+    } else if (!wasTrusted) {
+      group.agreementsNeeded--
+      if (group.agreementsNeeded === 0) effects.push({ kind: 'trust', group: name })
+    }
   }
 }

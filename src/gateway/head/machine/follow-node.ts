@@ -1,6 +1,7 @@
 /**
  * Chooses between the head that the replicas have and the head that the nodes have (rules N1 to N7 in README.md). A
- * *node head* comes from the masters' polls of their nodes, and nothing has proven it.
+ * *node head* comes from the masters' polls of their nodes, and nothing has proven it. A master that finds
+ * its node's next block invalid *vetoes* that chain, and the head does not follow it.
  *
  * Invariant: every head that is returned may follow the served one (`mayFollowNodeHead`).
  */
@@ -21,17 +22,26 @@ export type FollowPolicy = (typeof FOLLOW_POLICIES)[number]
 
 /** N2: how long a node's block may remain unserved before the head follows the node. */
 const STALL = { blockTimes: 3, minMs: 5_000, maxMs: 15_000 }
-/** The time that a working pipeline needs for a block at most, and that running members need to connect. */
+/**
+ * The longest time that a working cluster needs to serve a node's block, and that running members need to
+ * connect.
+ */
 export const SETTLE_MS = 2_000
-/** N3: how long a block waits for the verdict of a master that has proven its parent. */
-const VERDICT_WAIT_MS = 1_000
-/** N2: the part of the cap on forwarded calls that the load may take. */
+/** N3: how long a block waits to be proven by a master that has proven its parent. */
+const PROOF_WAIT_MS = 1_000
+/**
+ * N2: the highest load at which `auto` follows a node, as a fraction of the master's cap on forwarded calls.
+ */
 const LOAD_SHARE = 1 / 2
 /** N1: the lead that another branch needs while a node stays on the served one, as in fork choice. */
 const BRANCH_LEAD_BLOCKS = 2
-/** N3: the blocks of a node's chain that are remembered, which is the deepest reorg that a master follows. */
+/**
+ * N3: the number of blocks of a node's chain that are remembered. It equals the deepest reorg that a master
+ * follows.
+ */
 const CHAIN_BLOCKS_MAX = 4_096
 
+/** A node, as its master reports it. */
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
   readonly isAvailable: boolean
@@ -42,14 +52,14 @@ export interface Node extends ClientChain {
 /** What a gateway knows of the nodes, and of the cluster's load. */
 export interface NodesView {
   readonly nodes: readonly Node[]
-  /** False while a master has not reported, and may be about to. */
+  /** False while a known or expected master has not reported yet. */
   readonly isComplete: boolean
   /** The newest feed position and block number that a master has read. */
   readonly read: { readonly position: number; readonly number: number }
   readonly nowMs: number
 }
 
-/** What the replicas offer. */
+/** The replicas' head and state, against which a node's head is weighed. */
 export interface ReplicasView {
   /** The newest head that enough replicas have had. */
   readonly head: DecidedHead | undefined
@@ -63,30 +73,39 @@ export interface ReplicasView {
 }
 
 type Chain = Pick<Node, 'blocks'>
+/** A block that could become a node head, with the nodes that have it. */
 type Candidate = Omit<DecidedHead, 'position'> & { readonly nodes: readonly Node[] }
 
 export class FollowNode {
   readonly #policy: FollowPolicy
+
   #view: NodesView = { nodes: [], isComplete: false, read: { position: 0, number: 0 }, nowMs: 0 }
   #available: readonly Node[] = []
-  /** By node. They outlast their masters, which forget them in a restart. */
+  /**
+   * The report with each veto, by node. Vetoes are kept here because a master forgets its own when it
+   * restarts.
+   */
   readonly #vetoes = new Map<string, Node>()
   /** When each block that the nodes now report was first reported. */
   #seenMs = new Map<string, number>()
+  /** The nodes' head hashes at the last observation, to detect a change. */
   #heads = ''
+  /** True if the served head was a node head at the last observation. */
   #wasFollowing = false
   /** The highest safe block that a node has reported. */
   #safeMax = 0
-  /** By node: its last report, with the older blocks of earlier ones. */
+
+  /** Each node's chain: the blocks of its last report, extended with the older blocks of earlier reports. */
   readonly #chains = new Map<string, Chain>()
-  /** By node: the last of those that had the served head. */
+  /** For each node, the last entry of `#chains` that contained the served head. */
   readonly #servedChains = new Map<string, Chain>()
+
   /** A node's block that is not served yet, and since when. */
   #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined
   /** N6: the block that the first head must reach. It is undefined if no node can be followed. */
   #bound: { readonly block: BlockRef | undefined; readonly sinceMs: number } | undefined
   #startedMs: number | undefined
-  /** N6: since when the first head has waited for a node that is away. */
+  /** N6: since when the first head has waited for a node that is ahead but unavailable. */
   #awaitedMs: number | undefined
 
   constructor(policy: FollowPolicy) {
@@ -99,28 +118,49 @@ export class FollowNode {
     this.#view = view
     this.#startedMs ??= nowMs
     this.#available = nodes.filter(({ isAvailable }) => isAvailable)
-    for (const [id, veto] of this.#vetoes)
+
+    for (const [id, veto] of this.#vetoes) {
       if (nodes.some((node) => lifts(node, veto))) this.#vetoes.delete(id)
+    }
     for (const node of nodes) if (node.isDisproved) this.#vetoes.set(node.clientId, node)
+
+    this.#recordChains(nodes, served)
+    this.#trackUnserved(served, nowMs)
+  }
+
+  /** Remembers each node's chain, and when each of its blocks was first reported. */
+  #recordChains(nodes: readonly Node[], served: DecidedHead | undefined): void {
     const heads = nodes.map(({ blocks }) => blocks[0].hash).join()
-    if (heads !== this.#heads)
+    if (heads !== this.#heads) {
       this.#seenMs = new Map(
         nodes.flatMap(({ blocks }) => blocks.map((one) => [one.hash, this.#seenAt(one)] as const)),
       )
+    }
     this.#heads = heads
     this.#safeMax = Math.max(this.#safeMax, ...nodes.map(({ safe }) => safe.number))
+
     for (const node of nodes) {
       const chain = extend(this.#chains.get(node.clientId), node)
       this.#chains.set(node.clientId, chain)
       if (served && hasBlock(node, served.head)) this.#servedChains.set(node.clientId, chain)
     }
+  }
+
+  /** Times how long a node's block stays unserved. Once it is served, the timer restarts with the newest block. */
+  #trackUnserved(served: DecidedHead | undefined, nowMs: number): void {
     const newest = this.#candidate(served)?.head
-    // Replicas that have just taken over get the full time for the blocks that arrived meanwhile.
-    const unserved = this.#wasFollowing && !isNodeHead(served) ? undefined : this.#unserved?.block
+
+    // Also restart the timer when the head returns to the replicas, so that they get the full time for the blocks
+    // that arrived meanwhile.
+    const hasReturned = this.#wasFollowing && !isNodeHead(served)
+    const unserved = hasReturned ? undefined : this.#unserved?.block
     this.#wasFollowing = isNodeHead(served)
-    if (newest === undefined || newest.hash === served?.head.hash) this.#unserved = undefined
-    else if (unserved === undefined || (served && this.#hasPassed(served.head, unserved)))
+
+    if (newest === undefined || newest.hash === served?.head.hash) {
+      this.#unserved = undefined
+    } else if (unserved === undefined || (served && this.#hasPassed(served.head, unserved))) {
       this.#unserved = { block: newest, sinceMs: nowMs }
+    }
   }
 
   /** Returns for how long a node has had a block that is not served, and that the head may follow. */
@@ -156,18 +196,24 @@ export class FollowNode {
   /** Returns the head to serve after `served`, which may be `served` itself. */
   next(served: DecidedHead, replicas: ReplicasView): DecidedHead {
     const own = replicas.head
-    const isFollowing = isNodeHead(served)
     if (own !== undefined && !sameHead(own, served) && this.#mayReturn(served, own, replicas)) return own
-    if (!isFollowing && this.#unserved === undefined) return served
+    if (!isNodeHead(served) && this.#unserved === undefined) return served
+
     const candidate = this.isPossible() && !replicas.isDisputed ? this.#candidate(served) : undefined
     if (candidate === undefined || !this.#isDue(served, candidate, replicas)) return served
+
+    // Keep the served head if only its step would change.
     const next = nodeHeadAfter(served, candidate)
     return sameHead({ ...next, step: served.step }, served) ? served : next
   }
 
-  /** Makes `first` take the nodes' heads anew. Call it when another gateway may have moved the head. */
+  /**
+   * Makes `first` derive its bound from the nodes' current heads. Call it when another gateway may have moved
+   * the head.
+   */
   forgetBound(): void {
-    this.#bound = this.#awaitedMs = undefined
+    this.#bound = undefined
+    this.#awaitedMs = undefined
   }
 
   /**
@@ -178,14 +224,21 @@ export class FollowNode {
    */
   first(known: DecidedHead | undefined, replicas: ReplicasView, isAtEnd: boolean): DecidedHead | undefined {
     if (this.#policy === 'never' && !isNodeHead(known)) return isAtEnd ? replicas.head : undefined
+
     const { nowMs, nodes } = this.#view
     const head = this.#firstOfAvailable(known, replicas, isAtEnd)
-    // The node that was followed may be away only for a moment.
+
+    // Wait a few seconds for an unavailable node that is ahead, because its head may have been served and it may
+    // be back in a moment.
     const isAhead = (node: Node): boolean =>
       !node.isAvailable && !node.isDisproved && node.blocks[0].number > (head?.head.number ?? 0)
-    return nodes.some(isAhead) && nowMs < (this.#awaitedMs ??= nowMs) + STALL.minMs ? undefined : head
+    if (!nodes.some(isAhead)) return head
+
+    this.#awaitedMs ??= nowMs
+    return nowMs < this.#awaitedMs + STALL.minMs ? undefined : head
   }
 
+  /** N6: chooses the first head from the replicas and the available nodes. */
   #firstOfAvailable(
     known: DecidedHead | undefined,
     replicas: ReplicasView,
@@ -195,11 +248,16 @@ export class FollowNode {
     const own = replicas.head
     const startedMs = this.#startedMs ?? nowMs
     if (!isComplete && nowMs < startedMs + SETTLE_MS) return undefined
+
+    // Prefer the replicas' head, if it has reached the end of the feed and the block that the nodes had at
+    // the start.
     const candidate = this.#candidate(known)
     if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
     const { block, sinceMs } = this.#bound
     const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !isNodeHead(known))
     if (isAtEnd && isEnough && !lowersSafe(known, own)) return own
+
+    // Otherwise follow the node, but first give the replicas time to catch up.
     if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
     if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
     return this.#firstNodeHead(
@@ -208,11 +266,15 @@ export class FollowNode {
     )
   }
 
-  /** Builds a node head that follows these heads and all that masters have read, unless its node is behind them. */
+  /**
+   * Builds a node head that follows the `earlier` heads and everything that the masters have read from the
+   * feed. Returns undefined if the candidate is behind any of those.
+   */
   #firstNodeHead(candidate: Candidate, earlier: readonly DecidedHead[]): DecidedHead | undefined {
     const { read } = this.#view
     if (candidate.head.number < Math.max(read.number, ...earlier.map(({ head }) => head.number)))
       return undefined
+
     const position = Math.max(read.position, ...earlier.map((head) => head.position))
     const [before = candidate] = earlier.toSorted((a, b) => b.finalized.number - a.finalized.number)
     return nodeHeadAfter({ ...before, position, step: earlier[0]?.step }, candidate)
@@ -222,33 +284,49 @@ export class FollowNode {
   #mayReturn(served: DecidedHead, own: DecidedHead, { hold, rollbacks }: ReplicasView): boolean {
     if (own.position < served.position || own.finalized.number < served.finalized.number) return false
     if (!isNodeHead(served)) return !fallsShortOf(served, own, rollbacks)
-    // As on the feed, the safe block moves back only if no node reports it any longer. A node that has restarted
-    // together with this gateway has merely forgotten it.
+
+    // The safe block may move back only if no node reports it any longer, as on the feed. That does not apply if no
+    // node has reported it since this gateway started, because a node that has restarted too has merely forgotten it.
     const reported = this.#safeMax < served.safe.number ? [] : this.#available.map((node) => node.safe.number)
     const safe = Math.min(served.safe.number, reported.length > 0 ? Math.max(...reported) : Infinity)
+
     return (
       mayFollowNodeHead(served, own) && own.safe.number >= safe && hold(own) && !this.#isOrphaned(own.head)
     )
   }
 
-  #isDue(served: DecidedHead, { head, nodes }: Candidate, replicas: ReplicasView): boolean {
-    const ageOf = (block: BlockRef): number => this.#view.nowMs - this.#seenAt(block)
+  /** Returns true if the head should move to the candidate now. */
+  #isDue(served: DecidedHead, candidate: Candidate, replicas: ReplicasView): boolean {
+    const isOnReplicas = replicas.hold(served)
+    if (!isOnReplicas && isNodeHead(served)) return this.#isNextNodeHeadDue(served, candidate, replicas)
+
+    // N2: while replicas have the served head, stay with them if the load is too high for a node. Also stay if the
+    // node's block is lower, because replicas delay such a head on purpose.
+    const { head } = candidate
     const isLower = head.number < served.head.number
-    const isHeld = replicas.hold(served)
-    if (isHeld || !isNodeHead(served)) {
-      // N2. Replicas hold back a lower head by themselves.
-      if (isHeld && (isLower || (this.#policy === 'auto' && replicas.load > this.loadMax()))) return false
-      const isUnreadable = !isHeld && (isLower || this.#isOrphaned(served.head))
-      return head.hash !== served.head.hash && this.lagMs() >= (isUnreadable ? SETTLE_MS : this.#stallMs())
-    }
-    if (isLower) return this.lagMs() >= SETTLE_MS
-    // N3
+    if (isOnReplicas && isLower) return false
+    if (isOnReplicas && this.#policy === 'auto' && replicas.load > this.loadMax()) return false
+
+    // Move sooner if neither a replica nor a node can serve reads at the served head.
+    const isUnreadable = !isOnReplicas && (isLower || this.#isOrphaned(served.head))
+    return head.hash !== served.head.hash && this.lagMs() >= (isUnreadable ? SETTLE_MS : this.#stallMs())
+  }
+
+  /** Returns true if a node head that no replica has should move on to the candidate (N3 and N4). */
+  #isNextNodeHeadDue(served: DecidedHead, { head, nodes }: Candidate, replicas: ReplicasView): boolean {
+    const ageOf = (block: BlockRef): number => this.#view.nowMs - this.#seenAt(block)
+
+    // N3: delay a lower block, and give the masters a moment to prove or veto the next one.
+    if (head.number < served.head.number) return this.lagMs() >= SETTLE_MS
     const isBeingProven = nodes.every(({ provenNumber }) => provenNumber === head.number - 1)
-    if (isBeingProven && head.number === served.head.number + 1 && ageOf(head) < VERDICT_WAIT_MS) return false
-    // N4
+    if (isBeingProven && head.number === served.head.number + 1 && ageOf(head) < PROOF_WAIT_MS) return false
+
+    // N4: pause for replicas that are only slightly behind, because they might never reach a moving head.
     const own = this.#isOrphaned(served.head) ? undefined : replicas.head
-    const lacked = own && nodes[0]?.blocks.find(({ number }) => number === own.head.number + 1)
-    return !(lacked && replicas.hold(own) && Math.max(ageOf(lacked), this.lagMs()) < this.#stallMs() / 2)
+    const firstMissing = own && nodes[0]?.blocks.find(({ number }) => number === own.head.number + 1)
+    const areReplicasNear =
+      firstMissing && replicas.hold(own) && Math.max(ageOf(firstMissing), this.lagMs()) < this.#stallMs() / 2
+    return !areReplicasNear
   }
 
   /** N1: returns the newest block that a node has, and that no master has vetoed. */
@@ -262,6 +340,9 @@ export class FollowNode {
         having.map((node) => lower(node[tag], head)).reduce(higher)
       return { head, safe: highest('safe'), finalized: highest('finalized'), nodes: having }
     })
+
+    // Rank by block number, with a penalty for leaving the served branch. The half block makes a lead of
+    // exactly `BRANCH_LEAD_BLOCKS` win.
     const rankOf = ({ head, nodes: [node] }: Candidate): number => {
       const isReorg = served && node && hasBlock(node, served.head) === false
       return head.number - (isReorg ? BRANCH_LEAD_BLOCKS - 0.5 : 0)
@@ -269,12 +350,17 @@ export class FollowNode {
     return candidates.sort((a, b) => rankOf(b) - rankOf(a))[0]
   }
 
+  /** Returns true if a veto applies to this node's chain. */
   #isVetoed(node: Node, served: DecidedHead | undefined): boolean {
-    const passed = Math.min(node.provenNumber, (served?.head ?? this.#view.read).number)
-    return [...this.#vetoes.values()].some((other) => {
-      // Once a proven block is served at that height, the veto concerns only its own node.
-      const isOverruled = other.clientId !== node.clientId && passed > other.provenNumber
-      return !(isOverruled || forkOf(node, other) <= other.provenNumber + 1)
+    const provenAndServed = Math.min(node.provenNumber, (served?.head ?? this.#view.read).number)
+
+    return [...this.#vetoes.values()].some((veto) => {
+      // Once a proven block is served at the invalid block's height, the veto concerns only its own node.
+      const isOverruled = veto.clientId !== node.clientId && provenAndServed > veto.provenNumber
+      if (isOverruled) return false
+
+      // The veto applies unless this node's chain is known to branch off at or below the invalid block.
+      return forkOf(node, veto) > veto.provenNumber + 1
     })
   }
 
@@ -284,11 +370,15 @@ export class FollowNode {
     const isFinalElsewhere =
       node.finalized.number === finalized.number && !sameBlock(node.finalized, finalized)
     if (finalized.number > 0 && (isFinalElsewhere || hasBlock(node, finalized) === false)) return false
+
     if (own.number >= head.number) return true
     return this.#hasLeft(node, head) && own.number >= finalized.number
   }
 
-  /** Returns true if a node had a block, and has left it. One that never had it may be stuck on an old branch. */
+  /**
+   * Returns true if a node had a block, and has since replaced or reverted it. It is false for a node that
+   * never had the block, which may only be stuck on an old branch.
+   */
   #hasLeft(node: Node, block: BlockRef): boolean {
     const chain = this.#servedChains.get(node.clientId)
     const hasReverted = this.#wasFollowing && node.mayRevert && node.blocks[0].number < block.number
@@ -306,12 +396,13 @@ export class FollowNode {
 
   /** Returns true if no node has a block, and one has left its branch. */
   #isOrphaned(block: BlockRef): boolean {
-    const verdicts = this.#available.map(
+    const hasIt = this.#available.map(
       (node) => hasBlock(node, block) ?? (this.#hasLeft(node, block) ? false : undefined),
     )
-    return verdicts.includes(false) && !verdicts.includes(true)
+    return hasIt.includes(false) && !hasIt.includes(true)
   }
 
+  /** N2: returns how long a node's block may remain unserved, given the chain's block time. */
   #stallMs(): number {
     const blockTimeMs = Math.max(0, ...this.#available.map((node) => node.blockTimeMs))
     return Math.min(Math.max(STALL.blockTimes * blockTimeMs, STALL.minMs), STALL.maxMs)
@@ -322,7 +413,10 @@ export class FollowNode {
   }
 }
 
-/** Returns true if a report ends a veto: that node's chain is proven after all. */
+/**
+ * Returns true if a report ends a veto, because a master has proven the vetoed node's chain at or above the
+ * invalid height.
+ */
 function lifts({ clientId, blocks, provenNumber, isDisproved }: Node, vetoing: Node): boolean {
   const isProven = clientId === vetoing.clientId && blocks.some(({ number }) => number === provenNumber)
   return !isDisproved && provenNumber > vetoing.provenNumber && isProven
@@ -339,6 +433,7 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
   const isSafeGone =
     served.safe.number > head.number || nodes.some((node) => hasBlock(node, served.safe) === false)
   const safe = isSafeGone ? reported.safe : higher(served.safe, reported.safe)
+
   return {
     position: served.position,
     step: stepAfter(served, head),
@@ -353,16 +448,23 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
  * if they differ as far back as both are known.
  */
 function forkOf(one: Chain, other: Chain): number {
-  const verdicts = one.blocks.map((block) => hasBlock(other, block))
-  const lowest = one.blocks[verdicts.lastIndexOf(false)]
-  return lowest === undefined ? Infinity : verdicts.includes(true) ? lowest.number : -Infinity
+  const isShared = one.blocks.map((block) => hasBlock(other, block))
+  const lowest = one.blocks[isShared.lastIndexOf(false)]
+  if (lowest === undefined) return Infinity
+
+  return isShared.includes(true) ? lowest.number : -Infinity
 }
 
-/** Joins two reports of a node. After a deep reorg to a shorter branch, its report does not reach the previous one. */
+/**
+ * Extends a node's newest report with the older blocks of its known chain, if the two connect. The older
+ * blocks are needed to find the fork after a deep reorg to a shorter branch, where two reports do not
+ * overlap.
+ */
 function extend(before: Chain | undefined, { blocks }: Chain): Chain {
   const oldest = blocks.at(-1) as BlockRef
   if (before === undefined || !hasBlock(before, oldest)) return { blocks }
   if (sameBlock(before.blocks[0], blocks[0])) return before
+
   const older = before.blocks.slice(before.blocks[0].number - oldest.number + 1, CHAIN_BLOCKS_MAX)
   return { blocks: [...blocks, ...older] }
 }

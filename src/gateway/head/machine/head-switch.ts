@@ -30,11 +30,13 @@ export function createHeadSwitch(): HeadSwitch {
   return { from: undefined, served: undefined }
 }
 
+/** Applies one input, in place. Returns a `serve` effect if it has accepted a proposed head. */
 export function stepHeadSwitch(view: HeadSwitch, input: HeadSwitchInput): readonly HeadSwitchEffect[] {
   if (input.kind === 'endApplied') {
     view.from ??= input.position
     return []
   }
+
   if (!mayFollow(view, input.head)) return []
   view.served = input.head
   return [{ kind: 'serve', head: input.head }]
@@ -47,6 +49,7 @@ export function stepHeadSwitch(view: HeadSwitch, input: HeadSwitchInput): readon
 function mayFollow({ from, served }: HeadSwitch, head: DecidedHead): boolean {
   if (from === undefined || head.position < from) return false
   if (served === undefined) return true
+
   if (head.finalized.number < served.finalized.number) return false
   return head.position > served.position || (head.position === served.position && !sameHead(head, served))
 }

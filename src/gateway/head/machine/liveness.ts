@@ -16,6 +16,7 @@ const SUSPECT_MS = 1
 export interface Liveness {
   /** When the next status of each live replica is overdue. */
   readonly dueMs: Map<string, number>
+  /** The replicas that one tick has found overdue. */
   readonly suspects: Set<string>
 }
 
@@ -34,10 +35,12 @@ export function createLiveness(): Liveness {
 /** Applies one input, and returns the replicas that were just declared silent. */
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
+
   if (input.kind === 'due') {
     if (isAlive(view, input.id)) view.dueMs.set(input.id, input.dueMs)
     return []
   }
+
   view.suspects.delete(input.id)
   if (input.kind === 'seen') view.dueMs.set(input.id, input.nowMs + input.timeoutMs)
   else view.dueMs.delete(input.id)
@@ -53,9 +56,11 @@ export function livenessTickMs({ dueMs }: Liveness, nowMs: number): number {
   return Math.max(Math.min(...dueMs.values()), nowMs + SUSPECT_MS)
 }
 
+/** Suspects the overdue replicas, and removes and returns those that were suspected already. */
 function findSilent({ dueMs, suspects }: Liveness, nowMs: number): readonly string[] {
   const overdue = [...dueMs].filter(([, ms]) => nowMs >= ms).map(([id]) => id)
   const silent = overdue.filter((id) => suspects.has(id))
+
   for (const id of overdue) suspects.add(id)
   for (const id of silent) {
     dueMs.delete(id)

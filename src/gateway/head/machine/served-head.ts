@@ -46,7 +46,9 @@ export const FEED_END_RETRY_MS = 500
 export type HeadInput =
   | ({ readonly kind: 'status' } & Status)
   | { readonly kind: 'lost'; readonly id: string; readonly nowMs: number }
-  /** The stream's next status is due earlier than its last one said. */
+  /**
+   * Moves the deadline of a stream's next status, which is now due earlier than its last status announced.
+   */
   | { readonly kind: 'due'; readonly id: string; readonly dueMs: number; readonly nowMs: number }
   /** One past the last position of the feed, read after the request with this nonce. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number; readonly nowMs: number }
@@ -70,6 +72,7 @@ export type HeadEffect =
   /** The head is stalled: a later head exists but cannot be served. `released` follows when it can. */
   | { readonly kind: 'held'; readonly position: number; readonly reason: StallReason }
   | { readonly kind: 'released' }
+  /** Sets the timer for the next `tick`, in place of any earlier one. */
   | { readonly kind: 'arm'; readonly atMs: number }
 
 /**
@@ -81,18 +84,22 @@ export type HeadEffect =
 export type StallReason = 'disputed' | 'unconfirmed' | 'rejected'
 
 export interface ServedHead extends Streams {
+  /** Identifies the current request for the end of the feed. */
   nonce: number
   readonly headSwitch: HeadSwitch
   readonly blockTime: BlockTimeEstimate
   /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
-  /** As reported by the replicas that had the served head when it was chosen. */
+  /** The feed's rollbacks, as reported by a replica that had the served head when it was chosen. */
   rollbacks?: Rollbacks | undefined
   soleClaim?: SoleClaim | undefined
+  /** When the end of the feed was last requested. */
   requestedMs: number
   /** When the head last moved, or became free to move. A stall is timed from then. */
   movedMs: number
+  /** True while a stall is being reported. */
   isHeld: boolean
+  /** When the timer fires, or Infinity if it is not set. */
   armedMs: number
 }
 
@@ -121,8 +128,8 @@ export function servedHead(view: ServedHead): DecidedHead | undefined {
 }
 
 /**
- * Returns the served head or, while the feed's end is unknown, the latest head that a replica holds. That one may be
- * older than a head that was served before, so no request may be bound to it.
+ * Returns the served head or, while the feed's end is unknown, the latest head that a replica has. The latter
+ * may be older than a head that was served before, so no request may be bound to it.
  */
 export function replicasHead(view: ServedHead): DecidedHead | undefined {
   return (
@@ -139,17 +146,22 @@ export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boo
   return from !== undefined && served !== undefined && served.position >= from
 }
 
-/** Returns true if the feed has lost the position of a head that was served before its end was read, or from this view. */
+/**
+ * Returns true if the feed has lost the record that decided `served`. That head must have been served before
+ * the feed's end was read, or must come from this view.
+ */
 export function hasLostHead(view: ServedHead, served: DecidedHead): boolean {
   const own = servedHead(view)
   if (own === undefined || !hasReachedEnd(view)) return false
   const isEarlier = own.position < served.position
-  // A node head may have the position of a record that decided nothing.
+
+  // For a node head, also require that the feed no longer contains its position. An earlier head alone proves
+  // nothing, because the record at that position may have decided no head.
   if (isNodeHead(served)) return isEarlier && (view.startEnd as number) <= served.position
   return isEarlier || fallsShortOf(served, own, rollbacksOf(view))
 }
 
-/** Returns what explains a served head that is lower than an earlier one. */
+/** Returns the rollbacks that can explain why the served head is lower than an earlier one. */
 export function rollbacksOf(view: ServedHead): Rollbacks | undefined {
   return withOverruled(view.rollbacks, view.soleClaim)
 }
@@ -168,12 +180,15 @@ export function countHoldingReplicas(view: ServedHead): number {
   return new Set(holdersOf(view, served).map(([, { group }]) => group)).size
 }
 
+/** Applies one input, in place, and returns the effects to execute. */
 export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   const effects: HeadEffect[] = []
   const { nowMs } = input
+
   switch (input.kind) {
     case 'status':
-      // Ticks handle whatever changes with time alone, unless the stream's timeout has shrunk.
+      // Stop here for a mere heartbeat, because ticks handle whatever changes with time alone. Continue if
+      // the stream's next status is due before the armed timer.
       if (!recordStatus(view, input) && livenessTickMs(view.liveness, nowMs) >= view.armedMs) return effects
       break
     case 'lost':
@@ -193,27 +208,38 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
       for (const id of stepLiveness(view.liveness, input)) effects.push({ kind: 'evict', id })
       break
   }
+
   if (mayBeTruncated(view)) readEndAgain(view, (view.nonce + 1) >>> 0)
   requestFeedEnd(view, nowMs, effects)
+
   const heads = countClaims(view, nowMs, effects)
   propose(view, heads, nowMs, effects)
+
   const served = servedHead(view)
   const isNew = effects.some(({ kind }) => kind === 'serve')
   view.soleClaim = served && trackSoleClaim(view, view.soleClaim, { head: served, isNew })
+
   detectStall(view, heads, nowMs, effects)
   arm(view, heads, nowMs, effects)
   return effects
 }
 
+/** Forgets the end of the feed, so that it is requested again and no later head is served until it is applied. */
 function readEndAgain(view: ServedHead, nonce: number): void {
-  Object.assign(view, { nonce, startEnd: undefined, requestedMs: Number.NEGATIVE_INFINITY })
+  view.nonce = nonce
+  view.startEnd = undefined
+  view.requestedMs = Number.NEGATIVE_INFINITY
   view.headSwitch.from = undefined
 }
 
-/** Returns true if no replica is at the served position, although one has as high a block. The feed's end will tell. */
+/**
+ * Returns true if the feed may have lost its tail: no replica is at the served position, although one has as
+ * high a block. Reading the feed's end settles the question.
+ */
 function mayBeTruncated(view: ServedHead): boolean {
   const { from, served } = view.headSwitch
   if (from === undefined || served === undefined) return false
+
   const heads = streamsOnFeed(view).map(([, { head }]) => head)
   return (
     heads.every(({ position }) => position < served.position) &&
@@ -221,12 +247,15 @@ function mayBeTruncated(view: ServedHead): boolean {
   )
 }
 
+/** Returns the routable streams, without those that have read records which the feed has lost. */
 function streamsOnFeed(view: ServedHead): readonly Entry[] {
   return routableStreams(view).filter(([, { isAheadOfFeed }]) => !isAheadOfFeed)
 }
 
+/** Asks all replicas for the end of the feed, while it is unknown and at most once per retry interval. */
 function requestFeedEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]): void {
   if (view.startEnd !== undefined || nowMs < view.requestedMs + FEED_END_RETRY_MS) return
+
   for (const [id, { role }] of view.streams) {
     if (role === 'master') continue
     effects.push({ kind: 'requestFeedEnd', id, nonce: view.nonce })
@@ -234,6 +263,7 @@ function requestFeedEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]):
   }
 }
 
+/** The outcome of the vote on one feed position. */
 type Head = Extract<ClaimsEffect, { kind: 'decided' | 'undecided' }>
 
 /** Counts the votes for the served position and for all later positions that a voter has claimed. */
@@ -241,6 +271,7 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
   const heads: Head[] = []
   const voters = votersAt(view, nowMs)
   const from = servedHead(view)?.position ?? 0
+
   for (const effect of stepClaims(view.claims, { kind: 'count', voters, from, nowMs })) {
     if (effect.kind === 'decided' || effect.kind === 'undecided') heads.push(effect)
     else if (effect.kind === 'trust') effects.push(effect)
@@ -251,26 +282,21 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
 
 /** Proposes the newest head that may be served and that enough replicas have. */
 function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
-  const able = streamsOnFeed(view)
-  const end = view.startEnd
-  if (end !== undefined && view.headSwitch.from === undefined) {
-    const positions = able.flatMap(([, { applied, head }]) => (applied >= end ? [head.position] : []))
-    if (positions.length > 0) {
-      // The whole feed now leads to an earlier position than the served one, so it has lost its tail.
-      if (Math.max(...positions) < (servedHead(view)?.position ?? 0)) view.headSwitch.served = undefined
-      stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })
-      view.movedMs = nowMs
-    }
-  }
-  const weight = groupsOf(able).size
+  const onFeed = streamsOnFeed(view)
+  applyFeedEnd(view, onFeed, nowMs)
+
+  const replicas = groupsOf(onFeed).size
   for (const one of heads.toReversed()) {
     if (one.kind === 'undecided') continue
-    const held = groupsOf(holdersOf(view, one.head)).size
-    const isEnough = 2 * held >= weight || nowMs >= one.sinceMs + quorumTimeoutMs(view.blockTime)
-    if (held === 0 || !isEnough) continue
+
+    const having = groupsOf(holdersOf(view, one.head)).size
+    const isEnough = 2 * having >= replicas || nowMs >= one.sinceMs + quorumTimeoutMs(view.blockTime)
+    if (having === 0 || !isEnough) continue
     if (nowMs < one.sinceMs + CLAIM_TIMEOUT_MS && losesPart(view, one.head)) continue
+
     const served = stepHeadSwitch(view.headSwitch, { kind: 'propose', head: one.head })
     if (served.length === 0) continue
+
     effects.push(...served)
     view.rollbacks =
       holdersOf(view, one.head).find(([, stream]) => !stream.isAheadOfFeed)?.[1].rollbacks ?? view.rollbacks
@@ -280,6 +306,21 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
   }
 }
 
+/** Sets the first position that may be served, once a replica has applied the feed up to its end. */
+function applyFeedEnd(view: ServedHead, streams: readonly Entry[], nowMs: number): void {
+  const end = view.startEnd
+  if (end === undefined || view.headSwitch.from !== undefined) return
+
+  const positions = streams.filter(([, { applied }]) => applied >= end).map(([, { head }]) => head.position)
+  if (positions.length === 0) return
+
+  // Forget the served head if the whole feed leads to an earlier position, because the feed has then lost its tail.
+  if (Math.max(...positions) < (servedHead(view)?.position ?? 0)) view.headSwitch.served = undefined
+
+  stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })
+  view.movedMs = nowMs
+}
+
 /**
  * Returns true if moving to `next` would leave a part of the chain without a replica. Replicas with `--serve
  * state` and `--serve index` cannot substitute for each other, nor can an on-demand replica for a complete one.
@@ -287,6 +328,7 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
 function losesPart(view: ServedHead, next: DecidedHead): boolean {
   const served = servedHead(view)
   if (served === undefined) return false
+
   const before = holdersOf(view, served)
   const after = holdersOf(view, next)
   const hasState = (entries: readonly Entry[]): boolean => entries.some(([, one]) => one.hasFullState)
@@ -298,6 +340,7 @@ function detectStall(view: ServedHead, heads: readonly Head[], nowMs: number, ef
   const waiting = view.headSwitch.from === undefined ? [] : waitingHeads(view, heads)
   const late = waiting.find(({ sinceMs }) => nowMs >= Math.max(sinceMs, view.movedMs) + CLAIM_TIMEOUT_MS)
   if (view.isHeld === (late !== undefined)) return
+
   view.isHeld = late !== undefined
   if (late === undefined) effects.push({ kind: 'released' })
   else effects.push({ kind: 'held', position: late.position, reason: stallReason(late) })
@@ -308,6 +351,7 @@ function stallReason(head: Head): StallReason {
   return head.disputed ? 'disputed' : 'unconfirmed'
 }
 
+/** Returns the positions after the served one. */
 function waitingHeads(view: ServedHead, heads: readonly Head[]): readonly Head[] {
   const served = servedHead(view)?.position ?? -1
   return heads.filter(({ position }) => position > served)
@@ -323,8 +367,10 @@ function arm(view: ServedHead, heads: readonly Head[], nowMs: number, effects: H
       Math.max(sinceMs, view.movedMs) + CLAIM_TIMEOUT_MS,
     )
   if (view.startEnd === undefined) deadlines.push(view.requestedMs + FEED_END_RETRY_MS)
+
   const atMs = Math.min(...deadlines.filter((deadline) => deadline > nowMs))
   if (atMs >= view.armedMs) return // the armed timer fires first and re-arms
+
   view.armedMs = atMs
   effects.push({ kind: 'arm', atMs })
 }

@@ -1,44 +1,80 @@
 /**
- * Tells a head that one faulty replica has reported too high from a head that the feed has lost. A replica that has read
- * lost records reports that before it reads on. So if it reads on although it has been outvoted, or has itself gone back,
- * the feed has lost nothing, and the served head may move down as after a reorg.
+ * Distinguishes two reasons why the replicas' head can drop below the served one: a single faulty replica has
+ * reported too high a head, or the feed has lost the records that decided it.
+ *
+ * A replica that has read lost records reports that before it applies any more. So if the only replica that
+ * claimed the head applies more records after it has been outvoted, or has itself gone back, then the feed
+ * has lost nothing. Its claim is *overruled*, and the served head may move down as after a reorg.
  */
 import type { DecidedHead, Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 import { isTrusted } from './claims.ts'
-import type { Streams } from './streams.ts'
+import type { Stream, Streams } from './streams.ts'
 
-/** A served head that is higher than any other member's. */
+/** A served head that only one replica has reached. */
 export interface SoleClaim {
   readonly head: DecidedHead
+  /** The replica that has claimed it. */
   readonly group: string
-  /** The replica's entry in `Claims`, which is dropped when it disconnects or finds that the feed has lost records. */
+  /**
+   * The replica's entry in `Claims`, which is compared by identity. It is replaced when the replica
+   * disconnects, or finds that the feed has lost records.
+   */
   readonly entry: unknown
   /** How far the replica had read when it was first contradicted. */
   readonly contradictedAt?: number | undefined
   readonly isOverruled?: boolean
 }
 
-/** Returns the claim to keep track of, given the head that the replicas have now. */
+/**
+ * Returns the sole claim to keep track of, or undefined if there is none.
+ *
+ * @param before the claim that was tracked so far
+ * @param head the head that the replicas have now, and `isNew` whether this step has chosen it
+ */
 export function trackSoleClaim(
   view: Streams,
   before: SoleClaim | undefined,
   { head, isNew }: { readonly head: DecidedHead; readonly isNew: boolean },
 ): SoleClaim | undefined {
   if (before === undefined && !isNew) return undefined
-  const isLower = before !== undefined && head.head.number < before.head.head.number
-  if (isLower && before.isOverruled) return head.position < before.head.position ? undefined : before
-  const streams = [...view.streams.values()]
-  const asHigh = streams.filter((one) => one.head.head.number >= (isLower ? before.head : head).head.number)
-  const group = (isLower ? before : (asHigh[0] ?? before))?.group
+  if (before !== undefined && head.head.number < before.head.head.number)
+    return trackAfterDrop(view, before, head)
+
+  const asHigh = streamsAsHighAs(view, head)
+  const group = (asHigh[0] ?? before)?.group
   if (group === undefined || asHigh.some((one) => one.group !== group)) return undefined
+
   const entry = view.claims.groups.get(group)
   if (entry === undefined) return undefined
-  if (!isLower) return asHigh.length > 0 ? { head, group, entry } : before
-  if (entry !== before.entry) return undefined
-  if (asHigh.length > 0 && isTrusted(view.claims, group)) return before
-  const applied = Math.max(...streams.flatMap((one) => (one.group === group ? one.applied : [])))
-  const { contradictedAt = applied } = before
-  return { ...before, contradictedAt, isOverruled: applied > contradictedAt }
+  return asHigh.length > 0 ? { head, group, entry } : before
+}
+
+/**
+ * Updates a sole claim after the replicas' head has dropped below it. Returns undefined if the claim explains
+ * nothing.
+ */
+function trackAfterDrop(view: Streams, claim: SoleClaim, head: DecidedHead): SoleClaim | undefined {
+  if (claim.isOverruled) return head.position < claim.head.position ? undefined : claim
+
+  // Drop the claim if another member has reached it, or if its replica has disconnected or found records lost.
+  const { group } = claim
+  const asHigh = streamsAsHighAs(view, claim.head)
+  if (asHigh.some((one) => one.group !== group)) return undefined
+  const entry = view.claims.groups.get(group)
+  if (entry === undefined || entry !== claim.entry) return undefined
+
+  const isUncontradicted = asHigh.length > 0 && isTrusted(view.claims, group)
+  if (isUncontradicted) return claim
+
+  // The replica was outvoted or has gone back. Overrule its claim once it has applied another record.
+  const own = [...view.streams.values()].filter((one) => one.group === group)
+  const applied = Math.max(...own.map((one) => one.applied))
+  const { contradictedAt = applied } = claim
+  return { ...claim, contradictedAt, isOverruled: applied > contradictedAt }
+}
+
+function streamsAsHighAs(view: Streams, { head }: DecidedHead): Stream[] {
+  return [...view.streams.values()].filter((one) => one.head.head.number >= head.number)
 }
 
 /** Adds an overruled claim to the feed's rollbacks. */
@@ -47,6 +83,7 @@ export function withOverruled(
   claim: SoleClaim | undefined,
 ): Rollbacks | undefined {
   if (rollbacks === undefined || !claim?.isOverruled) return rollbacks
+
   const { position, head, safe } = claim.head
   return {
     head: Math.max(rollbacks.head, position + 1),

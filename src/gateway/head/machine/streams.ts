@@ -19,6 +19,7 @@ import { createLiveness, isAlive, type Liveness, STATUS_TIMEOUT_MS, stepLiveness
  */
 const VOTE_KEPT_MS = 10_000
 
+/** One status message of a replica's stream or of a master. */
 export interface Status {
   /** Identifies a master, or one stream of a replica. Each stream receives requests independently. */
   readonly id: string
@@ -49,6 +50,7 @@ export interface Status {
   readonly nowMs: number
 }
 
+/** What is kept of a stream's last status. */
 export interface Stream extends Pick<Status, 'hasFullState' | 'isAheadOfFeed' | 'rollbacks'> {
   readonly group: string
   readonly role: Role
@@ -79,6 +81,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
   const isVoter = routable && role === 'replica'
   const isStale = status.isStale === true
   const before = view.streams.get(id)
+
   const isRepeated =
     isVoter &&
     isAlive(view.liveness, id) &&
@@ -87,6 +90,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
     before.isAheadOfFeed === isAheadOfFeed &&
     sameHead(before.head, head) &&
     passed.length === 0
+
   view.streams.set(id, {
     group,
     role,
@@ -99,17 +103,23 @@ export function recordStatus(view: Streams, status: Status): boolean {
     rollbacks,
     isStale,
   })
+
   const { timeoutMs = STATUS_TIMEOUT_MS.min } = status
   stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
+
   if (!isRepeated) recordClaims(view.claims, status, before)
   return !isRepeated
 }
 
+/** Records the heads of a status as the claims of its member. */
 function recordClaims(claims: Claims, status: Status, before: Stream | undefined): void {
   const { group, role, head, passed = [], routable, isAheadOfFeed, nowMs } = status
-  // A replica may rejoin a truncated feed between two statuses, whereas a master restarts.
+
+  // Drop the member's claims if the feed has lost records that it has read. A replica may rejoin the
+  // truncated feed between two statuses, which shows only as a lower position. A master restarts instead.
   if (isAheadOfFeed || (role === 'replica' && head.position < (before?.head.position ?? 0)))
     stepClaims(claims, { kind: 'left', group })
+
   if (routable && !isAheadOfFeed)
     for (const one of [...passed, head]) stepClaims(claims, { kind: 'claim', group, role, head: one, nowMs })
 }
@@ -138,10 +148,12 @@ export function routableStreams({ streams, liveness, claims }: Streams): readonl
   return [...streams].filter(([id, { group }]) => isAlive(liveness, id) && isTrusted(claims, group))
 }
 
+/** Returns the ids of one member's streams. */
 export function streamsOf({ streams }: Streams, group: string): readonly string[] {
-  return [...streams].flatMap(([id, stream]) => (stream.group === group ? [id] : []))
+  return [...streams].filter(([, stream]) => stream.group === group).map(([id]) => id)
 }
 
+/** Returns the members to which these streams belong. */
 export function groupsOf(entries: readonly Entry[]): ReadonlySet<string> {
   return new Set(entries.map(([, { group }]) => group))
 }
@@ -153,16 +165,21 @@ export function partOf(entries: readonly Entry[]): NeededPart {
 
 /** Returns the holders of a head: the streams of live replicas that can serve it and do not contradict it. */
 export function holdersOf({ streams, liveness, claims }: Streams, head: DecidedHead): readonly Entry[] {
-  // No replica has claimed a node head, but one may be at its block.
+  // Match a node head by its block hash, because it has no feed position that a replica could claim.
   if (isNodeHead(head))
     return routableStreams({ streams, liveness, claims }).filter(
       ([, stream]) => stream.head.head.hash === head.head.hash,
     )
-  const holds = (stream: Stream): boolean =>
-    stream.isAheadOfFeed
-      ? stream.head.head.hash === head.head.hash
-      : stream.head.position >= head.position &&
-        !fallsShortOf(head, stream.head, stream.rollbacks) &&
-        vouchesFor(claims, stream.group, head)
+
+  const holds = (stream: Stream): boolean => {
+    // Match by block hash here too, because this stream's positions refer to records that the feed has lost.
+    if (stream.isAheadOfFeed) return stream.head.head.hash === head.head.hash
+
+    return (
+      stream.head.position >= head.position &&
+      !fallsShortOf(head, stream.head, stream.rollbacks) &&
+      vouchesFor(claims, stream.group, head)
+    )
+  }
   return [...streams].filter(([id, stream]) => isAlive(liveness, id) && holds(stream))
 }

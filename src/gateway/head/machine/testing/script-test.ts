@@ -12,9 +12,11 @@ import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 /** Applies one input line to a machine, and returns its effects as text. */
 export type ScriptStep = (line: string) => readonly string[]
 
+/** Runs the script `testdata/NAME.txt`, and asserts that the effects equal the recorded ones. */
 export function replay(name: string, start: () => ScriptStep): void {
   const file = join(import.meta.dirname, '..', 'testdata', `${name}.txt`)
   const before = readFileSync(file, 'utf8')
+
   let step = start()
   let input = ''
   const out: string[] = []
@@ -28,6 +30,7 @@ export function replay(name: string, start: () => ScriptStep): void {
     }
     input = line
   }
+
   const after = out.join('\n')
   if (process.env['UPDATE'] === '1') writeFileSync(file, after)
   else assert.equal(after, before)
@@ -51,6 +54,7 @@ export function headIn(text: string): DecidedHead {
   return { position, head, safe: block(finalized), finalized: block(finalized) }
 }
 
+/** Formats a head as `headIn` parses it. */
 export function printHead({ position, head, finalized }: DecidedHead): string {
   const branch = Number(BigInt(head.hash) % 16n)
   return `${position}:${head.number}:${finalized.number}${branch === 0 ? '' : branch.toString(16)}`
