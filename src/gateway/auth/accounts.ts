@@ -9,9 +9,13 @@ import { OriginList } from '#base/lib/origins.ts'
 import { Account } from '#gateway/rate-limit/token-bucket.ts'
 import { createUsage, isUnused, moveUsage, type Usage } from '#gateway/rate-limit/usage.ts'
 
-/** Keyless IP addresses whose usage is tracked; on overflow, those without a WebSocket are reset. */
+/**
+ * The most IP addresses without a key that have an account. At this limit, the accounts without a WebSocket
+ * are dropped.
+ */
 const ADDRESSES_MAX = 65_536
 
+/** Identifies an account among the processes of one gateway. */
 export type AccountId = Pick<Account, 'name' | 'address'>
 
 export interface KeyChange {
@@ -28,6 +32,7 @@ export function hashApiKey(key: string): string {
 export class Accounts {
   /** The origins of all keys together. */
   origins = new OriginList([])
+
   #keys: ApiKeys = new Map()
   readonly #byName = new Map<string, Account>()
   #byDigest = new Map<string | undefined, Account | undefined>()
@@ -40,9 +45,11 @@ export class Accounts {
    * replaced, or whose allowed methods or origins changed.
    */
   set(keys: ApiKeys): readonly KeyChange[] {
-    const changes = [...new Set([...this.#keys.keys(), ...keys.keys()])].flatMap(
+    const names = new Set([...this.#keys.keys(), ...keys.keys()])
+    const changes = [...names].flatMap(
       (name) => this.#update(name, this.#keys.get(name), keys.get(name)) ?? [],
     )
+
     this.#keys = keys
     this.origins = new OriginList([...keys.values()].flatMap(({ origins }) => origins ?? []))
     this.#byDigest = new Map([...keys].map(([name, { digest }]) => [digest, this.#byName.get(name)]))
@@ -57,6 +64,7 @@ export class Accounts {
   findByKey(key: string): Account | undefined {
     const known = this.#byKey.get(key)
     if (known !== undefined || !API_KEY_PATTERN.test(key)) return known
+
     const account = this.#byDigest.get(hashApiKey(key))
     if (account !== undefined) this.#byKey.set(key, account)
     return account
@@ -67,18 +75,22 @@ export class Accounts {
    * access.
    */
   findByAddress(address: string): Account | undefined {
-    const all = this.#byName.get(ANONYMOUS)
+    const anonymous = this.#byName.get(ANONYMOUS)
     const known = this.#byAddress.get(address)
-    if (all === undefined || known !== undefined) return known
-    if (this.#byAddress.size >= ADDRESSES_MAX)
-      for (const [other, { sockets }] of this.#byAddress)
+    if (anonymous === undefined || known !== undefined) return known
+
+    if (this.#byAddress.size >= ADDRESSES_MAX) {
+      for (const [other, { sockets }] of this.#byAddress) {
         if (sockets.size === 0) this.#byAddress.delete(other)
-    const account = new Account(ANONYMOUS, all.terms, { address, usage: all.usage })
+      }
+    }
+
+    const account = new Account(ANONYMOUS, anonymous.terms, { address, usage: anonymous.usage })
     this.#byAddress.set(address, account)
     return account
   }
 
-  /** Returns the account that corresponds to one of another process. */
+  /** Returns this process's account for an id that another process of the gateway has sent. */
   find({ name, address }: AccountId): Account | undefined {
     return address === undefined ? this.#byName.get(name) : this.findByAddress(address)
   }
@@ -99,31 +111,46 @@ export class Accounts {
     }
   }
 
+  /** Returns the usage counters by the name of the key. */
   usage(): Record<string, Usage> {
     return Object.fromEntries([...this.#byName].map(([name, { usage }]) => [name, usage]))
   }
 
+  /** Applies the change of one key to its accounts. Returns undefined if the key has not changed. */
   #update(name: string, before: ApiKey | undefined, after: ApiKey | undefined): KeyChange | undefined {
     if (JSON.stringify(before) === JSON.stringify(after)) return undefined
+
     const accounts = [
       this.#byName.get(name) ?? [],
       name === ANONYMOUS ? [...this.#byAddress.values()] : [],
     ].flat()
-    const rights = (key?: ApiKey) =>
-      JSON.stringify(
-        key && [key.digest, key.allow, key.deny, key.forwardMethods, key.denyMethods, key.origins],
-      )
-    if (rights(before) !== rights(after))
-      for (const { sockets } of accounts) for (const close of sockets) close()
+
+    // Close the WebSockets if the permissions have changed, because their subscriptions were checked against the
+    // old ones.
+    if (permissionsOf(before) !== permissionsOf(after)) {
+      for (const { sockets } of accounts) {
+        for (const close of sockets) close()
+      }
+    }
+
+    // If the secret is the same, update the accounts in place, so that they keep their token buckets.
     if (before !== undefined && after !== undefined && before.digest === after.digest) {
       for (const account of accounts) account.terms = after
       return { event: 'key changed', key: name }
     }
+
+    // Otherwise replace or remove the accounts. A new key with the same name takes over the usage counters.
     if (name === ANONYMOUS) this.#byAddress.clear()
-    // A key that is replaced under its name keeps its counters.
     const usage = this.#byName.get(name)?.usage ?? createUsage()
     if (after === undefined) this.#byName.delete(name)
     else this.#byName.set(name, new Account(name, after, { usage }))
     return { event: after === undefined ? 'key removed' : 'key added', key: name }
   }
+}
+
+/** Serializes the secret of a key and what the key permits, so that two versions of it can be compared. */
+function permissionsOf(key: ApiKey | undefined): string {
+  return JSON.stringify(
+    key && [key.digest, key.allow, key.deny, key.forwardMethods, key.denyMethods, key.origins],
+  )
 }

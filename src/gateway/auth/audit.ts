@@ -35,16 +35,20 @@ export function createAudit(
   { clock, append }: { readonly clock: Clock; readonly append: (line: string) => void },
 ): Audit {
   const write = (fields: object): void => append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
+
   return {
     keyChanged: write,
     request(audited, { calls, units, rejection }) {
       const sent = rejection === undefined ? calls.filter(({ method }) => isSubmission(method)) : []
       if (level !== 'all' && rejection === undefined && sent.length === 0) return
+
       const methods = [...new Set(calls.map(({ method }) => (costs.has(method) ? method : 'other')))]
-      // These are the calls as they arrived, before `--lenient-params` has rewritten them.
+      // Normalize the parameters before hashing, because these are the calls as they arrived, before
+      // `--lenient-params` has rewritten them.
       const hashes = sent.flatMap(
         ({ method, params }) => transactionHash(canonicalParams(method, params)) ?? [],
       )
+
       write({
         event: 'request',
         ...audited,

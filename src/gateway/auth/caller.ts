@@ -10,6 +10,7 @@ import { isPost } from '#ethereum/rpc/server/http.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
+/** The form of an `X-Request-Id` that is accepted from a caller. */
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
 
 export interface CallerIdentity {
@@ -31,18 +32,22 @@ export function extractApiKey(
 ): { readonly key: string | undefined; readonly path: string } {
   const segment = path.slice(1, path.endsWith('/') ? -1 : undefined)
   if (API_KEY_PATTERN.test(segment)) return { key: segment, path: '/' }
-  return { key: headers['x-api-key'] ?? /^bearer +(\S+)$/i.exec(headers['authorization'] ?? '')?.[1], path }
+
+  const key = headers['x-api-key'] ?? /^bearer +(\S+)$/i.exec(headers['authorization'] ?? '')?.[1]
+  return { key, path }
 }
 
 /**
- * Returns the path of a request. As in geth, a call may have any path that starts with `prefix`. Its path is then `/`,
- * unless its last segment has the form of an API key and `hasKeys` is set.
+ * Returns the path of a request without its query and without `prefix` (`--rpc-prefix`). As in geth, a call
+ * may use any path that starts with the prefix. Such a path becomes `/`, or `/KEY` if `hasKeys` is set and
+ * its last segment has the form of an API key.
  */
 export function pathOf(head: HttpHead, prefix: string | undefined, hasKeys: boolean): string {
   const { target } = head
   const path = target.includes('?') ? target.slice(0, target.indexOf('?')) : target
   if (prefix === undefined || !path.startsWith(prefix)) return path
   if (path !== prefix && !isPost(head) && !offersUpgrade(head, 'websocket')) return path
+
   const last = path.slice(prefix.length).split('/').findLast(Boolean) ?? ''
   return hasKeys && API_KEY_PATTERN.test(last) ? `/${last}` : '/'
 }
@@ -53,6 +58,7 @@ export function checkRpcPrefix({ rpcPrefix = '/' }: { readonly rpcPrefix?: strin
     throw new Fault('options/invalid', '--rpc-prefix must be a path that starts with /, such as /rpc')
 }
 
+/** Returns the request's `X-Request-Id`, or undefined if it is missing or malformed. */
 export function extractRequestId({ headers }: HttpHead): string | undefined {
   const id = headers['x-request-id']
   return id !== undefined && REQUEST_ID.test(id) ? id : undefined
@@ -66,6 +72,7 @@ export function remoteOf({ remote }: HttpHead, account: Account | undefined): st
   return account === undefined || account.name === ANONYMOUS ? remote : `key ${account.name}`
 }
 
+/** An HTTP request together with its caller's identity, and with the settings of the caller's API key. */
 export class AdmittedRequest implements HttpRequest {
   readonly method: string
   readonly target = '/'
@@ -74,6 +81,7 @@ export class AdmittedRequest implements HttpRequest {
   readonly remote: string
   readonly caller: CallerIdentity
   readonly id: string | undefined
+  /** Charges the caller's account for work whose cost is known only afterwards. The guard sets it. */
   surcharge: Caller['surcharge']
   readonly #request: HttpRequest
 
@@ -90,15 +98,19 @@ export class AdmittedRequest implements HttpRequest {
   get signal(): AbortSignal {
     return this.#request.signal
   }
+
   get sizes(): Caller['sizes'] {
     return this.caller.account?.terms
   }
+
   get forwardLists(): ForwardLists | undefined {
     return this.caller.account?.terms
   }
+
   get waitedMs(): number | undefined {
     return this.#request.waitedMs
   }
+
   get isPrivate(): boolean {
     return this.caller.account?.terms.lane === 'private'
   }

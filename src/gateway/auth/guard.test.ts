@@ -307,10 +307,9 @@ test('for each pair with the same effect, denying one denies the other, in each 
   const names = [...Object.keys(METHODS), ...PASS_THROUGH.keys(), ...SUBSCRIPTIONS.keys()]
   const callOf = (name: string) => {
     const [method = '', kind] = name.split(':')
-    return rpc(
-      method,
-      kind ? [kind, ...(kind === 'traceChain' ? ['0x1', '0x2'] : /logs/i.test(kind) ? [{}] : [])] : [],
-    )
+    if (!kind) return rpc(method, [])
+    if (kind === 'traceChain') return rpc(method, [kind, '0x1', '0x2'])
+    return rpc(method, /logs/i.test(kind) ? [kind, {}] : [kind])
   }
   let pairs = 0
   for (const denied of names) {

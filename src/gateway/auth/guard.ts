@@ -55,12 +55,19 @@ import { errorText } from '#ethereum/rpc/server/errors.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096
-/** Health checks are never delayed, because a load balancer may share its address with a flooding caller. */
+/**
+ * The paths of health checks. They are never delayed, because a load balancer may share its address with a
+ * flooding caller.
+ */
 const HEALTH_PATHS: readonly string[] = ['/', '/live', '/ready']
-/** RFC 6455 §7.4.1. */
+/** The WebSocket close code for a policy violation (RFC 6455 §7.4.1). */
 const POLICY_VIOLATION = 1008
+/** The cost of opening a WebSocket, in rate-limit units. */
 const SOCKET_UNITS = 10
-/** How long an admitted WebSocket counts without having opened, in case its caller has disconnected. */
+/**
+ * How long an admitted WebSocket counts against its key's limit before it opens. It never opens if the caller
+ * disconnects.
+ */
 const OPENING_MS = 1_000
 /** The memory of a waiting WebSocket message besides its bytes. */
 const MESSAGE_OVERHEAD_BYTES = 1_024
@@ -102,86 +109,101 @@ export class Guard {
    * carry a key. The request itself is then checked against its own key.
    */
   readonly origins: AllowedOrigins
+
   readonly #options: GuardOptions
   readonly #deps: GuardDeps
   readonly #addressOf: (head: HttpHead) => string
   readonly #tarpit: Tarpit
   readonly #idPrefix: string
+
   /**
-   * Requests that bypassed the inner gate because they could not pay. They stay rejected even if the bucket
-   * has refilled when the body arrives.
+   * The requests that skipped the inner gate because their key, origin or rate was rejected. They stay
+   * rejected even if the token bucket has refilled by the time that the body arrives.
    */
-  readonly #unpaid = new TransientMap<HttpHead, Rejection>()
+  readonly #rejectedAtGate = new TransientMap<HttpHead, Rejection>()
   /** For each WebSocket that is being opened, the function that ends its reservation. */
   readonly #opening = new WeakMap<HttpRequest, () => void>()
+  /** The number of request ids generated so far. */
   #ids = 0
 
   constructor(options: GuardOptions, deps: GuardDeps) {
     const addressOf = createCallerResolver(options.trustedProxies)
     assert(addressOf !== undefined, 'the gate has already validated the trusted proxies')
+
     this.#addressOf = addressOf
     this.#options = options
     this.#deps = deps
+
     const { origins } = options
     this.origins = {
       allowsAll: origins.allowsAll,
       ofSockets: options.socketOrigins,
       allows: (origin) => origins.allows(origin) || deps.accounts?.origins.allows(origin) === true,
     }
+
     this.#tarpit = new Tarpit(deps.clock)
     this.#idPrefix = toHex(deps.random.bytes(6)).slice(2)
   }
 
   /**
-   * Wraps the gate so that a request that cannot pay takes no slot in `inner`. If its body is short, it
-   * proceeds to the handler, which may delay the rejection.
+   * Wraps the gate, which sees a request before its body is read, so that a rejected request takes no slot in
+   * `inner`. A rejected request with a short body still proceeds to the handler, which may delay the
+   * rejection.
    */
   gate(inner: HttpGate): HttpGate {
     if (this.#deps.accounts === undefined) return inner
-    const inside = new TransientMap<HttpHead, HttpHead>()
+
+    // For each request that has entered `inner`, the head under which it entered.
+    const innerHeads = new TransientMap<HttpHead, HttpHead>()
     return {
       enter: (head) => {
         const { method, headers } = head
         const caller = this.#callerOf(head)
         const account = isCall(head, caller) ? caller.account : undefined
+
         const rejection =
           account === undefined ? NO_KEY : (this.#checkOrigin(head, account) ?? this.#checkRate(1, account))
         if (rejection !== undefined) {
-          if (!isShort(head)) return this.#reject(unread(rejection), { caller, id: this.#idOf(head) })
-          if (isCall(head, caller)) this.#unpaid.set(head, rejection)
+          if (!hasShortBody(head))
+            return this.#reject(rejectedUnparsed(rejection), { caller, id: this.#idOf(head) })
+          if (isCall(head, caller)) this.#rejectedAtGate.set(head, rejection)
           return undefined
         }
-        const known = { method, target: '/', headers, remote: remoteOf(head, account) }
-        const verdict = inner.enter(known)
-        if (verdict === undefined || verdict instanceof Promise) inside.set(head, known)
-        return verdict
+
+        const innerHead = { method, target: '/', headers, remote: remoteOf(head, account) }
+        const decision = inner.enter(innerHead)
+        if (decision === undefined || decision instanceof Promise) innerHeads.set(head, innerHead)
+        return decision
       },
       grown(head, bodyBytes) {
-        const known = inside.get(head)
-        return known && inner.grown?.(known, bodyBytes)
+        const innerHead = innerHeads.get(head)
+        return innerHead && inner.grown?.(innerHead, bodyBytes)
       },
       arrived(head, body) {
-        const known = inside.get(head)
-        if (known !== undefined) inner.arrived?.(known, body)
+        const innerHead = innerHeads.get(head)
+        if (innerHead !== undefined) inner.arrived?.(innerHead, body)
       },
       isShort: (wantedBytes) => inner.isShort?.(wantedBytes) ?? true,
       shed: () => inner.shed?.(),
       left: (head) => {
-        const known = inside.get(head)
-        inside.delete(head)
-        if (known === undefined) this.#unpaid.delete(head)
-        else inner.left(known)
+        const innerHead = innerHeads.get(head)
+        innerHeads.delete(head)
+        if (innerHead === undefined) this.#rejectedAtGate.delete(head)
+        else inner.left(innerHead)
       },
     }
   }
 
+  /** Wraps the HTTP handler, so that each request is authenticated, charged and audited, and its response has its id. */
   handler(inner: HttpHandler<HandlerResponse>): HttpHandler<HandlerResponse> {
     const { accounts, audit } = this.#deps
     const isOpen = accounts === undefined && audit === undefined
+
     return (request) => {
       const id = this.#idOf(request)
       const response = isOpen && request.target === '/' ? inner(request) : this.#admit(request, id, inner)
-      return id === undefined ? response : after(response, (late) => withHeader(late, 'x-request-id', id))
+      if (id === undefined) return response
+      return mapResponse(response, (ready) => withHeader(ready, 'x-request-id', id))
     }
   }
 
@@ -191,58 +213,82 @@ export class Guard {
    */
   socket(request: HttpRequest, socket: ServedWebSocket, deps: SocketDeps): [ServedWebSocket, SocketDeps] {
     if (!(request instanceof AdmittedRequest)) return [socket, deps]
+
     const { account, address } = request.caller
     let isRevoked = false
     let isLost = false
+
+    // Count the WebSocket against its key, in place of its reservation.
     const revoke = (): void => {
       isRevoked = true
       socket.close(POLICY_VIOLATION, 'the API key was removed or changed')
     }
+    account?.sockets.add(revoke)
+    if (account !== undefined) this.#deps.groupLimits?.socketOpened(account)
+    const endReservation = this.#opening.get(request)
+    endReservation?.()
+
+    /** Audits a message, and returns true if it may be served. Otherwise sends its rejection. */
     const passes = (message: Uint8Array, cost: RequestCost): boolean => {
       this.#record(cost, request, { transport: 'websocket' })
       if (cost.rejection === undefined) return true
+
       const text = encodeRejection(cost.rejection, cost.body)
       if (text !== '') socket.send([text])
       if (this.#tarpit.isFlooding(address) || message.length > UNMETERED_BODY_BYTES_MAX)
         socket.pauseReads?.(this.#tarpit.delayMs())
       return false
     }
-    account?.sockets.add(revoke)
-    if (account !== undefined) this.#deps.groupLimits?.socketOpened(account)
-    const endReservation = this.#opening.get(request)
-    endReservation?.()
+
+    // The socket's backlog is the session's, plus the bytes of the messages whose cost is not confirmed yet.
     const backlog = { session: 0, unconfirmed: 0 }
     const addBacklog = (of: keyof typeof backlog, bytes: number): void => {
       backlog[of] += bytes
       if (!isLost) socket.setBacklog?.(backlog.session + backlog.unconfirmed)
     }
-    let last: Promise<void> | undefined
+
+    let lastQueued: Promise<void> | undefined
     const receive = (message: Uint8Array, take: (message: Uint8Array) => void): void => {
       const cost = this.#charge(message, request.caller)
-      if (backlog.unconfirmed === 0 && !(cost instanceof Promise))
-        return void (passes(message, cost) && take(message))
-      // Messages keep their order while the primary confirms their cost.
+      if (backlog.unconfirmed === 0 && !(cost instanceof Promise)) {
+        if (passes(message, cost)) take(message)
+        return
+      }
+
+      // Queue the message behind the earlier ones, so that they keep their order while the primary process
+      // confirms their cost.
       const bytes = message.length + MESSAGE_OVERHEAD_BYTES
       addBacklog('unconfirmed', bytes)
-      last = Promise.all([cost, last]).then(([confirmed]) => {
+      lastQueued = Promise.all([cost, lastQueued]).then(([confirmed]) => {
         if (!isRevoked && passes(message, confirmed)) take(message)
         addBacklog('unconfirmed', -bytes)
       })
     }
+
     const guarded: ServedWebSocket = {
       ...socket,
       ...(account && countSent(account.usage, socket)),
       setBacklog: (bytes) => addBacklog('session', bytes - backlog.session),
-      onMessage: (take) => socket.onMessage((message) => isRevoked || receive(message, take)),
+      onMessage: (take) =>
+        socket.onMessage((message) => {
+          if (!isRevoked) receive(message, take)
+        }),
       onLost: (lost) =>
         socket.onLost(() => {
           isLost = true
-          // A caller may close right after it has sent a transaction, whose cost is still being confirmed.
+          // Report the loss only after the queued messages, because a caller may close the socket right after
+          // it has sent a transaction.
           if (backlog.unconfirmed === 0) lost()
-          else void last?.then(lost)
+          else void lastQueued?.then(lost)
           if (account?.sockets.delete(revoke)) this.#deps.sharedLimits?.socketsChanged(account)
         }),
     }
+    return [guarded, this.#sessionDepsFor(request, deps)]
+  }
+
+  /** Extends the dependencies of a WebSocket's session with the settings and the account of its API key. */
+  #sessionDepsFor(request: AdmittedRequest, deps: SocketDeps): SocketDeps {
+    const { account } = request.caller
     const handleMessage: SocketDeps['handle'] = (body, caller) =>
       deps.handle(
         body,
@@ -255,18 +301,17 @@ export class Guard {
           surcharge: request.surcharge,
         }),
       )
-    return [
-      guarded,
-      {
-        ...deps,
-        handle: handleMessage,
-        forwardLists: request.forwardLists,
-        rangeBlocks: () => request.sizes?.rangeBlocks,
-        charge: async (body) => (await this.#charge(body, request.caller)).rejection?.error,
-      },
-    ]
+
+    return {
+      ...deps,
+      handle: handleMessage,
+      forwardLists: request.forwardLists,
+      rangeBlocks: () => request.sizes?.rangeBlocks,
+      charge: async (body) => (await this.#charge(body, request.caller)).rejection?.error,
+    }
   }
 
+  /** Authenticates and charges a call or a WebSocket upgrade, and then serves it. Other endpoints are not charged. */
   #admit(
     request: HttpRequest,
     id: string | undefined,
@@ -277,25 +322,37 @@ export class Guard {
     const isUpgrade = request.method === 'GET' && offersUpgrade(request, 'websocket')
     const isSocket = isUpgrade && caller.path === '/'
     const isUnauthenticated = accounts !== undefined && caller.account === undefined
-    // A path that does not have the form of a key is most likely a truncated one.
+
+    // Treat a keyless call to an unknown path as one with an invalid key, because the path is most likely a
+    // truncated key.
     const hasMalformedKey =
       isUnauthenticated && (isUpgrade || isPost(request)) && !HEALTH_PATHS.includes(caller.path)
     if (!isSocket && !isCall(request, caller) && !hasMalformedKey)
       return this.#serveEndpoint(request, caller, inner)
+
     const admitted = new AdmittedRequest(request, caller, id)
     const { account } = caller
     admitted.surcharge = account && ((units) => this.#surcharge(account, units))
-    const denial = isUnauthenticated ? NO_KEY : caller.account && this.#checkOrigin(request, caller.account)
-    const cost = denial
-      ? unread(denial)
-      : isSocket
-        ? this.#chargeSocket(admitted)
-        : this.#charge(request.body, caller, this.#unpaid.size === 0 ? undefined : this.#unpaid.get(request))
-    return cost instanceof Promise
-      ? cost.then((confirmed) => this.#serve(admitted, confirmed, inner))
-      : this.#serve(admitted, cost, inner)
+
+    const cost = this.#chargeRequest(request, admitted, isSocket)
+    if (cost instanceof Promise) return cost.then((confirmed) => this.#serve(admitted, confirmed, inner))
+    return this.#serve(admitted, cost, inner)
   }
 
+  /** Checks the key and the origin of a request, and charges for its body or for the WebSocket that it opens. */
+  #chargeRequest(request: HttpRequest, admitted: AdmittedRequest, isSocket: boolean): Charged {
+    const { caller } = admitted
+    if (this.#deps.accounts !== undefined && caller.account === undefined) return rejectedUnparsed(NO_KEY)
+
+    const denial = caller.account && this.#checkOrigin(request, caller.account)
+    if (denial !== undefined) return rejectedUnparsed(denial)
+    if (isSocket) return this.#chargeSocket(admitted)
+
+    const earlier = this.#rejectedAtGate.size === 0 ? undefined : this.#rejectedAtGate.get(request)
+    return this.#charge(request.body, caller, earlier)
+  }
+
+  /** Responds to a charged request, either with its rejection or through `inner`, and records the outcome. */
   #serve(
     admitted: AdmittedRequest,
     cost: RequestCost,
@@ -305,16 +362,19 @@ export class Guard {
     const { rejection } = cost
     if (rejection !== undefined)
       return this.#tarpit.pass(admitted.caller.address, this.#reject({ ...cost, rejection }, admitted))
+
     const usage = admitted.caller.account?.usage
     if (audit === undefined && usage === undefined) return inner(admitted)
+
     const startMs = audit && clock.nowMs()
-    return after(inner(admitted), (response) => {
+    return mapResponse(inner(admitted), (response) => {
       if (startMs !== undefined)
         this.#record(cost, admitted, {
           transport: 'http',
           status: response.status,
           ms: Math.round(clock.nowMs() - startMs),
         })
+
       if (usage === undefined || 'upgrade' in response) return response
       if (isStream(response.body)) return { ...response, body: countStream(usage, response.body) }
       countResponse(usage, response.body)
@@ -322,6 +382,7 @@ export class Guard {
     })
   }
 
+  /** Serves a request that is neither a call nor a WebSocket, such as a health check or an operator endpoint. */
   #serveEndpoint(
     request: HttpRequest,
     caller: CallerIdentity,
@@ -331,17 +392,21 @@ export class Guard {
     if (request.target === this.#options.rpcPrefix && !offersUpgrade(request, 'websocket'))
       return inner(new AdmittedRequest(request, caller, undefined))
     if (HEALTH_PATHS.includes(path)) return inner(request)
-    // A page learns why its request fails only if the preflight passes.
+
+    // Always serve a CORS preflight, because a web page can read the error of its request only if the
+    // preflight has passed.
     const response =
       this.#options.pages === 'all' || request.method === 'OPTIONS' ? inner(request) : notFound(request)
     return this.#deps.accounts === undefined ? response : this.#tarpit.pass(address, response)
   }
 
+  /** Resolves the address, the account and the path of a request. */
   #callerOf(head: HttpHead): CallerIdentity {
     const { accounts } = this.#deps
     const address = this.#addressOf(head)
     const given = pathOf(head, this.#options.rpcPrefix, accounts !== undefined)
     if (accounts === undefined) return { address, account: undefined, path: given }
+
     const { key, path } = extractApiKey(head, given)
     return {
       address,
@@ -355,6 +420,12 @@ export class Guard {
     return extractRequestId(head) ?? (this.#deps.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
 
+  /**
+   * Charges an account for a body or a WebSocket message. In a worker, the primary process may have to confirm
+   * the cost first.
+   *
+   * @param rejected the rejection that the gate has already decided on
+   */
   #charge(body: Uint8Array, { account }: CallerIdentity, rejected?: Rejection): Charged {
     const { sharedLimits, groupLimits, clock } = this.#deps
     const cost = charge(body, account, {
@@ -363,9 +434,11 @@ export class Guard {
       groupLimits,
       rejected,
     })
+
     if (account === undefined) return cost
     account.usage.requestBytes += body.length
     if (cost.rejection !== undefined) return this.#settle(account, cost)
+
     const confirming = sharedLimits?.confirm(account, { units: cost.units, isSocket: false })
     if (confirming === undefined) return this.#settle(account, cost)
     return confirming.then((rejection) =>
@@ -376,7 +449,10 @@ export class Guard {
     )
   }
 
-  /** Counts a cost once it is final, because neither the counters nor the group can take it back. */
+  /**
+   * Adds a final cost to the usage counters and to the gateway group's bucket. Neither can be decreased
+   * later, so call this only after any confirmation.
+   */
   #settle(account: Account, cost: RequestCost): RequestCost {
     account.usage.units += cost.units
     if (cost.rejection === undefined) account.usage.calls += cost.calls.length
@@ -385,28 +461,33 @@ export class Guard {
     return cost
   }
 
-  /** Charges for work that has been done. What the bucket lacks becomes a debt. */
+  /** Charges for work that has already been done. If the bucket has too few tokens, it goes negative. */
   #surcharge(account: Account, units: number): void {
-    account.waitMs(0, this.#deps.clock.nowMs()) // a later refill would cover the cost with time that has passed
+    // Refill the bucket first. A later refill would offset this cost with idle time from before it.
+    account.waitMs(0, this.#deps.clock.nowMs())
     account.pay(units)
+
     account.usage.units += units
     this.#deps.sharedLimits?.spend(account, units)
     this.#deps.groupLimits?.spend(account, units)
   }
 
+  /** Charges for opening a WebSocket, unless its key is at its limit of WebSockets or over its rate. */
   #chargeSocket(request: AdmittedRequest): Charged {
     const { account } = request.caller
     const { sharedLimits, groupLimits } = this.#deps
     const cost = { calls: [], units: SOCKET_UNITS }
     if (account === undefined) return cost
+
     const sockets = account.sockets.size + (groupLimits?.socketsElsewhere(account) ?? 0)
     const isFull = sockets >= (account.terms.sockets ?? Infinity)
     const rejection = isFull ? NO_SOCKET : this.#checkRate(SOCKET_UNITS, account)
-    if (rejection !== undefined) return unread(rejection)
+    if (rejection !== undefined) return rejectedUnparsed(rejection)
+
     account.pay(SOCKET_UNITS)
     if (sharedLimits === undefined) return this.#settle(account, cost)
     return this.#reserveSocket(request, account, sharedLimits).then((denial) =>
-      denial === undefined ? this.#settle(account, cost) : unread(denial),
+      denial === undefined ? this.#settle(account, cost) : rejectedUnparsed(denial),
     )
   }
 
@@ -418,20 +499,29 @@ export class Guard {
   #checkOrigin(head: HttpHead, account: Account): Rejection | undefined {
     const { origin } = head.headers
     const { origins, socketOrigins } = this.#options
-    const isDefault = socketOrigins?.allows(origin) === true && offersUpgrade(head, 'websocket')
-    return checkOrigin(origin, account, isDefault ? socketOrigins : origins)
+    const usesSocketOrigins = socketOrigins?.allows(origin) === true && offersUpgrade(head, 'websocket')
+    return checkOrigin(origin, account, usesSocketOrigins ? socketOrigins : origins)
   }
 
-  /** Counts a WebSocket in all processes before it opens, so that they cannot exceed the key's limit together. */
+  /**
+   * Reserves a WebSocket with the primary process before it opens, so that the workers together cannot exceed
+   * the key's limit. Returns the rejection, if there is one.
+   */
   async #reserveSocket(
     request: HttpRequest,
     account: Account,
     sharedLimits: SharedLimits,
   ): Promise<Rejection | undefined> {
+    // The reservation takes the place of the socket's close callback, so it is called if the key is revoked.
     let isRevoked = false
-    const reservation = (): void => void (isRevoked = true)
-    const end = (): void => void (account.sockets.delete(reservation) && sharedLimits.socketsChanged(account))
+    const reservation = (): void => {
+      isRevoked = true
+    }
+    const end = (): void => {
+      if (account.sockets.delete(reservation)) sharedLimits.socketsChanged(account)
+    }
     account.sockets.add(reservation)
+
     const socketsElsewhere = this.#deps.groupLimits?.socketsElsewhere(account) ?? 0
     const rejection = await sharedLimits.confirm(account, {
       units: SOCKET_UNITS,
@@ -442,23 +532,27 @@ export class Guard {
       end()
       return rejection ?? NO_KEY
     }
+
     this.#opening.set(request, end)
     this.#deps.clock.after(OPENING_MS, end)
     return undefined
   }
 
+  /** Records a rejected HTTP request, and builds its response. */
   #reject(cost: Rejected, request: Pick<AdmittedRequest, 'caller' | 'id'>): HttpResponse<string> {
     const { status, waitMs } = cost.rejection
     this.#record(cost, request, { transport: 'http', status })
-    return json(status, encodeRejection(cost.rejection, cost.body), {
-      // Without the leading zero, ethers 6.17 reads the seconds as milliseconds and uses up its retries at
-      // once.
-      ...(waitMs !== undefined && { 'retry-after': `0${Math.ceil(waitMs / 1_000)}` }),
-      ...(status === NO_KEY.status && { 'www-authenticate': 'Bearer' }),
-      ...(request.id !== undefined && { 'x-request-id': request.id }),
-    })
+
+    const headers: Record<string, string> = {}
+    // Add a leading zero. Without it, ethers 6.17 reads the seconds as milliseconds and uses up its retries at
+    // once.
+    if (waitMs !== undefined) headers['retry-after'] = `0${Math.ceil(waitMs / 1_000)}`
+    if (status === NO_KEY.status) headers['www-authenticate'] = 'Bearer'
+    if (request.id !== undefined) headers['x-request-id'] = request.id
+    return json(status, encodeRejection(cost.rejection, cost.body), headers)
   }
 
+  /** Passes a request to the audit log and, if it was rejected, counts it in the metrics and the key's usage. */
   #record(
     cost: RequestCost,
     { id, caller: { account, address } }: Pick<AdmittedRequest, 'caller' | 'id'>,
@@ -466,6 +560,7 @@ export class Guard {
   ): void {
     this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
     if (cost.rejection === undefined) return
+
     const { reason } = cost.rejection
     this.#deps.metrics.requestsDenied.add(1, { reason })
     this.#deps.metrics.countRetry(errorText('null', cost.rejection.error))
@@ -473,14 +568,16 @@ export class Guard {
   }
 }
 
-/** A promise while the primary confirms the cost. */
+/** The cost of a request. It is a promise if the primary process has to confirm it. */
 type Charged = RequestCost | Promise<RequestCost>
 type Rejected = RequestCost & { readonly rejection: Rejection }
 
-function unread(rejection: Rejection): Rejected {
+/** Returns the cost of a request that is rejected without parsing its body, which is zero. */
+function rejectedUnparsed(rejection: Rejection): Rejected {
   return { calls: [], units: 0, rejection }
 }
 
+/** Wraps the send functions of a WebSocket, so that they count the bytes of each response. */
 function countSent(usage: Usage, socket: ServedWebSocket): Pick<ServedWebSocket, 'send' | 'sendStream'> {
   return {
     send(...messages) {
@@ -495,7 +592,7 @@ function isCall(head: HttpHead, { path }: CallerIdentity): boolean {
   return isPost(head) && path === '/'
 }
 
-function isShort({ headers }: HttpHead): boolean {
+function hasShortBody({ headers }: HttpHead): boolean {
   return (
     headers['transfer-encoding'] === undefined &&
     Number(headers['content-length'] ?? 0) <= UNMETERED_BODY_BYTES_MAX
@@ -503,10 +600,10 @@ function isShort({ headers }: HttpHead): boolean {
 }
 
 /**
- * Avoids `await`, because a WebSocket must be open and counted before the next request with its key is
- * checked.
+ * Applies `change` to a response, synchronously unless the response is a promise. It avoids `await`, because
+ * a WebSocket must be open and counted before the next request with its key is checked.
  */
-function after(
+function mapResponse(
   response: HandlerResponse | Promise<HandlerResponse>,
   change: (response: HandlerResponse) => HandlerResponse,
 ): HandlerResponse | Promise<HandlerResponse> {

@@ -20,8 +20,10 @@ import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 const RANGE_QUERIES = ['eth_getLogs', 'trace_filter', 'drover_getStateChanges']
 
+/** Returns true if a call reads a range of blocks, so that the key's limit applies to it. */
 export function queriesRange(item: Call | Settled): item is Call {
-  // A new filter reads no old block. Its `eth_getFilterLogs` gets here as an `eth_getLogs`.
+  // Check only the calls for replicas. Creating a filter reads no old block, and a later `eth_getFilterLogs`
+  // arrives here as an `eth_getLogs`.
   if (isSettled(item) || item.where !== 'replica') return false
   return RANGE_QUERIES.some((query) => hasEffect(item.method, query))
 }
@@ -39,23 +41,29 @@ export function limitRanges(
     if (!queriesRange(item)) return item
     if (traceFormat === undefined && hasTraceFormat(item.method))
       return failure(item, retryError('no_replica'))
-    // Whoever serves an invalid query reports it.
+
+    // Let an invalid query pass, because the server that gets it returns the right error.
     if (!isValidCall(item.method, item.given, traceFormat)) return item
     if (head === undefined) return failure(item, retryError('no_replica'))
+
     const { from, to } = rangeOf(inTraceFormat(item, traceFormat), head)
     return exceeds(to - from + 1, blocksMax) ? failure(item, tooManyBlocks(blocksMax, from).error) : item
   })
   return { ...calls, items }
 }
 
-/** A page continues at its cursor, unless a filter of logs starts at a later number. */
+/**
+ * Returns the blocks that a query spans. A paged query starts after its cursor, or at the `fromBlock` of a
+ * `drover_getLogs` if that is a later number.
+ */
 function rangeOf(call: Call, head: HeadContext): BlockRange {
   const range = queriedRange(call, head)
-  const [filter, text] = call.method.startsWith('drover_')
-    ? (call.params as [{ fromBlock?: unknown }, string?])
-    : []
-  const cursor = parseCursor(text ?? '')
+  if (!call.method.startsWith('drover_')) return range
+
+  const [filter, cursorText] = call.params as [{ fromBlock?: unknown }, string?]
+  const cursor = parseCursor(cursorText ?? '')
   if (cursor === undefined) return range
+
   const lowest = call.method === 'drover_getLogs' ? Number(filter?.fromBlock) || 0 : 0
   return { ...range, from: Math.max(oldestBlockOf(cursor) + 1, lowest) }
 }

@@ -1,27 +1,32 @@
 /**
- * The limits of API keys in a gateway of several processes (docs/reference/gateway-processes.md). The primary has the token bucket and
- * the WebSocket count that are enforced, and a worker asks it to confirm what its own copy of an account has admitted.
+ * Enforces the limits of API keys in a gateway of several processes (docs/reference/gateway-processes.md).
+ * The primary process has the authoritative token bucket and WebSocket count of each account. A worker first
+ * checks a request against its own copy of the account, and then asks the primary to confirm it.
  *
- * A worker's bucket lacks what the others have spent since the primary's last reply, so it never holds less than the
- * primary's, and the worker can reject on its own. Each reply also grants a small allowance, which the worker may spend
- * without asking and reports afterwards. All allowances together are at most an eighth of the bucket, and shrink with it.
+ * A worker's bucket omits what other workers have spent since the primary's last reply. It therefore never
+ * has fewer tokens than the primary's, and the worker can reject a request without asking. Each reply also
+ * grants a small allowance, which the worker may spend without asking and reports afterwards. All allowances
+ * together are at most an eighth of the tokens that are left.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { NO_SOCKET, overRate, type Rejection } from '#gateway/rate-limit/rate-limiter.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 import type { AccountId, Accounts } from './accounts.ts'
 
+/** The share of a bucket's tokens that is divided among the workers as allowances. */
 const ALLOWANCE_SHARE = 1 / 8
+/** How long an allowance is valid. */
 const ALLOWANCE_MS = 500
 
 /** What a worker has used of an account. */
 export interface Spending extends AccountId {
-  /** Units since its last report. */
+  /** The units that the worker has spent since its last report. */
   readonly spent: number
-  /** Its WebSockets, including those that are being opened. */
+  /** The account's WebSockets at the worker, including those that are being opened. */
   readonly sockets: number
 }
 
+/** A worker's request to the primary to confirm the cost of a body, or of a new WebSocket. */
 export interface Claim {
   readonly units: number
   readonly isSocket: boolean
@@ -30,22 +35,27 @@ export interface Claim {
 }
 
 export interface ClaimReply {
-  /** The time until the units can be paid; 0 if they were. */
+  /** The time until the bucket has enough tokens, or 0 if it has them now. */
   readonly waitMs: number
   readonly hasTooManySockets: boolean
+  /** The tokens that are left in the primary's bucket. */
   readonly unitsLeft: number
+  /** The units that the worker may now spend without asking. */
   readonly allowance: number
 }
 
-interface Tab {
+/** A worker's record of one account. */
+interface Ledger {
+  /** The units that have not been reported to the primary yet. */
   spent: number
+  /** The units that may still be spent without asking, until `untilMs`. */
   allowance: number
   untilMs: number
 }
 
-/** A worker's side. */
+/** The worker's side of the protocol: it spends allowances, and asks the primary for anything beyond them. */
 export class SharedLimits {
-  readonly #tabs = new Map<Account, Tab>()
+  readonly #ledgers = new Map<Account, Ledger>()
   readonly #deps
 
   constructor(deps: {
@@ -57,66 +67,82 @@ export class SharedLimits {
   }
 
   /**
-   * Confirms a cost that the account has already paid in this process. Returns undefined if the primary need not be
-   * asked, and otherwise a promise of its rejection, if any.
+   * Confirms a cost that this worker has already deducted from its own bucket. Returns undefined if the
+   * primary need not be asked. Otherwise returns a promise of the primary's rejection, which resolves to
+   * undefined if it agrees.
    */
   confirm(account: Account, claim: Claim): Promise<Rejection | undefined> | undefined {
     const { rate, sockets } = account.terms
-    const isCounted = claim.isSocket && sockets !== undefined
-    if (rate === undefined && !isCounted) return undefined
-    const tab = this.#tabOf(account)
-    if (isCounted || claim.units > tab.allowance || this.#deps.clock.nowMs() >= tab.untilMs)
+    const isLimitedSocket = claim.isSocket && sockets !== undefined
+    if (rate === undefined && !isLimitedSocket) return undefined
+
+    const ledger = this.#ledgerOf(account)
+    if (isLimitedSocket || claim.units > ledger.allowance || this.#deps.clock.nowMs() >= ledger.untilMs)
       return this.#ask(account, claim)
-    tab.allowance -= claim.units
-    tab.spent += claim.units
+
+    ledger.allowance -= claim.units
+    ledger.spent += claim.units
     return undefined
   }
 
-  /** Records units that are due even though their request was rejected. */
+  /** Records units that need no confirmation, such as the cost of a rejected request, for the next report. */
   spend(account: Account, units: number): void {
-    if (units > 0 && account.terms.rate !== undefined) this.#tabOf(account).spent += units
+    if (units > 0 && account.terms.rate !== undefined) this.#ledgerOf(account).spent += units
   }
 
+  /** Reports the account's new number of WebSockets to the primary at once. */
   socketsChanged(account: Account): void {
-    this.#deps.report(this.#settle(account))
+    this.#deps.report(this.#takeSpendingOf(account))
   }
 
   /** Returns what has not been reported yet. Call it regularly, because it also forgets idle accounts. */
   takeSpending(): Spending[] {
     const nowMs = this.#deps.clock.nowMs()
     const all: Spending[] = []
-    for (const [account, { spent, untilMs }] of this.#tabs) {
-      if (spent > 0) all.push(this.#settle(account))
-      if (nowMs >= untilMs) this.#tabs.delete(account)
+    for (const [account, { spent, untilMs }] of this.#ledgers) {
+      if (spent > 0) all.push(this.#takeSpendingOf(account))
+      if (nowMs >= untilMs) this.#ledgers.delete(account)
     }
     return all
   }
 
+  /** Sends a claim to the primary, and adopts the bucket level and the allowance of its reply. */
   async #ask(account: Account, claim: Claim): Promise<Rejection | undefined> {
-    const reply = await this.#deps.claim({ ...this.#settle(account), ...claim })
+    const reply = await this.#deps.claim({ ...this.#takeSpendingOf(account), ...claim })
+
     const nowMs = this.#deps.clock.nowMs()
     account.setUnits(reply.unitsLeft, nowMs)
-    Object.assign(this.#tabOf(account), { allowance: reply.allowance, untilMs: nowMs + ALLOWANCE_MS })
+    const ledger = this.#ledgerOf(account)
+    ledger.allowance = reply.allowance
+    ledger.untilMs = nowMs + ALLOWANCE_MS
+
     if (reply.hasTooManySockets) return NO_SOCKET
     return reply.waitMs === 0 ? undefined : overRate(account, reply.waitMs)
   }
 
-  #settle(account: Account): Spending {
+  /** Returns the unreported spending of one account, and resets it. */
+  #takeSpendingOf(account: Account): Spending {
     const { name, address, sockets } = account
-    const tab = this.#tabs.get(account)
-    const spent = tab?.spent ?? 0
-    if (tab !== undefined) tab.spent = 0
+    const ledger = this.#ledgers.get(account)
+    const spent = ledger?.spent ?? 0
+    if (ledger !== undefined) ledger.spent = 0
     return { name, address, spent, sockets: sockets.size }
   }
 
-  #tabOf(account: Account): Tab {
-    let tab = this.#tabs.get(account)
-    if (tab === undefined) this.#tabs.set(account, (tab = { spent: 0, allowance: 0, untilMs: -Infinity }))
-    return tab
+  #ledgerOf(account: Account): Ledger {
+    let ledger = this.#ledgers.get(account)
+    if (ledger === undefined) {
+      ledger = { spent: 0, allowance: 0, untilMs: -Infinity }
+      this.#ledgers.set(account, ledger)
+    }
+    return ledger
   }
 }
 
-/** The primary's side. Workers are identified by their index. */
+/**
+ * The primary's side of the protocol: it keeps the authoritative counts. Workers are identified by their
+ * index.
+ */
 export class LimitAuthority {
   /** For each worker, its number of WebSockets by account. */
   readonly #sockets: readonly Map<string, number>[]
@@ -129,25 +155,36 @@ export class LimitAuthority {
     this.#clock = deps.clock
   }
 
+  /** Deducts what a worker has spent, and records its number of WebSockets. */
   report(worker: number, spending: Spending): void {
     const account = this.#accounts.find(spending)
     if (account !== undefined) this.#debit(account, spending.spent)
+
     const counts = this.#sockets[worker]
     if (spending.sockets === 0) counts?.delete(keyOf(spending))
     else counts?.set(keyOf(spending), spending.sockets)
   }
 
+  /** Decides whether a worker's claim is within the account's limits, and charges the account if it is. */
   claim(worker: number, claim: Spending & Claim): ClaimReply {
     this.report(worker, claim)
     const account = this.#accounts.find(claim)
-    // The key was removed a moment ago.
+
+    // Accept the claim if the key has just been removed, because there is no account left to check it
+    // against.
     if (account === undefined) return { waitMs: 0, hasTooManySockets: false, unitsLeft: 0, allowance: 0 }
+
     const hasTooManySockets =
       claim.isSocket &&
       this.#socketsOf(claim) + (claim.socketsElsewhere ?? 0) > (account.terms.sockets ?? Infinity)
     const waitMs = account.waitMs(claim.units, this.#clock.nowMs())
-    if (waitMs === 0 && !hasTooManySockets) this.#debit(account, claim.units)
-    else if (claim.isSocket) this.report(worker, { ...claim, spent: 0, sockets: claim.sockets - 1 })
+    if (waitMs === 0 && !hasTooManySockets) {
+      this.#debit(account, claim.units)
+    } else if (claim.isSocket) {
+      // Stop counting the rejected WebSocket, which the claim's own report has included.
+      this.report(worker, { ...claim, spent: 0, sockets: claim.sockets - 1 })
+    }
+
     const allowance = Math.max(0, Math.floor((account.units * ALLOWANCE_SHARE) / this.#sockets.length))
     return { waitMs, hasTooManySockets, unitsLeft: account.units, allowance }
   }

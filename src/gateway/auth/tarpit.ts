@@ -7,10 +7,16 @@ import type { Clock } from '#base/io/clock.ts'
 import { accessLimits } from './limits.ts'
 
 const REQUESTS_MAX = accessLimits.unmeteredRequestsMax.value
-/** Responses delayed at the same time; further ones are sent immediately. */
+/** The most responses that are delayed at the same time. Further ones are sent immediately. */
 export const DELAYED_MAX = 8_192
+/** The shortest delay, and the length of the window in which requests are counted. */
 const DELAY_MS = 1_000
-/** Must exceed the delay. Otherwise a flood would get a new burst of immediate responses after each delay. */
+/** The step by which the jitter advances. It is coprime to `DELAY_MS`, so the jitter takes every value. */
+const JITTER_STEP_MS = 617
+/**
+ * How long an address counts as flooding. This must exceed the delay, or a flood would get a new burst of
+ * immediate responses after each delay.
+ */
 const REMEMBERED_MS = 10_000
 
 export class Tarpit {
@@ -20,7 +26,7 @@ export class Tarpit {
   readonly #floodingUntilMs = new Map<string, number>()
   #sinceMs = 0
   #delayed = 0
-  #turn = 0
+  #jitterMs = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -35,6 +41,7 @@ export class Tarpit {
         if (untilMs <= nowMs) this.#floodingUntilMs.delete(known)
       this.#sinceMs = nowMs
     }
+
     const count = (this.#counts.get(address) ?? 0) + 1
     this.#counts.set(address, count)
     if (count > REQUESTS_MAX) this.#floodingUntilMs.set(address, nowMs + REMEMBERED_MS)
@@ -46,12 +53,14 @@ export class Tarpit {
    * together.
    */
   delayMs(): number {
-    this.#turn = (this.#turn + 617) % DELAY_MS
-    return DELAY_MS + this.#turn
+    this.#jitterMs = (this.#jitterMs + JITTER_STEP_MS) % DELAY_MS
+    return DELAY_MS + this.#jitterMs
   }
 
+  /** Counts a request, and returns its response: at once, or after a delay if the address is flooding. */
   pass<T>(address: string, response: T | Promise<T>): T | Promise<T> {
     if (!this.isFlooding(address) || this.#delayed >= DELAYED_MAX) return response
+
     this.#delayed++
     return this.#clock.sleep(this.delayMs()).then(() => {
       this.#delayed--

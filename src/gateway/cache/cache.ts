@@ -22,17 +22,19 @@ import {
   isCurrent,
 } from './shared-response.ts'
 
+/** The number of slots in the tables that are indexed by fingerprint. */
 const FINGERPRINTS = 16_384
-/** Longer parameters are sampled at even intervals. */
+/** The most bytes of a call's parameters that are hashed. Longer parameters are sampled at even intervals. */
 const FINGERPRINT_BYTES_MAX = 512
-/** A longer call is neither shared nor cached, because it would have to be parsed for its key. */
+/** The longest call that is shared or cached. A longer one would be too costly to parse for its key. */
 const CALL_BYTES_MAX = 64 * 1024
 
 interface InFlightCall {
+  /** The call's fingerprint. */
   readonly print: number
   readonly flight: SingleFlight<SharedResponse>
   readonly body: Uint8Array
-  /** Present if the call is known to be repeated. */
+  /** The parsed call. It is set only once the call is known to be repeated. */
   call: KeyedCall | undefined
 }
 
@@ -41,8 +43,10 @@ export interface CacheDeps {
   readonly head: { holders(): readonly string[] }
 }
 
+/** Sits in front of the router, and lets identical calls to replicas share one response. */
 export class ResponseCache {
   readonly #deps: CacheDeps
+  /** The last fingerprint that was seen in each slot. */
   readonly #seen = new Int32Array(FINGERPRINTS)
   /**
    * In-flight calls, indexed by fingerprint like `#seen`. A Map with an insert and a delete per request is
@@ -66,6 +70,8 @@ export class ResponseCache {
     const head = isShared ? router.boundNow(options) : undefined
     if (head === undefined || router.isSuspect(head, scan.needs, scan.body))
       return router.route(scan.body, options)
+
+    // Route a call that is seen for the first time without parsing it.
     this.#responses.moveTo(head)
     const print = fingerprint(scan, head)
     const existing = this.#flights[print % FINGERPRINTS]
@@ -75,18 +81,23 @@ export class ResponseCache {
     if (!isRepeated) return this.#startFlight(print, { body: scan.body, call: undefined }, options)
 
     const call = keyedCall(scan.body)
+
     if (call === undefined) return router.route(scan.body, options)
     const cached = this.#find(call.key)
     if (cached !== undefined) {
       options.caller.explain?.(`from the cache, served by ${cached.from.member.name} at this head`)
       return responseFor(call, cached, head)
     }
+
     if (first === undefined) return this.#startFlight(print, { body: scan.body, call }, options)
+
+    // Join the call in flight, but only if it really is identical, because fingerprints can collide.
     first.call ??= keyedCall(first.body)
     if (first.call?.key !== call.key) return router.route(scan.body, options)
     return this.#join(first.flight, { call, body: scan.body, head }, options)
   }
 
+  /** Routes a call so that identical ones can join it, and caches its response if the call is repeated. */
   #startFlight(
     print: number,
     known: Pick<InFlightCall, 'body' | 'call'>,
@@ -95,19 +106,24 @@ export class ResponseCache {
     const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
+
+    // Route the call with the flight as its caller, so that it goes on while any of the joined callers waits.
     const { minBlock, untilMs, ownCalls, needs, avoided } = options
     const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, ownCalls, needs, avoided }
     return this.#deps.router.route(own.body, forAll).then((routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
+
       const { call } = own
       const shared = call && toSharedResponse(call, routed)
       if (call && shared?.isCacheable && isSameHead(shared.head, this.#responses.head))
         this.#responses.set(call.key, shared, 'head')
+
       flight.complete(shared)
       return routed
     })
   }
 
+  /** Waits for the response of an identical call, and routes this call by itself if that response cannot be shared. */
   async #join(
     flight: SingleFlight<SharedResponse>,
     { call, body, head }: { call: KeyedCall; body: Uint8Array; head: HeadContext },
@@ -116,6 +132,7 @@ export class ResponseCache {
     const shared = await flight.join(options.caller)
     if (shared === 'left') return { kind: 'late' }
     if (shared === undefined || !isSameHead(shared.head, head)) return this.#deps.router.route(body, options)
+
     options.caller.explain?.(`joined an identical call in flight at ${shared.from.member.name}`)
     return responseFor(call, shared, head)
   }
@@ -142,6 +159,7 @@ function fingerprint({ body, nameHash }: MethodScan, { position }: HeadContext):
   let to = body.length - 1
   while (to > 0 && body[to] !== CLOSE) to--
   while (from < to && body[from] !== OPEN) from++
+
   const stride = 1 + Math.floor((to - from) / FINGERPRINT_BYTES_MAX)
   let hash = nameHash ^ Math.imul(position, 0x9e3779b1)
   for (let at = from; at < to; at += stride) hash = Math.imul(hash ^ (body[at] as number), 0x01000193) // FNV-1a

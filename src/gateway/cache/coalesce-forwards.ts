@@ -16,10 +16,16 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Responses } from './responses.ts'
 import { compareHeads, headId } from '#ethereum/chain/block/decided-head.ts'
 
-/** A node's response is unproven, so it must not long outlast a repair or an upgrade of that node. */
+/**
+ * How long a node's response stays cached. It is unproven, so it must not long outlast a repair or an upgrade
+ * of that node.
+ */
 const LIFETIME_MS = 10 * 60_000
 
-/** Returns the function that makes the identical calls to one source share their responses. */
+/**
+ * Returns a function that wraps the `Ask` of one source, so that identical calls to that source share a
+ * response.
+ */
 export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
 
@@ -57,7 +63,8 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
         return { kind: 'answer', value: cached }
       }
 
-      // A flight shares its failures too, so its key also has what may cause one.
+      // Add the source, the streaming flag and the timeout to the flight's key. A flight shares its failures
+      // too, and each of these can cause one.
       const flightKey = textKey(JSON.stringify([source, key, call.mayStream, traceOptionsOf(call)?.timeout]))
       const running = flights.get(flightKey)
       if (running !== undefined) {
@@ -75,7 +82,9 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
         return reply
       } finally {
         flights.delete(flightKey)
-        // The others may have more time than the first caller had.
+
+        // Do not share a reply that was cut short by the first caller's deadline, because the joined callers
+        // may have more time. They then repeat the call.
         const wasCut = flight.signal.aborted || clock.nowMs() >= limits.untilMs
         flight.complete(wasCut || isStreamed(reply) ? undefined : reply)
       }
@@ -87,13 +96,16 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
 function sharedKeyOf(call: ForwardRequest): string | undefined {
   const { method, params, at, held, blockKey, isTrusted, traceFormat } = call
   const isPinned = (blockKey ?? at ?? held) !== undefined && call.reportHeadFrom === undefined
-  // A later read of the pool must see later transactions.
+  // Never share a read of the transaction pool, because a later read must see later transactions.
   if (!isPinned || hasTrait(method, 'readsPool')) return undefined
 
   return textKey(JSON.stringify([blockKey ?? [method, params, at], isTrusted, traceFormat]))
 }
 
-/** A failure is shared too, or each caller would repeat it at a source that is already in trouble. */
+/**
+ * Returns the reply of a flight as a caller that has joined it gets it. Failures are shared too, because each
+ * caller would otherwise repeat the call at a source that is already in trouble.
+ */
 function asJoined(
   { kind, value, left }: Reply<ForwardResponse>,
   { head }: ForwardRequest,
@@ -107,14 +119,18 @@ function asJoined(
   }
 }
 
-/** A stream has only one reader, so the others make the call in turn. */
+/** Returns true if a reply is a stream. A stream has only one reader, so it cannot be shared. */
 function isStreamed(reply: Reply<ForwardResponse> | undefined): boolean {
   return reply?.value?.streamed !== undefined
 }
 
-/** Returns for how long a response may be cached, if at all. */
+/**
+ * Returns `block` if a response may be cached across heads, `head` if only until the head moves, or else
+ * undefined.
+ */
 function scopeOf(call: ForwardRequest, response: ForwardResponse): 'head' | 'block' | undefined {
   if (response.isUpstream || response.isOwn || response.streamed) return undefined
+
   // Leave finalized blocks to the master's cache, so that a scan of the history does not evict the recent ones.
   if (call.blockKey !== undefined && !response.isHistory) return 'block'
   return call.isCacheable ? 'head' : undefined
@@ -126,6 +142,6 @@ function isComplete({ method }: ForwardRequest, response: ForwardResponse): bool
   if (kind === 'error') return errorKind === 'reverted'
   if (hasTrait(method, 'raw') ? isAbsent(response) : json === 'null') return false
 
-  // Parse the result only if it may have failed, because a trace can take megabytes.
+  // Parse the result only if it may contain a failed item, because a trace can take megabytes.
   return !json.includes('"error"') || !hasFailedItem(JSON.parse(json))
 }

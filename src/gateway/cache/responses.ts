@@ -10,7 +10,10 @@ import type { SharedResponse } from './shared-response.ts'
 
 /** Memory overhead of one entry. */
 const ENTRY_BYTES = 256
-/** The largest share for one response. By default, that is about as much as in a replica's trace cache. */
+/**
+ * The largest share of the cache that one response may take. By default, that is about the limit in a
+ * replica's trace cache.
+ */
 const ENTRY_SHARE = 1 / 2
 const NOT_ASCII = /\P{ASCII}/u
 
@@ -25,8 +28,9 @@ type Entry = SharedResponse | NodeResponse
 /** Holds responses by key, in at most `bytesMax` bytes. 0 disables the cache. */
 export class Responses {
   readonly bytesMax: number
-  /** A larger response is not cached. */
+  /** The size of the largest response that is cached. */
   readonly entryBytesMax: number
+
   readonly #entries: LRUCache<string, Entry>
   /** The keys of the entries that last until the head moves. */
   readonly #ofHead = new Set<string>()
@@ -51,12 +55,15 @@ export class Responses {
     return this.#entries.get(key)
   }
 
+  /** Caches an entry. With the scope `head`, it is dropped when the head moves. */
   set(key: string, entry: Entry, scope: 'head' | 'block'): void {
     this.#entries.set(key, entry)
     if (scope === 'head' && this.#entries.has(key)) this.#ofHead.add(key)
   }
 
-  /** Drops the entries of the previous head, if this is another one. */
+  /**
+   * Sets the current head. If that changes it, drops the entries that were valid only at the previous head.
+   */
   moveTo(head: HeadContext): void {
     if (isSameHead(head, this.#head)) return
 
@@ -76,7 +83,9 @@ export function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean 
   return sameBlock(a.head, b.head) && sameBlock(a.safe, b.safe) && sameBlock(a.finalized, b.finalized)
 }
 
-/** A string takes two bytes per character, unless it is known to be ASCII. */
+/**
+ * Estimates the memory of an entry. A string counts two bytes per character, unless it is known to be ASCII.
+ */
 function bytesOf(entry: Entry): number {
   if ('rest' in entry) return (typeof entry.rest === 'string' ? 2 : 1) * entry.rest.length
 

@@ -26,7 +26,10 @@ export interface KeyedCall {
 export interface SharedResponse {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
-  /** Present if the replica has no rules for the call and has passed it on. `rest` is then its fallback. */
+  /**
+   * Set if the replica has passed the call on because it has no trusted rules for these blocks. `rest` is
+   * then the response to use if no node serves the call.
+   */
   readonly blocks?: ForwardItem['blocks'] | undefined
   /** True if the response depends on the head alone, so that later callers may receive it too. */
   readonly isCacheable: boolean
@@ -37,8 +40,9 @@ export interface SharedResponse {
   readonly statusThen: ReplicaStatus | undefined
 }
 
+/** The start of a response object with a short id. */
 const SHORT_START = '{"jsonrpc":"2.0","id":1'
-/** Enough for a UUID as the id. */
+/** The longest start of a response that a cache entry may keep alive. It is enough for a UUID as the id. */
 const KEPT_START_MAX = 64
 /** The errors that a retry may avoid. */
 const TRANSIENT: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
@@ -52,10 +56,12 @@ export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const read = readBody(body)
   const item = read.kind === 'calls' && !read.batch ? read.items[0] : undefined
   if (item?.kind !== 'call' || item.call.notification) return undefined
+
   const { method, params, idText } = item.call
   const known = methodOf(method)
   if (known?.where !== 'replica' || !known.forwarded || !isExact(params)) return undefined
   if (needOf(item.call).isPending) return undefined
+
   return {
     method,
     key: textKey(`${method} ${JSON.stringify(params)}`),
@@ -82,18 +88,22 @@ export function toSharedResponse(
 ): SharedResponse | undefined {
   if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
   const { response, head, from } = routed
+
   const [item] = response.items
   const blocks = item?.kind === 'forward' ? item.blocks : undefined
   const text = item && sharedText(item)
   if (text === undefined) return undefined
+
   const rest = restOf(text, start)
-  // The caller's own id may be too long for these two.
+  // Put a short id in front, because `errorCodeIn` reads only the start of a response in parts.
   const short = typeof rest === 'string' ? SHORT_START + rest : [SHORT_START, rest]
   const code = errorCodeIn(short)
   if (TRANSIENT.includes(code)) return undefined
+
   // Do not cache a missing block: once a master announces it, requests for it wait instead.
-  const mayCome = hasNullResult(short) && method !== 'eth_getTransactionReceipt'
-  const isCacheable = code === undefined ? !mayCome : code === CODE.reverted
+  const mayAppear = hasNullResult(short) && method !== 'eth_getTransactionReceipt'
+  const isCacheable = code === undefined ? !mayAppear : code === CODE.reverted
+
   return {
     rest,
     blocks,
@@ -110,35 +120,38 @@ function restOf(text: string | ByteParts, start: string): string | Uint8Array {
   const isShort = start.length <= KEPT_START_MAX
   if (typeof text === 'string')
     return isShort ? text.slice(start.length) : fromUtf8(utf8(text.slice(start.length)))
+
   const rest = joinParts(text).subarray(utf8(start).length)
   return isShort ? rest : rest.slice()
 }
 
+/** Returns the response object of an item, or undefined if the item must not be shared. */
 function sharedText(item: ResponseItem): string | ByteParts | undefined {
-  // Replicas sample portable calls in proportion to their use, and may stop serving one at any time.
+  // Do not share a portable call. A replica must see each one, because it samples them for checks in
+  // proportion to their use, and may stop serving one at any time.
   if (item.isPortable) return undefined
+
   if (item.kind === 'forward') return item.reason === 'no_rules' ? item.otherwise : undefined
-  return item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : undefined
+  if (item.kind === 'responded') return item.json
+  return item.kind === 'encoded' ? item.parts : undefined
 }
 
-export function responseFor(
-  { start }: KeyedCall,
-  { rest, blocks, from, verifiedNumber }: SharedResponse,
-  head: HeadContext,
-): RouteResult {
-  const items: ResponseItem[] = [
-    typeof rest !== 'string'
-      ? { kind: 'encoded', parts: [start, rest] }
-      : blocks === undefined
-        ? { kind: 'responded', json: start + rest }
-        : { kind: 'forward', reason: 'no_rules', blocks, otherwise: start + rest },
-  ]
+/** Builds the result of one call from a shared response, with that call's id. */
+export function responseFor({ start }: KeyedCall, shared: SharedResponse, head: HeadContext): RouteResult {
+  const { from, verifiedNumber } = shared
+  const items = [itemOf(start, shared)]
   const block = head.head
   const response =
     verifiedNumber === undefined
       ? { batch: false, items, block }
       : { batch: false, items, block, verifiedNumber }
   return { kind: 'response', response, head, from, isCached: true }
+}
+
+function itemOf(start: string, { rest, blocks }: SharedResponse): ResponseItem {
+  if (typeof rest !== 'string') return { kind: 'encoded', parts: [start, rest] }
+  if (blocks === undefined) return { kind: 'responded', json: start + rest }
+  return { kind: 'forward', reason: 'no_rules', blocks, otherwise: start + rest }
 }
 
 /**
@@ -152,6 +165,7 @@ export function isCurrent({ from, statusThen }: SharedResponse): boolean {
   return isSame && trustIn(status) === trustIn(statusThen)
 }
 
+/** Returns what a replica's check of its state against the state root has found so far. */
 function trustIn(status: ReplicaStatus | undefined): 'wrong' | 'verified' | 'unknown' {
   if (status?.conditions?.includes('trie/mismatch')) return 'wrong'
   const isVerified = status?.syncProgress?.some(({ what, permille }) => what === 'trie' && permille === 1_000)

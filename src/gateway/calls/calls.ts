@@ -16,11 +16,14 @@ import type { Origin } from './origin.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
-/** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
+/**
+ * A valid call, with the role that serves it. For a read, `params` has the form that a node would get
+ * (`toClientParams`), and the gateway bases every decision on that form.
+ */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
   /** The parameters as the caller wrote them, for validation only. A replica gets `requestText`. */
   readonly given: unknown
-  /** Set by `inTraceFormat`. */
+  /** The format in which the parameters of a trace_* call were read. `inTraceFormat` sets it. */
   readonly traceFormat?: TraceFormat | undefined
 }
 
@@ -29,20 +32,21 @@ export interface Settled {
   readonly json?: ResponseText | undefined
   /** The call failed with an error that callers should retry. */
   readonly retryLater?: boolean
-  /** The response says that no source has the data. */
+  /** Set if the response reports that no source has the data. */
   readonly isMissing?: true | undefined
   /** Must be called once, after the whole response was written to the caller's connection. */
   readonly sent?: () => void
-  /** Who answered. Default: the gateway. */
+  /** The source of the response. Default: the gateway. */
   readonly origin?: Origin | undefined
   /** When the response was ready, if that was before the end of its request. */
   readonly atMs?: number | undefined
-  /** The response must not be sent before this block is served. See hold.ts. */
+  /** The node's head when it responded. The response is held until this block is served (forward/hold.ts). */
   readonly clientHead?: BlockRef | undefined
   /** The call was a transaction that a block already included, so it had no effect. */
   readonly wasIncluded?: true | undefined
 }
 
+/** A parsed body. Each item is either a call that is yet to be served, or its response. */
 export interface Calls {
   readonly kind: 'calls'
   readonly body: Uint8Array
@@ -57,6 +61,7 @@ export interface Calls {
 export function readCalls(body: Uint8Array, batchCallsMax = 0): Calls | string {
   const read = readBody(body, batchCallsMax)
   if (read.kind === 'rejected') return read.json
+
   const { batch, items } = read
   const methods = items.map((item) => (item.kind === 'call' ? item.call.method : ''))
   return { kind: 'calls', body, batch, count: items.length, methods, items: items.map(classify) }
@@ -66,6 +71,7 @@ export function isSettled(item: Call | Settled): item is Settled {
   return !('where' in item)
 }
 
+/** Completes a call with an error. */
 export function failure(call: RpcCall, error: RpcError): Settled {
   const retryLater = error.code === CODE.limit
   return call.notification ? {} : { json: errorText(call.idText, error), ...(retryLater && { retryLater }) }
@@ -77,30 +83,37 @@ export function applyPolicy(calls: Calls, lists: readonly ForwardLists[], covera
     isSettled(item) ? undefined : (forwardingError(item, lists) ?? coverage?.partError(item.method)),
   )
   if (errors.every((error) => error === undefined)) return calls
+
   const items = calls.items.map((item, i) => (errors[i] ? failure(item as Call, errors[i]) : item))
   return { ...calls, items }
 }
 
-/** The policy rejects such a call unless the operator has named its method. It may have side effects. */
+/**
+ * The classification of a method that is in no table. The policy rejects such a call unless the operator has
+ * named its method, and it is never repeated, because it may have side effects.
+ */
 const UNLISTED = { where: 'master', repeatable: false } as const
 
 function classify(item: BodyItem): Call | Settled {
   return item.kind === 'rejected' ? { json: item.json } : toCall(item.call)
 }
 
-/** Returns a call of trace_* as it reads in the cluster's format, and any other call unchanged. */
+/**
+ * Returns a trace_* call with its parameters read in the cluster's trace format, and any other call
+ * unchanged.
+ */
 export function inTraceFormat(call: Call, traceFormat: TraceFormat | undefined): Call {
   if (call.traceFormat === traceFormat || !hasTraceFormat(call.method)) return call
   return { ...call, traceFormat, params: toClientParams(call.method, call.given, traceFormat) }
 }
 
-/** Builds a call of the gateway's own. */
+/** Builds a call that the gateway makes itself. */
 export function ownCall(method: string, params: unknown, idText = '1'): Call {
   const requestText = `{"jsonrpc":"2.0","id":${idText},"method":"${method}","params":${JSON.stringify(params)}}`
   return toCall({ idText, method, params, requestText, notification: false })
 }
 
-// The fields are copied one by one, because a spread with extra fields costs as much as parsing the call.
+/** Classifies a call. It copies the fields one by one, because a spread with extra fields costs as much as parsing. */
 function toCall({ idText, method, params: given, requestText, notification }: RpcCall): Call {
   const { where, repeatable } = methodOf(method) ?? UNLISTED
   const params = where === 'replica' ? toClientParams(method, given) : given
@@ -113,6 +126,7 @@ export async function mapInChunks<T, U>(
   work: (item: T) => Promise<U> | U,
 ): Promise<U[]> {
   if (items.length === 1) return [await work(items[0] as T)]
+
   const out: U[] = []
   for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
     out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))

@@ -10,9 +10,15 @@ import { utf8 } from '#base/lib/bytes.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/requirements.ts'
 
-/** A longer body is parsed first, so that an invalid one is not sent to a replica. */
+/**
+ * The longest batch that is scanned. A longer one is parsed first, so that it does not reach a replica if it
+ * is invalid.
+ */
 const BATCH_BYTES_MAX = 64 * 1024
-/** The same for a single call, such as a multicall of thousands. Only its start is scanned. */
+/**
+ * The longest single call that is scanned, such as a large multicall. The scan stops at its first method
+ * name.
+ */
 const CALL_BYTES_MAX = 1024 * 1024
 
 /** A body whose method names are all idempotent replica reads. */
@@ -38,6 +44,7 @@ export function scanMethods(body: Uint8Array): MethodScan | undefined {
   const batch = first === BRACKET
   if (!batch && first !== BRACE) return undefined
   if (body.length > (batch ? BATCH_BYTES_MAX : CALL_BYTES_MAX)) return undefined
+
   const methods: string[] = []
   let hash = 0
   let needs: Requirements | undefined
@@ -45,10 +52,12 @@ export function scanMethods(body: Uint8Array): MethodScan | undefined {
     for (hash = 0; at < body.length && body[at] !== QUOTE; at++) hash = hashWith(hash, body[at] as number)
     const own = REPLICA_METHODS.get(hash)
     if (own === undefined) return undefined
+
     needs = mergeRequirements(needs ?? own.needs, own.needs)
     methods.push(own.name)
-    if (!batch) break // the replica checks the rest
+    if (!batch) break // a single call has one method, and the replica validates the rest of it
   }
+
   return needs && { kind: 'scan', body, batch, count: methods.length, methods, needs, nameHash: hash }
 }
 
@@ -60,13 +69,14 @@ const BRACKET = '['.charCodeAt(0)
 const KEY = utf8('"method"')
 /** Boyer-Moore-Horspool shift table for `KEY` (Horspool 1980). */
 const SHIFTS = new Uint8Array(256).fill(KEY.length)
-KEY.subarray(0, -1).forEach((byte, i) => (SHIFTS[byte] = KEY.length - 1 - i))
+for (const [i, byte] of KEY.subarray(0, -1).entries()) SHIFTS[byte] = KEY.length - 1 - i
 
 /** Returns the offset of the next method name, or the length of the body if there is none. */
 function nextName(body: Uint8Array, from: number): number {
   const last = KEY.length - 1
   for (let end = from + last; end < body.length; end += SHIFTS[body[end] as number] as number) {
     if (body[end] !== QUOTE || !isKey(body, end - last)) continue
+
     let next = end + 1
     if (body[next++] !== COLON) continue
     if (body[next] === SPACE) next++
@@ -82,11 +92,9 @@ function isKey(body: Uint8Array, at: number): boolean {
 
 /** Replica methods by name hash. A collision only sends a body to a replica unnecessarily. */
 const REPLICA_METHODS: ReadonlyMap<number, { readonly name: string; readonly needs: Requirements }> = new Map(
-  Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
-    where === 'replica' && repeatable
-      ? [[utf8(name).reduce(hashWith, 0), { name, needs: requirementsOf(name) }] as const]
-      : [],
-  ),
+  Object.entries(METHODS)
+    .filter(([, { where, repeatable }]) => where === 'replica' && repeatable)
+    .map(([name]) => [utf8(name).reduce(hashWith, 0), { name, needs: requirementsOf(name) }] as const),
 )
 
 function hashWith(hash: number, byte: number): number {

@@ -1,10 +1,13 @@
 /**
- * The forwarding policy: which of the methods, tracers and subscriptions that only nodes have a caller may use.
+ * The forwarding policy: decides which of the methods, tracers and subscriptions that only nodes have a
+ * caller may use.
  *
- * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
- * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript or unbounded work. A denial
- * goes by what a method does (ethereum/rpc/methods/effects.ts). It also applies to the methods that Drover serves, except
- * that a bare `*` leaves those alone.
+ * The pass-through table sets the defaults. `--forward-methods` and `--deny-methods` change them, as do the
+ * same two lists of the caller's API key, and a denial in either place wins. A wildcard enables only what is
+ * in the table, and never JavaScript tracers or unbounded work.
+ *
+ * A denial covers every method with the same effect (ethereum/rpc/methods/effects.ts). It also applies to the
+ * methods that Drover serves itself, unless it is a bare `*`.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
@@ -25,27 +28,27 @@ import { unknownMethod } from '#ethereum/rpc/methods/unknown-method.ts'
 import { matches, restricts, ruleNameOf, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
 import { UNBOUNDED_CALLS } from '#ethereum/rpc/node-load/bounds.ts'
 
-/** The name that stands for all JavaScript tracers in the lists. */
+/** The entry in the lists that covers all JavaScript tracers. */
 const JS_TRACERS = 'jsTracers'
 const DENIED = 'it is denied by --deny-methods'
 /** The prefix of a subscription's name in the lists. */
 const SUBSCRIPTION = 'eth_subscribe:'
-/** The name of a tracer that a node may have built in. */
+/** Matches the name of a tracer that a node may have built in, as opposed to JavaScript source. */
 const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
 
-/** The methods that only read, and that only a node serves. */
+/** The read-only methods that only a node serves. A wildcard in the lists can match these. */
 const SELECTABLE: ReadonlySet<string> = new Set([
   ...PASS_THROUGH.keys(),
   ...['debug_intermediateRoots', 'debug_traceBadBlock', 'eth_pendingTransactions'],
-  ...Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
-    where === 'master' && repeatable ? name : [],
-  ),
+  ...Object.entries(METHODS)
+    .filter(([, { where, repeatable }]) => where === 'master' && repeatable)
+    .map(([name]) => name),
 ])
 
 /**
  * Returns the error for a call that the caller may not make, or undefined.
  *
- * @param lists those of the gateway, and of the caller's API key
+ * @param lists the lists of the gateway and of the caller's API key
  */
 export function forwardingError(
   call: Pick<Call, 'method' | 'params'>,
@@ -53,6 +56,7 @@ export function forwardingError(
 ): RpcError | undefined {
   const error = methodError(call, lists)
   if (error !== undefined) return error
+
   for (const name of clientTracersOf(call)) {
     const rejection = tracerError(name, lists)
     if (rejection !== undefined) return rejection
@@ -60,6 +64,7 @@ export function forwardingError(
   return undefined
 }
 
+/** Returns the error for a call whose method the lists do not allow, or whose parameters must not be forwarded. */
 function methodError(
   call: Pick<Call, 'method' | 'params'>,
   lists: readonly ForwardLists[],
@@ -67,18 +72,27 @@ function methodError(
   const { method, params } = call
   const isUnlisted = methodOf(method) === undefined
   if (isUnlisted && forbiddenBecause(method) !== undefined) return unknownMethod(call)
+
   const isServed = !isUnlisted && !SELECTABLE.has(method)
   if (isDenied(method, lists, isServed ? '*' : undefined)) return unavailable(method, DENIED)
   if (isServed) return undefined
-  // Most unlisted names exist nowhere, so they get geth's error to the letter.
+
+  // Reject an unlisted method with exactly geth's error, because most such names do not exist at any node.
   if (isUnlisted) return isNamed(method, lists) ? undefined : methodNotFound(method)
   if (PASS_THROUGH.get(method)?.off !== undefined && !isSelected(method, lists))
     return unavailable(method, `it is off by default, enable it with --forward-methods ${method}`)
-  // A master rejects parameters by name too, but an upstream might not.
-  if (!Array.isArray(params))
-    return params == null || !PASS_THROUGH.has(method)
-      ? undefined
-      : { code: CODE.invalidParams, message: 'non-array args' }
+
+  return paramsError(method, params)
+}
+
+/** Returns the error for parameters that must not reach a node or an upstream, or undefined. */
+function paramsError(method: string, params: unknown): RpcError | undefined {
+  // Reject named parameters here. A master would reject them too, but an upstream might not.
+  if (!Array.isArray(params)) {
+    if (params == null || !PASS_THROUGH.has(method)) return undefined
+    return { code: CODE.invalidParams, message: 'non-array args' }
+  }
+
   if (!hasForbiddenParams(method, params)) return undefined
   return {
     code: CODE.invalidParams,
@@ -86,22 +100,28 @@ function methodError(
   }
 }
 
-/** geth's wording comes first, because programs match on it. */
+/** Returns the error for a disabled method. It starts with geth's message, because programs match on that. */
 function unavailable(method: string, why: string): RpcError {
   const { code, message } = methodNotFound(method)
   return { code, message: `${message}: ${why}` }
 }
 
+/** Returns the error for a node's tracer that the caller may not use, or undefined. */
 function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | undefined {
   const builtIn = CLIENT_TRACERS.get(name)
+  // Treat an unknown tracer as native only if the operator has named it. Any other may be JavaScript source.
   const isNative =
     builtIn === undefined ? TRACER_NAME.test(name) && isNamed(name, lists) : !builtIn.isJavaScript
   const hasName = isNative || builtIn !== undefined
   const denied = (what: string) => ({ code: CODE.server, message: `${what} denied by --deny-methods` })
+
   if (hasName && isDenied(name, lists)) return denied(`the tracer ${name} is`)
   if (isNative) return undefined
+
+  // Allow a JavaScript tracer only if the lists enable all of them, or this one by its name.
   if (isDenied(JS_TRACERS, lists)) return unknownTracerError(name) ?? denied('JavaScript tracers are')
   if (isNamed(JS_TRACERS, lists) || (hasName && isNamed(name, lists))) return undefined
+
   const message = `JavaScript tracers are off by default: enable them with --forward-methods ${JS_TRACERS}, for the gateway or an API key`
   return unknownTracerError(name) ?? { code: CODE.server, message }
 }
@@ -120,30 +140,35 @@ export function denialOf(
   return isDenied(ruleNameOf(call), lists, '*') ? unavailable(call.method, DENIED) : undefined
 }
 
-/** Returns whether a caller may send a node work that it cannot bound. */
+/** Returns whether a caller may send calls whose work or output a node cannot limit. */
 export function allowsUnbounded(lists: readonly ForwardLists[]): boolean {
   return isNamed(UNBOUNDED_CALLS, lists) && !isDenied(UNBOUNDED_CALLS, lists)
 }
 
+/** Returns true if a list of forwarded methods has exactly this name. */
 function isNamed(name: string, lists: readonly ForwardLists[]): boolean {
   return lists.some(({ forwardMethods }) => forwardMethods?.includes(name))
 }
 
+/** Returns true if a list of forwarded methods has this name, or a wildcard that matches it. */
 function isSelected(name: string, lists: readonly ForwardLists[]): boolean {
   return lists.some(({ forwardMethods }) => forwardMethods?.some((pattern) => matches(pattern, name)))
 }
 
+/** Returns true if a list of denied methods covers this name with any pattern other than `ignored`. */
 function isDenied(name: string, lists: readonly ForwardLists[], ignored?: string): boolean {
   return lists.some(({ denyMethods }) =>
     denyMethods?.some((pattern) => pattern !== ignored && restricts(pattern, name)),
   )
 }
 
+/** Caches the result of `deniesServedMethod` for each list. */
 const servedDenials = new WeakMap<readonly string[], boolean>()
 
 /** Returns true if the lists deny a method that Drover serves. A body must then be parsed before it is routed. */
 export function deniesServedMethod({ denyMethods }: ForwardLists = {}): boolean {
   if (denyMethods === undefined || denyMethods.length === 0) return false
+
   let denies = servedDenials.get(denyMethods)
   if (denies === undefined) {
     denies = Object.keys(METHODS).some((name) => isDenied(name, [{ denyMethods }], '*'))
@@ -158,47 +183,49 @@ export function deniesServedMethod({ denyMethods }: ForwardLists = {}): boolean 
  * @throws Fault options/invalid if an entry would have no effect, or names a method that is never forwarded
  */
 export function checkForwardLists({ forwardMethods = [], denyMethods = [] }: ForwardLists): void {
-  for (const [flag, entries] of [
-    ['--forward-methods', forwardMethods],
-    ['--deny-methods', denyMethods],
-  ] as const)
-    for (const entry of entries) {
-      const problem = problemOf(entry, flag, forwardMethods)
-      if (problem !== undefined)
-        throw new Fault('options/invalid', `invalid ${flag} entry "${entry}": ${problem}`)
-    }
+  checkEntries('--forward-methods', forwardMethods, forwardMethods)
+  checkEntries('--deny-methods', denyMethods, forwardMethods)
 }
 
-function problemOf(entry: string, flag: string, forwarded: readonly string[]): string | undefined {
-  const isDenial = flag === '--deny-methods'
-  const served = isDenial
-    ? [...Object.keys(METHODS), ...SUBSCRIPTIONS.keys(), ...forwarded.filter((name) => !name.includes('*'))]
-    : []
-  const subscriptions = [...CLIENT_SUBSCRIPTIONS.keys()].map((name) => `${SUBSCRIPTION}${name}`)
-  const names = [
-    ...SELECTABLE,
-    ...CLIENT_TRACERS.keys(),
-    JS_TRACERS,
-    UNBOUNDED_CALLS,
-    ...subscriptions,
-    ...served,
-  ]
+function checkEntries(flag: string, entries: readonly string[], forwarded: readonly string[]): void {
+  for (const entry of entries) {
+    const problem = problemOf(entry, flag === '--deny-methods', forwarded)
+    if (problem !== undefined)
+      throw new Fault('options/invalid', `invalid ${flag} entry "${entry}": ${problem}`)
+  }
+}
+
+/** Returns why an entry of a list is invalid, or undefined if it is valid. */
+function problemOf(entry: string, isDenial: boolean, forwarded: readonly string[]): string | undefined {
   const isMatch = (name: string) => (isDenial || entry.endsWith('*') ? matches(entry, name) : entry === name)
-  if (names.some(isMatch)) return undefined
+  if (knownNames(isDenial, forwarded).some(isMatch)) return undefined
+
   if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
     return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
-  const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
-  const isSigning = hasTrait(entry, 'signs')
-  if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))
+
+  const isOwnMethod = methodOf(entry) !== undefined && !hasTrait(entry, 'signs')
+  if (isOwnMethod || (REPLICA_TRACERS as readonly string[]).includes(entry))
     return 'Drover serves it by itself'
-  if (entry.includes('*'))
-    return isDenial
-      ? 'it matches no method or tracer. A wildcard is allowed only at the end'
-      : 'it matches nothing in docs/reference/forwarded-methods.md. Other methods are forwarded only by their exact name'
-  // Denying what is forbidden anyway does no harm. Any other unknown name is probably a typo.
-  if (isDenial)
-    return reason === undefined
-      ? 'it is not in docs/reference/methods.md or docs/reference/forwarded-methods.md'
-      : undefined
-  return reason && `it ${reason}, so it is never forwarded`
+
+  if (entry.includes('*')) {
+    if (isDenial) return 'it matches no method or tracer. A wildcard is allowed only at the end'
+    return 'it matches nothing in docs/reference/forwarded-methods.md. Other methods are forwarded only by their exact name'
+  }
+
+  const whyForbidden = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
+  if (!isDenial) return whyForbidden && `it ${whyForbidden}, so it is never forwarded`
+
+  // Accept the denial of a method that is forbidden anyway. Any other unknown name is probably a typo.
+  if (whyForbidden !== undefined) return undefined
+  return 'it is not in docs/reference/methods.md or docs/reference/forwarded-methods.md'
+}
+
+/** Lists the names that an entry can match. A denial can also match what Drover serves, and what `forwarded` names. */
+function knownNames(isDenial: boolean, forwarded: readonly string[]): string[] {
+  const subscriptions = [...CLIENT_SUBSCRIPTIONS.keys()].map((name) => `${SUBSCRIPTION}${name}`)
+  const ofNodes = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS, UNBOUNDED_CALLS, ...subscriptions]
+  if (!isDenial) return ofNodes
+
+  const named = forwarded.filter((name) => !name.includes('*'))
+  return [...ofNodes, ...Object.keys(METHODS), ...SUBSCRIPTIONS.keys(), ...named]
 }

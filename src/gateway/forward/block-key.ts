@@ -1,8 +1,9 @@
 /**
  * The cache key of a forwarded call whose response depends only on blocks of the served chain, such as a trace.
  *
- * A replica resolves the call's numbers, tags and transaction hashes at each request's head, and the key has the hash
- * that it has found. So a reorg invalidates nothing: the same request gets another key.
+ * A replica resolves the call's numbers, tags and transaction hashes at the head of each request, and the key
+ * contains the block hash that it has found. A reorg therefore invalidates no entry: the same request just
+ * gets another key.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -16,7 +17,10 @@ import { type KnownBlocks, needAt } from './pin.ts'
 interface Context {
   readonly head: HeadContext
   readonly known: KnownBlocks
-  /** The endpoint's gas cap. It is not in the parameters if it is the node's own. */
+  /**
+   * The endpoint's gas cap. The key needs it, because the parameters omit it when it equals the node's own
+   * cap.
+   */
   readonly callGasMax: number
 }
 

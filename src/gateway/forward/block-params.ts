@@ -1,6 +1,7 @@
 /**
- * The checks of the block parameters of the methods that replicas serve, and geth's response to each
- * method for a block that it does not know. A gateway needs most of them only while it has no replica (stand-in.ts).
+ * Validates the block parameters of the methods that replicas serve, and builds geth's response to each
+ * method for an unknown block. Replicas normally do both, so a gateway needs most of this only while it has
+ * no replica (stand-in.ts).
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
@@ -35,17 +36,20 @@ export function parentSelectors(rlp: string): readonly string[] {
 }
 
 /**
- * Makes the checks of a valid call that depend on its tags, which pinning replaces.
+ * Checks the block tags of a valid call at a head. The node cannot do this, because pinning replaces the
+ * tags.
  *
  * @throws RpcFailure if a tag has no served block yet, or a filter is invalid
  */
 export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnforced): void {
   if (call.method === 'eth_getLogs')
     return checkFilter(logFilter((call.params as [unknown])[0], 0), head, settings.logQueryLimit)
+
   if (call.method === 'trace_filter' && call.traceFormat === 'geth') {
     const filter = TRACE_PARAMS.geth.trace_filter(call.given)
     if (filter.blockHash === undefined) gethFilterRange(filter, head, settings.traceFilterBlocksMax)
   }
+
   const tag = call.method !== 'trace_filter' && needOf(call).blocks[0]?.value
   if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
     throw failed(call.traceFormat === 'geth' ? 'notFound' : 'server', `${tag} block not found`)
@@ -58,30 +62,41 @@ export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnfo
  */
 export function checkRange(call: Call, head: HeadContext, settings: GatewayEnforced): void {
   const { from, to } = queriedRange(call, head)
+
   if (hasEffect(call.method, 'eth_getLogs')) {
     if (exceeds(to - from + 1, settings.filterBlocksMax)) throw tooManyBlocks(settings.filterBlocksMax, from)
     if (exceeds(to - from, settings.logRangeLimit)) throw overRangeLimit(settings.logRangeLimit)
-  } else if (hasEffect(call.method, 'trace_filter') && exceeds(to - from, settings.traceFilterBlocksMax))
+  } else if (hasEffect(call.method, 'trace_filter') && exceeds(to - from, settings.traceFilterBlocksMax)) {
     throw traceRangeTooLarge(settings.traceFilterBlocksMax)
+  }
 }
 
+/** Checks the size and the block range of a log filter as geth does. @throws RpcFailure */
 function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): void {
   checkAlternatives(filter, logQueryLimit)
   if (filter.where.kind === 'block') return
+
   const { from = LATEST, to = LATEST } = filter.where
   if ([from, to].some((end) => end.kind === 'tag' && end.tag === 'pending')) return
-  const [first = 0, last = 0] = [from, to].map((end) => {
+
+  const numberOf = (end: typeof from): number => {
     if (end.kind === 'number') return end.number
-    // `latest` counts as higher than any number, even the head's.
-    if (end.tag !== 'safe' && end.tag !== 'finalized') return end.tag === 'earliest' ? 0 : Infinity
+    if (end.tag === 'earliest') return 0
+    // Treat `latest` as higher than any number, even the head's.
+    if (end.tag !== 'safe' && end.tag !== 'finalized') return Infinity
     if (head[end.tag].number === 0) throw failed('server', `${end.tag} header not found`)
     return head[end.tag].number
-  })
-  if (first > last || (last === Infinity && first !== last && first > head.head.number))
-    throw failed('invalidParams', 'invalid block range params')
+  }
+  const first = numberOf(from)
+  const last = numberOf(to)
+
+  const isFromFutureToLatest = last === Infinity && first !== last && first > head.head.number
+  if (first > last || isFromFutureToLatest) throw failed('invalidParams', 'invalid block range params')
 }
 
-/** Returns the response of a replica at `head` to a call that selects a later block. */
+/**
+ * Returns the response that a replica at `head` would give to a call that selects an unknown or later block.
+ */
 export function unknownBlockResponse(
   { method, params, traceFormat }: Call,
   { number, named, value }: SelectedBlock,
@@ -90,30 +105,32 @@ export function unknownBlockResponse(
   const isByNumber = named === undefined
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
-  if (traceFormat === 'geth')
-    return toForwardResponse(
-      named?.by === 'transaction'
-        ? { result: null }
-        : { error: gethUnknownBlock(blockSelector(value, 0)).error },
-    )
-  if (method === 'eth_getLogs')
-    return isByNumber
-      ? error('block range extends beyond current head block', CODE.invalidParams)
-      : error('unknown block')
+
+  if (traceFormat === 'geth') {
+    if (named?.by === 'transaction') return toForwardResponse({ result: null })
+    return toForwardResponse({ error: gethUnknownBlock(blockSelector(value, 0)).error })
+  }
+
+  if (method === 'eth_getLogs') {
+    if (isByNumber) return error('block range extends beyond current head block', CODE.invalidParams)
+    return error('unknown block')
+  }
+
   if (method === 'eth_feeHistory') {
     const [count, newest] = feeHistoryParams(params)
+    if (count === 0) return toForwardResponse({ result: EMPTY_FEE_HISTORY })
     const requested = (newest.kind === 'number' && newest.exact) || number
-    return count === 0
-      ? toForwardResponse({ result: EMPTY_FEE_HISTORY })
-      : error(`request beyond head block: requested ${requested}, head ${head.number}`)
+    return error(`request beyond head block: requested ${requested}, head ${head.number}`)
   }
+
   if (method === 'debug_getRawReceipts') return toForwardResponse({ result: isByNumber ? null : [] })
-  if (hasTrait(method, 'raw'))
-    return named && hasTrait(method, 'everyBlock')
-      ? error(
-          `${method.endsWith('Block') ? 'block' : 'header'} #[${fromHex(named.hash).join(' ')}] not found`,
-        )
-      : toForwardResponse({ result: '0x' })
+  if (hasTrait(method, 'raw')) {
+    if (isByNumber || !hasTrait(method, 'everyBlock')) return toForwardResponse({ result: '0x' })
+    // Print the hash as geth does here: as a list of decimal bytes.
+    const what = method.endsWith('Block') ? 'block' : 'header'
+    return error(`${what} #[${fromHex(named.hash).join(' ')}] not found`)
+  }
+
   if (signatureOf(methodOf(method) as Method).result.mayBeNull) return toForwardResponse({ result: null })
   return error(notFoundMessage(method, named, value))
 }

@@ -1,9 +1,12 @@
 /**
- * The route of one read that its body's replica has not served, or for which there was no replica. It stays at the
- * body's head, and offers the planner (routing/plan.ts) the replicas that store more, the nodes and the upstreams.
+ * Routes a single read call that the replica for its body has passed on, or for which there was no replica.
+ * The call stays bound to its body's head. This file lists the call's sources for the planner
+ * (routing/plan.ts), which are the replicas that store more, the nodes and the upstreams, and turns the
+ * planner's outcome into a response.
  *
- * A call is *checked* once a replica has validated it and looked up its blocks. Until then, the absent replicas are
- * among its sources, and a node serves it only through stand-in.ts.
+ * A call is *checked* once a replica has validated it and looked up its blocks. Until then, replicas that are
+ * unavailable still count among its sources, and a node serves it only through stand-in.ts, which makes those
+ * checks itself.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
@@ -67,9 +70,15 @@ import { allowsUnbounded } from '#gateway/calls/policy.ts'
 import { headId, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { EarlierHead } from './earlier-head.ts'
 
-/** For these reasons, a replica's error only says that the call needs a node. */
+/**
+ * The forward reasons for which a replica's own error states only that the call needs a node, so the node's
+ * error is more useful.
+ */
 const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
-/** Stands for all later tiers, so that the planner ends when it is their turn. */
+/**
+ * A placeholder for the nodes and upstreams. It answers at once with no value, which ends the planner's run
+ * at the point where the call would leave the replicas.
+ */
 const LATER_TIERS: Server<never> = {
   id: 'later tiers',
   tier: 'node',
@@ -87,7 +96,10 @@ export interface CallRouteDeps {
   readonly loop: RouteLoop
   readonly forwarder: Forwarder
   readonly standIn: StandIn
-  /** Undefined for reads at the local head. */
+  /**
+   * Lets replicas serve calls while the served head comes from a node. Undefined for reads at the replicas'
+   * own head.
+   */
   readonly earlier?: EarlierHead | undefined
   readonly masters: Pick<MasterSelector, 'alive' | 'current'>
   readonly coverage: Coverage
@@ -98,19 +110,26 @@ export interface CallRouteDeps {
 }
 
 export interface CallContext {
+  /** The result of routing the call's body: a replica's response, or the lack of a replica. */
   readonly routed: Routed
-  /** The item of `routed` with which its replica has passed the call on. */
+  /** The item of `routed` with which the replica has passed this call on. */
   readonly item?: ForwardItem | undefined
   readonly limits: CallLimits
   readonly budget: ResponseBudget
   readonly hold?: HoldBudget | undefined
-  /** Set if the response goes to the caller by itself, so that a replica's may be streamed. */
+  /**
+   * Set if the response is sent to the caller on its own, not in a batch, so that a replica's response may be
+   * streamed.
+   */
   readonly mayStream?: boolean
-  /** Set if the response is passed on unread, even in a batch, so that one which is too large to buffer may be streamed. */
+  /**
+   * Set if the gateway does not read the response. One that is too large to buffer may then be streamed, even
+   * in a batch.
+   */
   readonly isPassedOn?: boolean
-  /** Set beside a dev node, which may have reverted to a block before the head. */
+  /** Set if the node is a dev node, which may have reverted to a block before the head. */
   readonly mayRevert?: boolean
-  /** Set for the gateway's own reads, which include the blocks that a reorg has removed. */
+  /** Set for the gateway's own reads, which may ask for blocks that a reorg has removed. */
   readonly isInternal?: true
   readonly preconfirmations?: boolean | undefined
 }
@@ -118,28 +137,38 @@ export interface CallContext {
 /** A replica's report that it lacks what the call reads. */
 type Lack = ForwardItem & Pick<ResponseItem, 'usedClient'> & { readonly from: Link }
 
+/** The routing state of one call. Call `fromReplicas` first, and then `fromAnyone` if that returns undefined. */
 export class CallRoute {
   #call: Call
   readonly head: FeedHead
-  /** The most useful report of a replica that has checked the call. */
+  /**
+   * The most useful report of a replica that has checked the call and passed it on. Undefined while the call
+   * is unchecked.
+   */
   lack: Lack | undefined
-  /** Set if the call has failed, or has an inexact response, because its sources have left the head. */
+  /**
+   * Set if the call has failed, or has an inexact response, because its sources are no longer on the chain of
+   * `head`.
+   */
   isStale = false
   /** Why the call needed a node or an upstream, if it did. */
   forwardedFor: ForwardReason | undefined
+
   readonly #context: CallContext
   readonly #deps: CallRouteDeps
   readonly #replicas: ReplicaSources
   readonly #part: NeededPart
-  /** The replicas that lack what the call reads. */
+
+  /** The reports of all replicas that lack what the call reads. */
   readonly #lacking: Lack[] = []
   #attempts: Sent<Served>[] = []
-  /** Set if the call reads state, and that of the replicas may be wrong. */
+  /** Set if the call reads state, and the replicas' state may be wrong. */
   readonly #isSuspect: boolean
+  /** Set once it is known that no replica, not even an unavailable one, can do better than a node. */
   #isBeyondReplicas = false
-  /** Set if the response is too large for a batch at a replica. */
+  /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
   #goesAlone = false
-  /** The answer from `referTogether`, or from an earlier head. */
+  /** A replica's response that `referTogether` or `#fromEarlierHead` has already obtained. */
   #referred: Served | undefined
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
@@ -148,37 +177,55 @@ export class CallRoute {
     this.head = routed.head
     this.#context = context
     this.#deps = deps
+
     this.#part = partReadBy(call.method, call.params)
     this.#isSuspect = deps.router.isSuspect(this.head, requirementsOf(call.method))
     this.#replicas = deps.router.replicasFor(
       { ...requirementsOf(call.method), suitsOnDemand: false },
       routed.kind === 'standIn' ? routed.silences : [],
     )
+
     if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
     else if (item?.reason === 'batch_size') this.#goesAlone = true
     else if (item !== undefined) this.#noteLack({ ...item, from: routed.from })
   }
 
-  /** Makes the first attempts of a batch's calls, in one request to each replica that may have more. */
+  /**
+   * Makes the first attempt for several calls of a batch together, with one request to each replica that may
+   * store more.
+   */
   static async referTogether(routes: readonly CallRoute[]): Promise<void> {
+    // Group the calls by replica. A call joins the first group whose replica is among its sources.
     const groups: { readonly holder: Holder; readonly routes: [CallRoute, ...CallRoute[]] }[] = []
     for (const route of routes) {
       if (route.#goesAlone) continue
+
       const sources = route.#replicaSources()
       const group = groups.find(({ holder }) => sources.some(({ id }) => id === holder.link))
-      const holder = group ? undefined : route.#replicas.choose(sources)?.holder
-      group?.routes.push(route)
+      if (group !== undefined) {
+        group.routes.push(route)
+        continue
+      }
+
+      const holder = route.#replicas.choose(sources)?.holder
       if (holder !== undefined) groups.push({ holder, routes: [route] })
     }
-    for (const { holder, routes: some } of groups) {
-      const replies = await some[0].#sendToReplica(some, holder, some[0].#context.limits)
-      // The planner repeats an attempt that has failed.
-      for (const [i, route] of some.entries())
+
+    for (const { holder, routes: grouped } of groups) {
+      const [first] = grouped
+      const replies = await first.#sendToReplica(grouped, holder, first.#context.limits)
+
+      // Keep only the answers. The planner later retries a call whose attempt has failed.
+      for (const [i, route] of grouped.entries()) {
         if (replies[i]?.kind === 'answer') route.#referred = replies[i].value
+      }
     }
   }
 
-  /** The blocks that a replica has searched. Without one, everything up to the head is older than those. */
+  /**
+   * The range of blocks that a replica has searched for the call. It is empty if no replica has checked the
+   * call.
+   */
   get searched(): SearchedRange {
     return {
       head: this.head,
@@ -186,12 +233,12 @@ export class CallRoute {
     }
   }
 
-  /** True if a node has gone away during a heavy call of the same body. */
+  /** True if a node has become unreachable during a heavy call of the same body. */
   get hasLostNode(): boolean {
     return this.#context.budget.hasLostNode
   }
 
-  /** True if a replica that has passed the call on has asked a node for its state. */
+  /** True if a replica asked a node for state before it passed the call on. */
   get hasCausedFetch(): boolean {
     return this.#lacking.some(({ usedClient }) => usedClient)
   }
@@ -201,14 +248,14 @@ export class CallRoute {
     return pin(this.call, this.searched, this.lack?.blocks ?? [])
   }
 
-  /** The response of the replica that has checked the call, for use if nobody else serves it. */
+  /** The response of the replica that has checked the call, for use if no other source serves it. */
   get fallback(): ForwardResponse | undefined {
     if (this.lack === undefined) return undefined
     const { result = null, error } = JSON.parse(this.lack.otherwise) as ClientResponse
     return error === undefined ? gatewayResult(result) : gatewayError(error)
   }
 
-  /** Returns true if a replica that may have the transaction of a lookup has not responded. */
+  /** Returns true if a replica that may have the looked-up transaction has not responded. */
   hasUnheardReplica(): boolean {
     return this.lack === undefined ? this.#deps.standIn.mayLack('tx') : this.#replicaSources().length > 0
   }
@@ -225,7 +272,7 @@ export class CallRoute {
   }
 
   /**
-   * Opens the route of a further call at the same head.
+   * Creates a route for a further call, with the same head and the same budgets.
    *
    * @param untilMs an earlier deadline than the request's
    */
@@ -234,27 +281,39 @@ export class CallRoute {
     return new CallRoute(call, { routed, limits: { ...limits, untilMs }, budget, hold }, this.#deps)
   }
 
-  /** The trace format may become known only while the call waits for a replica. */
+  /**
+   * The call, in the cluster's trace format. That is looked up each time, because it may become known while
+   * the call waits.
+   */
   get call(): Call {
-    return (this.#call = inTraceFormat(this.#call, this.#deps.settings().traceFormat))
+    this.#call = inTraceFormat(this.#call, this.#deps.settings().traceFormat)
+    return this.#call
   }
 
-  /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
+  /**
+   * Tries the replicas. Returns a replica's response or an error, or undefined if the call is valid and
+   * should go on to the nodes.
+   */
   async fromReplicas(): Promise<Served | undefined> {
     if (this.#isSuspect && methodOf(this.call.method)?.forwarded === false)
       return gatewayError(retryError('suspect_state'))
+
     if (isNodeHead(this.head) && this.lack === undefined) this.#referred ??= await this.#fromEarlierHead()
     if (this.#referred !== undefined) return this.#referred
+
     const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
     if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
+
+    // If no replica has answered, make the checks that must precede forwarding.
     const check = this.lack === undefined ? checkCall : checkLimits
     return (end && answerOf(end)) ?? check(this.call, this.head, this.#deps.settings())
   }
 
   /**
-   * Continues with all sources, after `fromReplicas`.
+   * Serves the call from any source: a replica, a node or an upstream. Call it after `fromReplicas`.
    *
-   * @param options.params replace the call's own at a node or an upstream. A replica still serves the whole call.
+   * @param options.params the parameters that a node or an upstream gets instead of the call's own. A replica
+   * still gets the original call.
    */
   async fromAnyone({
     params = this.call.params,
@@ -266,18 +325,23 @@ export class CallRoute {
     const pinned = pin(call, this.searched, this.lack?.blocks ?? [])
     const isOptional = this.#isOptional()
     const mayForward = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
+
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const request = { ...pinned, isOptional, search, callerKey: this.#context.limits.caller.callerKey }
     const others = () => (mayForward ? forwarder.sourcesFor<Served>(request, this.#attempts, send) : [])
+
     const reason = this.#reason()
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
-    const hasAsked = this.#attempts.some(({ source }) => source.tier !== 'replica')
     if (!isForwarded(served)) return served
-    if (hasAsked || (mayForward && !isOptional)) this.forwardedFor = reason
-    // For these reasons a replica passes on a transaction that it has found, but cannot encode.
+
+    const hasTriedOtherTier = this.#attempts.some(({ source }) => source.tier !== 'replica')
+    if (hasTriedOtherTier || (mayForward && !isOptional)) this.forwardedFor = reason
+
+    // For these two reasons, a replica passes on a transaction that it has found but cannot encode. Treat its
+    // searched range as empty then, so that the node's response is not taken for one from another branch.
     const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
-    const { preconfirmations } = this.#context
-    const searched = { ...this.searched, ...(isFound && { chainFrom: Infinity }), preconfirmations }
+    const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
+    if (isFound) searched.chainFrom = Infinity
     return atServedHead(method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
 
@@ -289,31 +353,43 @@ export class CallRoute {
     const { call, head } = this
     const { forwarder, settings } = this.#deps
     if (checkCall(call, head, settings()) !== undefined) return undefined
+
     const { pinned } = this
     this.#isBeyondReplicas = true
     this.forwardedFor = 'preferred'
+
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const sources = () => forwarder.sourcesFor<Served>({ ...pinned, isOptional: true }, this.#attempts, send)
     const served = answerOf(await this.#run(() => sources().filter(({ tier }) => tier === 'node')))
     if (served === undefined || !isForwarded(served) || served.isOwn) return undefined
     if (served.errorKind === 'tooLarge' || served.errorKind === 'timeout') return undefined
+
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
     return atServedHead(call.method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
 
+  /** Tries to serve the call from a replica whose head is older than the served one (earlier-head.ts). */
   async #fromEarlierHead(): Promise<Served | undefined> {
     const { limits, budget, mayStream } = this.#context
     if (budget.isSpent()) return undefined
+
     const { item, free, hasSearched } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
-    if (item !== undefined) return mayStream ? item : (await budget.collect(textOf(item)).finally(free)).value
-    // The blocks that the replicas have not searched are recent, so a node has them.
+    if (item !== undefined) {
+      if (mayStream) return item
+      return (await budget.collect(textOf(item)).finally(free)).value
+    }
+
+    // Leave a lookup to the nodes if the replicas have searched in vain. The remaining blocks are recent, so
+    // any node has them.
     this.#isBeyondReplicas ||= hasSearched === true && hasTrait(this.call.method, 'lookup')
     return undefined
   }
 
+  /** Runs the planner over the replicas and the `others`. Of an earlier run, only the attempts at replicas are kept. */
   #run(others: () => readonly Server<Served>[], searchMs?: number): Promise<End<Served>> {
     const { limits, hold } = this.#context
     this.#attempts = this.#attempts.filter(({ source }) => source.tier === 'replica')
+
     return this.#deps.loop.run<Served>({
       limits,
       hold,
@@ -322,46 +398,61 @@ export class CallRoute {
       attempts: this.#attempts,
       view: () => ({ sources: [...this.#replicaSources(), ...others()], stalled: this.#replicas.stalled() }),
       choose: (due) => this.#replicas.choose(due),
-      discard: (served) =>
-        isForwarded(served)
-          ? served.streamed?.stream.cancel()
-          : served.kind === 'streamed' && served.stream.cancel(),
+      discard: cancelStreamOf,
     })
   }
 
+  /** Lists the replicas that may still serve the call, including unavailable ones that are worth waiting for. */
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     if (this.#isBeyondReplicas || this.#isSuspect) return []
-    // No replica has more rules for a block than the master had, and all share the masters' facts.
+    // Try no other replica for a block without trusted rules. All replicas get their rules and the node's
+    // confirmations from the masters, so each would pass the call on.
     if (isForLackOfRules(lack?.reason)) return []
-    // Another replica would fetch state from another node.
+    // Try no other replica after a node was lost, because its state fetch could bring down the next node too.
     if (lack !== undefined && this.hasLostNode) return []
+
     const part = lack === undefined ? partToCheck(call) : this.#part
     const read = { method: call.method, part, need: needAt(call, head, lack?.blocks ?? []) }
-    const connected = this.#replicas.list(head, part, lack?.reason).flatMap((source): Server<Served> | [] => {
+    const connected = this.#connectedReplicas(read)
+    if (lack === undefined) return [...connected, ...this.#replicas.absent(part)]
+
+    // Do not wait for a disconnected replica to find a hash, if the nodes' history is long enough to find it.
+    const { named } = read.need
+    if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
+
+    // Wait for a disconnected replica that stores more, or for any if the block was removed by a reorg, because any
+    // may have kept it. Wait for an on-demand replica only if all that have reported are on-demand too: it may be
+    // gone for good, and adds nothing to a replica that keeps its data.
+    const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
+    const isWorthWaitingFor = ({ id }: { readonly id: Link }): boolean =>
+      (!id.member.isOnDemand || this.#lacking.every(({ from }) => from.member.isOnDemand)) &&
+      (isRemoved || storesMore(id, lack)) &&
+      this.#lacking.every((report) => mayHaveMore(id, report, read))
+    return [...connected, ...this.#replicas.lost(part).filter(isWorthWaitingFor)]
+  }
+
+  /** Lists the connected replicas that may have more of what the call reads than those that have passed it on. */
+  #connectedReplicas(read: Parameters<typeof mayHaveMore>[2]): Server<Served>[] {
+    const { head, lack } = this
+    return this.#replicas.list(head, read.part, lack?.reason).flatMap((source): Server<Served> | [] => {
+      if (!this.#lacking.every((report) => mayHaveMore(source.id, report, read))) return []
+
       const { holder } = source
-      if (!this.#lacking.every((own) => mayHaveMore(source.id, own, read))) return []
       if (holder !== undefined)
         return {
           ...source,
           send: async (limits) => (await this.#sendToReplica([this], holder, limits))[0] as Reply<Served>,
         }
+
+      // Do not wait for a silent replica that has older data only because it has stopped. It will prune that
+      // data when it resumes.
       const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack)
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
-    if (lack === undefined) return [...connected, ...this.#replicas.absent(part)]
-    // Any replica may have a removed block. An unknown hash is no reason to wait for one if the nodes would know it.
-    const { named } = read.need
-    const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
-    if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
-    // An on-demand replica may be gone for good, and adds nothing to one that keeps its data.
-    const isMissed = ({ id }: { readonly id: Link }): boolean =>
-      (!id.member.isOnDemand || this.#lacking.every(({ from }) => from.member.isOnDemand)) &&
-      (isRemoved || storesMore(id, lack)) &&
-      this.#lacking.every((own) => mayHaveMore(id, own, read))
-    return [...connected, ...this.#replicas.lost(part).filter(isMissed)]
   }
 
+  /** Sends the calls of several routes to one replica in one request, and returns the outcome of each. */
   async #sendToReplica(
     routes: readonly CallRoute[],
     holder: Holder,
@@ -369,10 +460,12 @@ export class CallRoute {
   ): Promise<Reply<Served>[]> {
     const { budget, mayStream, isPassedOn } = this.#context
     if (budget.isSpent()) return routes.map(() => ({ kind: 'answer', value: TOO_LARGE }))
+
     if (this.#lacking.length > 0) {
       this.#deps.metrics.reroutedRequests.add(1)
       limits.caller.explain?.('referred calls that need more than that replica has')
     }
+
     const body = bodyOf(
       routes.map(({ call }) => call),
       routes.length > 1,
@@ -383,16 +476,20 @@ export class CallRoute {
       limits,
     )
     if (value === undefined) return routes.map(() => failure)
+
     const { items, free } = value.response
     const replies = routes.map(async (route, i): Promise<Reply<Served>> => {
       const item = items.length === routes.length ? items[i] : undefined
       if (item?.kind === 'retry' && (item.cause === 'left' || item.block !== undefined))
         return { kind: 'left', left: headId(this.head) }
       if (item === undefined || item.kind === 'silent' || item.kind === 'retry') return { kind: 'refused' }
+
       if (item.kind === 'streamed' && route.#goesAlone && isPassedOn)
         return { kind: 'answer', value: budget.admit(item.stream) ? item : TOO_LARGE }
       if (item.kind !== 'forward')
         return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item))
+
+      // Record that this replica has passed the call on too.
       if (item.reason === 'batch_size') route.#goesAlone = true
       else route.#noteLack({ ...item, from: holder.link })
       return { kind: 'lacks' }
@@ -400,12 +497,15 @@ export class CallRoute {
     return Promise.all(replies).finally(mayStream ? undefined : free)
   }
 
+  /** Records a replica's report that it lacks what the call reads, and keeps the most useful report in `lack`. */
   #noteLack(lack: Lack): void {
     this.#lacking.push(lack)
     if (lack.reason !== undefined && isForLackOfRules(lack.reason))
       this.#context.limits.caller.explain?.(`${lack.reason}: ${FORWARD_REASONS[lack.reason]}`)
     if (lack.reason === 'node_lost') this.#context.budget.hasLostNode = true
-    // A replica that lacks only some keys of an old state can still fetch them.
+
+    // Prefer an earlier `missing_state` to `old_state`, because a replica that lacks only some keys can still
+    // fetch them.
     const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
     if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
   }
@@ -416,11 +516,16 @@ export class CallRoute {
     const { standIn, options } = this.#deps
     const settings = { ...this.#deps.settings(), requestTimeMaxMs: options.requestTimeMaxMs }
     const { budget, mayRevert, isPassedOn } = this.#context
+
+    // Build `send`, which applies the body's budget and, for an unchecked call, tracks whether the node has
+    // the head.
     const isCacheable = isForLackOfRules(lack?.reason) && !mayRevert
     const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
     const direct = (request: ForwardRequest) =>
       budget.within(ask)({ ...request, isCacheable, isTrusted, traceFormat: call.traceFormat }, limits)
     const send = lack === undefined ? standIn.watch(head, direct) : direct
+
+    // Build `request` for preparatory calls. Their replies are kept, because the last one explains a failure.
     const replies: Reply<ForwardResponse>[] = []
     const request = async (method: string, params: unknown) => {
       replies.push(await send({ method, params, head, at: toCheck(head.head) }))
@@ -428,58 +533,74 @@ export class CallRoute {
     }
     const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
     const context = { head, settings, request, readHeader: () => this.#readHeader() }
+
     if (hasTrait(call.method, 'fee') && this.forwardedFor !== 'preferred') {
-      // These methods name no block, so their results are derived from calls that can be pinned.
+      // Derive the fee from calls that can be pinned, because the fee methods have no block parameter.
       const fee = await feeResponse(call.method, context)
       if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }
       if (lack === undefined || failure().kind !== 'lacks') return failure()
     }
+
+    // Apply the endpoint's gas cap and fees. If `filled` is a response instead of a call, the gas estimate
+    // has failed.
     const filled = await withEstimatedGas(call, context)
     if (filled !== undefined && 'kind' in filled) return replies.at(-1) as Reply<ForwardResponse>
     const limited = filled && (await withinSettings(filled, context))
     if (limited === undefined) return failure()
-    // The gateway reads the results of lookups, of simulations, and of the calls that prepare another.
+
+    // Stream only a result that the gateway does not read. It reads those of lookups, simulations and
+    // preparatory calls.
     const mayStream = isPassedOn && !hasTrait(call.method, 'lookup') && call.method !== 'eth_simulateV1'
     const reply = await this.#sendPinned(limited, (one) =>
       send({ ...one, mayStream: mayStream && one.method === call.method }),
     )
+
     const error = limitError({ given: call, sent: limited }, reply.value, settings)
     return error === undefined ? reply : { kind: 'answer', value: error }
   }
 
+  /** Pins a call to the served chain and sends it. An unchecked call goes through the stand-in's checks. */
   async #sendPinned(limited: Call, send: (request: ForwardRequest) => ReturnType<Ask>): ReturnType<Ask> {
     const { head, lack } = this
     if (lack === undefined) {
       const serve = this.#context.isInternal && isNodeHead(head) ? 'serveAgain' : 'serve'
       const reply = await this.#deps.standIn[serve](limited, head, send)
-      // A replica may have a block that the node has deleted.
+
+      // With `--prefer-node`, do not trust "not found", because a replica may have a block that the node has deleted.
       if (reply.isDenial && this.forwardedFor === 'preferred') return { kind: 'lacks' }
-      this.#isBeyondReplicas ||=
-        reply.isBeyondReplicas === true && reply.value?.isOwn !== true && reply.value !== undefined
+
+      const hasNodeResponded = reply.value !== undefined && reply.value.isOwn !== true
+      if (reply.isBeyondReplicas && hasNodeResponded) this.#isBeyondReplicas = true
       return reply
     }
+
     const pinned = pin(limited, this.searched, lack.blocks)
     const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
     if (mayBeReverted) return this.#atDevNode(limited, pinned, send)
 
-    // The replica's run bounds a trace only on the same state.
+    // Report that the replica has run the trace only if the call is pinned by hash, because that run limits
+    // the size of the trace only on the same state.
     const hasRun = lack.reason === 'call_trace' && pinned.held === true
     return send({ ...pinned, blockKey: this.#blockKeyOf(pinned, lack), ...(hasRun && { hasRun }) })
   }
 
+  /** Returns the key under which the response may be cached across heads (block-key.ts), or undefined if it may not. */
   #blockKeyOf(pinned: ForwardRequest, { blocks }: Lack): string | undefined {
     const { masters, settings } = this.#deps
-    // A dev node can change a block's state, and a suspect state may be the node's.
+    // Do not cache while the state is suspect, because the node's may be the wrong one, or with a dev node,
+    // which can change a block's state.
     if (this.#isSuspect || masters.alive().some(({ member }) => member.isDevNode)) return undefined
     return blockKeyOf(pinned, { head: this.head, known: blocks, callGasMax: settings().callGasMax })
   }
 
+  /** Reads the header of the head from a replica. Returns undefined if no replica is available. */
   async #readHeader(): Promise<unknown> {
     const served =
       this.lack && (await this.beside(ownCall('eth_getHeaderByHash', [this.head.head.hash])).fromReplicas())
     return served?.kind === 'responded' ? JSON.parse(served.json).result : undefined
   }
 
+  /** Sends a pinned call to a dev node. If that has reverted to an earlier block, sends the call again unpinned. */
   async #atDevNode(
     { method, params }: Call,
     pinned: ForwardRequest,
@@ -487,6 +608,7 @@ export class CallRoute {
   ) {
     const reply = await send({ ...pinned, leftIf: [] })
     if (!isMissingData(reply.value?.errorKind)) return reply
+
     return send({
       method,
       params,
@@ -494,30 +616,31 @@ export class CallRoute {
     })
   }
 
-  /** Returns true if the replica's own response will do without a node. */
+  /** Returns true if the replica's own response is acceptable when no node responds. */
   #isOptional(): boolean {
     const isAbsent = this.lack?.reason === 'unknown_block' || this.fallback?.kind === 'result'
     return isAbsent && !hasTrait(this.call.method, 'lookup')
   }
 
+  /** Returns why the call is forwarded, for metrics and explanations. */
   #reason(): ForwardReason {
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
     if (reason !== 'stand_in' && reason !== 'client_only' && this.hasUnheardReplica()) return 'replica_down'
-    // To a replica, the hash of a pending transaction could also be from an old block.
+
+    // Count a failed lookup as an unknown transaction. A replica reports `old_block` for it, because it
+    // cannot tell the hash of a pending transaction from that of an old one.
     return reason === 'old_block' && hasTrait(this.call.method, 'lookup') ? 'unknown_transaction' : reason
   }
 
+  /** Turns the end of the planner's run into the call's response. */
   #conclude(end: End<Served>): Served {
     if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
-    // A node's report of missing data is its answer, whatever an upstream was not asked.
-    const hasReport = end.kind === 'missing' && isMissingData(bestReport(this.#attempts)?.errorKind)
-    const refusal = this.#attempts
-      .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
-      .map(({ outcome }) => outcome.value)
-      .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
+
+    const refusal = this.#unboundedRefusal(end)
     if (this.#awaitsSuspectState(end, refusal)) return gatewayError(retryError('suspect_state'))
     if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional())
-      return this.#passingError() ?? refusal
+      return this.#temporaryError() ?? refusal
+
     switch (end.kind) {
       case 'respond':
         return answerOf(end) as Served
@@ -534,30 +657,48 @@ export class CallRoute {
     }
   }
 
-  /** Returns true if no node can serve a call that a replica with trusted state would, so that their error is not final. */
+  /** Returns the error with which a source has refused the call as unbounded work, if one has. */
+  #unboundedRefusal(end: End<Served>): Served | undefined {
+    // Ignore the refusals for upstreams if a node has reported missing data, because that report is the answer.
+    const hasReport = end.kind === 'missing' && isMissingData(bestReport(this.#attempts)?.errorKind)
+    return this.#attempts
+      .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
+      .map(({ outcome }) => outcome.value)
+      .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
+  }
+
+  /**
+   * Returns true if the nodes cannot serve a call that skipped the replicas only because their state is suspect.
+   * The caller should then retry, instead of getting the node's error as a final one.
+   */
   #awaitsSuspectState({ kind }: End<Served>, refusal: Served | undefined): boolean {
     if (!this.#isSuspect || this.#isBeyondReplicas || kind === 'respond') return false
     const reported = kind === 'missing' ? bestReport(this.#attempts)?.errorKind : undefined
     return refusal !== undefined || reported === 'unsupported' || reported === 'prunedState'
   }
 
-  /** Returns the error for a call that nodes refuse, if a replica will serve it once it is back or has the state. */
-  #passingError(): ForwardResponse | undefined {
+  /**
+   * Returns a retryable error for a call that the nodes refuse, if a replica can serve it once it is back or has the
+   * state. Returns undefined if the refusal is final.
+   */
+  #temporaryError(): ForwardResponse | undefined {
     const { fallback, lack } = this
     if (isForLackOfEvidence(lack?.reason) && fallback?.isRetryable) return fallback
     if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
       return this.#unavailable(undefined)
+    if (!fallback?.isRetryable) return undefined
+
+    // Let the caller retry only if the replica can fetch the state, from a node that still has the block.
     const isOnSideChain =
       lack?.reason === 'missing_state' && lack.blocks.includes(undefined) && needOf(this.call).named
     const hasBlock = (master: Link) => !isOnSideChain || clientOf(master)?.profile?.sideChains !== 'dropped'
-    return fallback?.isRetryable && this.#deps.masters.alive().filter(hasBlock).some(suppliesState)
-      ? fallback
-      : undefined
+    return this.#deps.masters.alive().filter(hasBlock).some(suppliesState) ? fallback : undefined
   }
 
   /**
-   * Returns true if a node that stood in for a stalled replica has left the head. Its report passed for missing data,
-   * because the head could not move then, but the replica has since returned and passed the call on.
+   * Returns true if a node's report of missing data really means that the node has left the head. While no
+   * replica is available the head cannot move, so the stand-in takes such a report at face value. That no
+   * longer applies once a replica has returned and passed the call on.
    */
   #hasStandInLeft(): boolean {
     const { routed, mayRevert } = this.#context
@@ -571,44 +712,60 @@ export class CallRoute {
     return reason === 'old_block' && bestReport(this.#attempts)?.isIncomplete === true
   }
 
-  /** Returns the error that names a source which has not served the call. */
+  /**
+   * Returns the response for a call that needed `source`, but was not served by it. Without a source, it
+   * blames the replicas.
+   */
   #unavailable(source: Source | undefined): ForwardResponse {
     const { fallback } = this
     const left = this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')
     this.isStale = left !== undefined
+
     if (fallback !== undefined && source?.isOptional) return { ...fallback, isMissing: true }
     if (source?.tier === 'upstream') return gatewayError(retryError('no_upstream'))
     if (source?.tier !== 'node')
       return gatewayError(retryError(this.#lacking.length > 0 ? 'no_replica_with_data' : 'no_replica'))
+
+    // Return the node's own error if it has sent one and is not down.
     const value = this.#attempts.findLast((attempt) => attempt.source.id === source.id)?.outcome.value
     if (value?.kind === 'error' && source.state !== 'down') return value
     return fallback?.isRetryable ? fallback : gatewayError(this.#deps.coverage.masterError())
   }
 
   /**
-   * Chooses between a node's report of missing data and the replica's. The node's reaches the caller as it is, unless
-   * it would mislead, or a retry can succeed without that node's help.
+   * Returns the response when no source has the data: either the node's report or the replica's. The caller
+   * gets the node's, unless that would mislead, or a retry may succeed at a replica.
    */
   #missing(): ForwardResponse {
     const { call, lack, fallback } = this
     const report = bestReport(this.#attempts)
     if (lack === undefined || fallback === undefined) return report ?? gatewayError(retryError('no_replica'))
-    // A replica searches only its own blocks, so it cannot confirm that a transaction does not exist.
+
+    // Without a node's report, fail a lookup. A replica searches only its own blocks, so it cannot confirm
+    // that a transaction does not exist.
     if (report === undefined)
       return hasTrait(call.method, 'lookup') ? gatewayError(this.#deps.coverage.masterError()) : fallback
+
     const { errorKind } = report
     const own = { ...fallback, ...(errorKind && { errorKind }) }
-    // The replica has the block, so the caller must not be told that it does not exist.
+    // Hide the node's "unknown block" if the replica has that block.
     if (this.pinned.held && errorKind === 'unknownBlock') return own
     if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? own : report
-    // Callers who have seen a method work must not be told that it does not exist.
-    const isOurs = call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
-    return (errorKind === 'unsupported' || errorKind === 'unbounded') && isOurs ? own : report
+
+    // Hide the node's "method not found" or its refusal for a method that replicas usually serve, because
+    // callers have seen it work.
+    const isReplicaMethod =
+      call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
+    return (errorKind === 'unsupported' || errorKind === 'unbounded') && isReplicaMethod ? own : report
   }
 
-  /** Returns true if a replica can serve the call after a while, although a node has failed it in this way. */
+  /**
+   * Returns true if a replica may be able to serve the call later, although a node has failed it with
+   * `errorKind`.
+   */
   #maySucceedLater({ reason }: Lack, errorKind: ForwardResponse['errorKind']): boolean {
-    // The replica has the state, and waits only for evidence, which need not come from that block's state at the node.
+    // Allow a retry if the replica only waits for the node's confirmations. It has the state, and those
+    // confirmations do not need this block's state at the node.
     if (isForLackOfEvidence(reason)) return isMissingData(errorKind)
 
     const mayFetch = errorKind === 'unsupported' || (this.pinned.held === true && isMissingData(errorKind))
@@ -616,18 +773,27 @@ export class CallRoute {
   }
 }
 
-/** Replicas fetch missing state with proofs. A node that has not been probed may serve them. */
+/** Cancels the stream of a response that will not be sent, if it has one. */
+function cancelStreamOf(served: Served): void {
+  if (isForwarded(served)) served.streamed?.stream.cancel()
+  else if (served.kind === 'streamed') served.stream.cancel()
+}
+
+/** Returns true if a master's node serves the proofs with which replicas fetch state, or has not been probed yet. */
 function suppliesState(master: Link): boolean {
   const profile = clientOf(master)?.profile
   return profile === undefined || profile.oldest.stateproofs !== undefined
 }
 
-/** Marks a response as coming from where the responses that it was derived from did. */
+/**
+ * Marks a derived response as shared, or as an upstream's, if all the replies that it was derived from are.
+ */
 function withOriginOf(
   replies: readonly Reply<ForwardResponse>[],
   response: ForwardResponse,
 ): ForwardResponse {
-  const all = (mark: 'isShared' | 'isUpstream') =>
-    replies.every(({ value }) => value?.[mark]) && { [mark]: true }
-  return { ...response, ...all('isShared'), ...all('isUpstream') }
+  let marked = response
+  if (replies.every(({ value }) => value?.isShared)) marked = { ...marked, isShared: true }
+  if (replies.every(({ value }) => value?.isUpstream)) marked = { ...marked, isUpstream: true }
+  return marked
 }

@@ -10,7 +10,7 @@ import { type ForwardResponse, gatewayResult } from './master-request.ts'
 /**
  * Merges a replica's capabilities with those of the masters' nodes.
  *
- * @param result the replica's
+ * @param result the replica's result for `eth_capabilities`
  */
 export function clusterCapabilities(
   result: Readonly<Record<string, { number?: string; oldestBlock?: string }>>,
@@ -21,10 +21,11 @@ export function clusterCapabilities(
     const client = clientOf(link)
     return client?.state === 'connected' ? (client.profile ?? []) : []
   })
+
   const ranges = RESOURCES.map((resource) => {
     const oldest = Math.min(
       Number(result[resource]?.oldestBlock ?? Number.POSITIVE_INFINITY),
-      // A node may be ahead of the served head.
+      // Cap each node's oldest block at the served head, because the node may be ahead of it.
       ...clients.flatMap((client) => client.oldest[resource] ?? []).map((number) => Math.min(number, head)),
     )
     const range = Number.isFinite(oldest)
@@ -32,5 +33,6 @@ export function clusterCapabilities(
       : { disabled: true }
     return [resource, range]
   })
+
   return gatewayResult({ ...result, ...Object.fromEntries(ranges) })
 }

@@ -1,11 +1,12 @@
 /**
- * Gives an EVM call the same response whether or not a replica had its state.
+ * Gives an EVM call the same response whether a replica had its state (a *warm* call) or not (a *cold* one).
  *
- * A replica that lacks state forwards the call, and serves later ones itself. A node's error
- * cannot always be translated into the replica's, because it lacks the opcode, the address or the amounts. So
+ * A replica that lacks state passes the call on to a node, and serves later calls itself. A node's error
+ * cannot always be translated into the replica's, because it omits the opcode, the address or the amounts. So
  * if the node's response may differ, the call goes back to a replica, which fetches the state and executes
- * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
- * fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned its state.
+ * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call
+ * has fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned
+ * its state.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -20,7 +21,7 @@ import { type ForwardResponse, isForwarded } from './master-request.ts'
 import type { CallRoute, Served } from './call-route.ts'
 
 const FEE_FIELDS = ['gasprice', 'maxfeepergas', 'maxpriorityfeepergas']
-/** The addresses that EIP-1352 reserves. */
+/** Matches the addresses that EIP-1352 reserves for precompiles. */
 const PRECOMPILE_RANGE = /^0x0{36}/
 
 interface ColdCallContext {
@@ -33,8 +34,10 @@ interface ColdCallContext {
 }
 
 /**
- * Returns a trace to the on-demand replica that has handed it over, if no complete replica has taken it. A node may
- * refuse the trace, or respond in another format.
+ * Sends a trace back to the replicas, to be run after fetching its state, if a replica has passed it on
+ * without trying to fetch. That is better than a node, which may refuse the trace or use another format.
+ *
+ * @returns undefined for any other call, or if no replica serves it
  */
 export async function traceWithFetchedState(route: CallRoute): Promise<Served | undefined> {
   const { call, lack } = route
@@ -45,7 +48,10 @@ export async function traceWithFetchedState(route: CallRoute): Promise<Served | 
   return served === undefined || isForwarded(served) ? undefined : served
 }
 
-/** Returns the response that a replica with the state would give, or `response` if that is the same or the best there is. */
+/**
+ * Returns the response that a replica with the state would give. Returns `response` if a replica's would be
+ * the same, or cannot be obtained.
+ */
 export async function asIfWarm(
   route: CallRoute,
   response: ForwardResponse,
@@ -53,48 +59,50 @@ export async function asIfWarm(
 ): Promise<Served> {
   const { call, head } = route
   const { limits, forwarder, masters, clock, mayRepeat } = context
-  const isFromClient = !response.isOwn || response.errorKind !== undefined
-  if (
-    route.lack?.reason !== 'missing_state' ||
-    !isFromClient ||
-    route.hasLostNode ||
-    !route.fallback?.isRetryable ||
-    !route.pinned.held
-  )
-    return response
-  // The replica can fetch the keys of a pruned state at its head. A trace has tried that already.
+  const isFromNode = !response.isOwn || response.errorKind !== undefined
+  const isColdCall = route.lack?.reason === 'missing_state' && isFromNode
+  if (!isColdCall || route.hasLostNode || !route.fallback?.isRetryable || !route.pinned.held) return response
+
+  // If the node has pruned the state, a replica can still fetch the keys at its head. For a trace, it has already
+  // tried that.
   const isPruned = response.errorKind === 'prunedState' && !call.method.includes('trace')
   if (isPruned || mayDifferWhenWarm(call, response)) {
     limits.caller.explain?.(`executed ${call.method} again on a replica, which fetched the state`)
-    // The other half of the time is for the rest of the body.
-    const warm = route.beside(
-      { ...call, requestText: waitingForState(call) },
-      (clock.nowMs() + limits.untilMs) / 2,
-    )
+
+    // Use only half of the remaining time, and leave the other half for the rest of the body.
+    const untilMs = (clock.nowMs() + limits.untilMs) / 2
+    const warm = route.beside({ ...call, requestText: waitingForState(call) }, untilMs)
     const served = await warm.fromReplicas()
     if (served !== undefined && !isForwarded(served)) return served
-  } else if (!mayTraceAtNextHead(call, masters)) return response
-  // A node that proves only its own head can supply the state at the next served head.
-  route.isStale ||= mayRepeat && (await hasClientLeft(head, limits, forwarder))
+  } else if (!mayTraceAtNextHead(call, masters)) {
+    return response
+  }
+
+  // If the node has moved on, have the body repeated at the next served head. A node that proves only its own head
+  // can supply the state there.
+  route.isStale ||= mayRepeat && (await hasNodeLeft(head, limits, forwarder))
   return response
 }
 
 /** Returns true if a replica with the state may respond differently from the node. */
 function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
   if (errorKind === 'unknownBlock' || errorKind === 'timeout' || errorKind === 'tooLarge') return false
-  // Execution clients differ in the order of the list and in the gas that they report.
+  // Always repeat an access list, because nodes differ in its order and in the gas that they report.
   if (method === 'eth_createAccessList') return true
   if (method !== 'eth_call' && method !== 'eth_estimateGas') return false
+
   const [call, , state, block] = Array.isArray(params) ? (params as readonly unknown[]) : []
   const isOutput = kind === 'result' || errorKind === 'reverted'
-  // Each execution client estimates in its own way, so a second run for the fees would not make estimates equal.
+  // Ignore the fees of an estimate. Each node estimates in its own way, so a second run would not make
+  // estimates equal.
   const hasFees = method === 'eth_call' && setsFees(call)
   return !isOutput || hasFees || overridesPrecompile(state) || fieldsOf(block).length > 0
 }
 
 /**
- * If the sender cannot pay for the gas, geth rejects the call, and reth runs it with less gas. reth also charges
- * the base fee if there is a tip but no fee cap, and shows a call with blobs the real blob base fee.
+ * Returns true if a call has fee fields that nodes treat differently. If the sender cannot pay for the gas,
+ * geth rejects the call, whereas reth runs it with less gas. reth also charges the base fee if there is a tip
+ * but no fee cap, and shows the real blob base fee to a call with blobs.
  */
 function setsFees(call: unknown): boolean {
   const fields = new Map(fieldsOf(call))
@@ -102,7 +110,10 @@ function setsFees(call: unknown): boolean {
   return fields.has('blobversionedhashes') || FEE_FIELDS.some((name) => Number(fields.get(name)) > 0)
 }
 
-/** In geth, any override of a precompile's address disables the precompile. In reth, none does. */
+/**
+ * Returns true if a state override names a precompile. geth then disables that precompile, whereas reth does
+ * not.
+ */
 function overridesPrecompile(state: unknown): boolean {
   return fieldsOf(state).some(([address]) => PRECOMPILE_RANGE.test(address))
 }
@@ -110,12 +121,15 @@ function overridesPrecompile(state: unknown): boolean {
 /** Lists the fields that are set, with their names in lower case. */
 function fieldsOf(value: unknown): [name: string, value: unknown][] {
   if (!isPlainObject(value)) return []
-  return Object.entries(value).flatMap(([name, each]) => (each === null ? [] : [[name.toLowerCase(), each]]))
+  return Object.entries(value)
+    .filter(([, field]) => field !== null)
+    .map(([name, field]) => [name.toLowerCase(), field])
 }
 
 /**
- * Returns true for a traced call that a replica has probably forwarded only because a node that proves just
- * its own head had moved on. Beside other nodes, the fetch took too long, and would do so again.
+ * Returns true for a traced call that a replica may be able to serve at the next head. That is so if a node
+ * proves only its own head, because the fetch has then probably failed only because that node had moved on.
+ * With any other node, the fetch took too long, and would do so again.
  */
 function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
   return (
@@ -127,12 +141,11 @@ function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean
   )
 }
 
-/** Asks the node whether its own head is another block. A master's status would be too late. */
-async function hasClientLeft(
-  { head }: HeadContext,
-  limits: CallLimits,
-  forward: Forwarder,
-): Promise<boolean> {
+/**
+ * Returns true if the node's head differs from `head`. It asks the node, because a master's status may be out
+ * of date.
+ */
+async function hasNodeLeft({ head }: HeadContext, limits: CallLimits, forward: Forwarder): Promise<boolean> {
   const latest = await forward.request({ method: 'eth_getBlockByNumber', params: ['latest', false] }, limits)
   return latest?.kind === 'result' && JSON.parse(latest.json)?.hash !== head.hash
 }

@@ -30,11 +30,14 @@ import { pin } from './pin.ts'
 const DEV_NODE_TIMEOUT_MS = 1_000
 /** How long a state read waits for a dev node's newest block to be served. */
 const CATCH_UP_TIMEOUT_MS = 3_000
-/** Remembered reads for which a dev node and a replica returned different results. */
+/** The most reads that are remembered as having different results at a dev node and at a replica. */
 const DIFFERENCES_MAX = 1_024
 const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
-/** Proofs are excluded: they are valid for the header's state root, which the dev node does not change. */
+/**
+ * The reads of a single value. Proofs are excluded: they are valid for the header's state root, which the dev
+ * node does not change.
+ */
 const VALUES = [
   'eth_getBalance',
   'eth_getTransactionCount',
@@ -42,6 +45,7 @@ const VALUES = [
   'eth_getAccountInfo',
   'eth_getStorageAt',
 ] as const
+/** All methods whose responses are compared with the dev node's. */
 const READS: ReadonlySet<string> = new Set([
   ...VALUES,
   'eth_getStorageValues',
@@ -53,14 +57,17 @@ export interface DevNodeOverride {
   /** Tracks from each master status whether a dev node is reachable. */
   onStatus(link: Link, status: Status): void
   lost(link: Link): void
+
   /** Returns whether a call must be checked against a dev node. Always false on a real chain. */
   isActive(call?: Pick<Call, 'method'>): boolean
+
   /**
    * If a call reads `latest`, waits for a limited time until the dev node's current head is served.
    *
    * @returns the number of that block if it is now served, otherwise 0
    */
   waitForDevNodeHead(calls: readonly Call[], limits: CallLimits): Promise<number>
+
   /** Returns the dev node's response if it differs from `own`, the replica's response at this head. */
   compare(
     own: string,
@@ -85,31 +92,44 @@ export function createDevNodeOverride(deps: {
 
   const served = (): number => deps.head.served()?.head.number ?? 0
   const within = (ms: number, untilMs: number): number => Math.min(untilMs, clock.nowMs() + ms)
+
+  /** Records the outcome of a comparison, and raises a condition while any value differs. */
   const note = (call: Call, differs: boolean): void => {
-    if (!(VALUES as readonly string[]).includes(call.method)) return // other reads may differ legitimately, such as gas estimates
+    // Track only reads of values, because other reads, such as gas estimates, may differ legitimately.
+    if (!(VALUES as readonly string[]).includes(call.method)) return
+
     const key = JSON.stringify([call.method, call.params])
     if (!differs) differences.delete(key)
     else if (differences.size < DIFFERENCES_MAX) differences.add(key)
     conditions.set('client/state-changed', differences.size > 0, { method: call.method })
   }
+
   return {
     onStatus(link, status) {
       if (status.kind !== 'masterStatus' || !link.member.isDevNode) return
       if (status.phase === 'ready' && status.client.state === 'connected') connected.add(link.address)
       else connected.delete(link.address)
     },
-    lost: ({ address }) => void connected.delete(address),
+    lost({ address }) {
+      connected.delete(address)
+    },
     isActive: (call) => connected.size > 0 && (call === undefined || READS.has(call.method)),
     async waitForDevNodeHead(calls, { untilMs: endMs, caller }) {
       if (!calls.some(readsLatest)) return 0
-      const untilMs = (clock.nowMs() + endMs) / 2 // the other half is for the read itself
+
+      // Use only half of the remaining time, and leave the other half for the read itself.
+      const untilMs = (clock.nowMs() + endMs) / 2
+
       const response = await forward.request(NEWEST, {
         untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs),
         caller,
       })
       if (response?.kind !== 'result') return 0
+
       const newest = Number((JSON.parse(response.json) as { readonly number?: unknown } | null)?.number)
-      if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return 0
+      const isStillBehind = served() < missed && missed <= newest
+      if (!Number.isSafeInteger(newest) || isStillBehind) return 0
+
       const isServed = () => served() >= newest || undefined
       const isInTime = await deps.head.wait(isServed, within(CATCH_UP_TIMEOUT_MS, untilMs), caller.signal)
       if (!caller.signal.aborted) missed = isInTime ? 0 : newest
@@ -120,13 +140,18 @@ export function createDevNodeOverride(deps: {
       const { method, params } = call
       const pinned = pinnedTo(head, call)
       let response = await forward.request({ method, params: pinned }, limits)
-      // While anvil is mining, it may serve the next block's state for its newest block (see findings/).
+
+      // Ask again if the responses differ, because anvil may serve the next block's state while it is mining
+      // (see findings/).
       if (response !== undefined && mayOverride(response, own) && success(call, response).json !== own)
         response = await forward.request({ method, params: pinned }, limits)
-      // The dev node may have reverted to a block before this head (`evm_revert`).
+
+      // Ask without the pinned block if the dev node lacks it, because it may have reverted to an earlier one
+      // (`evm_revert`).
       if (isMissingData(response?.errorKind) && pinned !== params)
         response = await forward.request({ method, params }, limits)
       if (response === undefined || !mayOverride(response, own)) return undefined
+
       const differs = success(call, response).json !== own
       note(call, differs)
       return differs ? response : undefined
@@ -135,9 +160,10 @@ export function createDevNodeOverride(deps: {
 }
 
 /**
- * Returns whether the dev node's response may override the replica's. A differently worded error is no
- * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
- * parameters that geth rejects.
+ * Returns whether the dev node's response may override `own`, the replica's. A result may, unless the replica
+ * has found the parameters invalid, because dev nodes accept some that geth rejects. An error may only if it
+ * is a revert and the replica had a result, because a differently worded error is no evidence of different
+ * state.
  */
 function mayOverride({ kind, errorKind }: ForwardResponse, own: string): boolean {
   const code = errorCodeIn(own)

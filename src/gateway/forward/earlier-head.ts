@@ -1,6 +1,7 @@
 /**
- * Lets replicas serve what they have while the head follows the node. A call has the same result at every head that
- * descends from its blocks, so a replica can serve it at an earlier head, however the call names them.
+ * Lets replicas serve what they have while the served head follows the node and is ahead of them. A call has
+ * the same result at every head that descends from the blocks that it reads, so a replica can serve it at its
+ * own, earlier head.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
@@ -11,6 +12,7 @@ import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { fromUtf8, joinParts } from '#base/lib/bytes.ts'
+import type { Link } from '#cluster/link/client.ts'
 import { paramsErrorOf } from '#ethereum/rpc/methods/check-params.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
@@ -29,21 +31,27 @@ import { deniedBy } from './node-head.ts'
 import { toCheck } from './pin.ts'
 import { mayHaveMore } from '#gateway/routing/stored-data.ts'
 
-/** How long a node has to confirm the replicas' head. Without that, only their finalized blocks count. */
+/**
+ * How long a node has to confirm that the replicas' head is on its chain. If it does not, only their
+ * finalized blocks are used.
+ */
 const CHECK_TIMEOUT_MS = 1_000
 
+/** How the response for the last page of a paged query ends. */
 const LAST_PAGE = '"more":false}}'
 
 interface EarlierRead {
   readonly item?: Extract<ResponseItem, { kind: 'responded' | 'encoded' | 'streamed' }> | undefined
+  /** Releases the buffer of `item`. */
   readonly free?: (() => void) | undefined
-  /** Set if the replicas have searched their blocks in vain. */
+  /** Set if the replicas have searched their blocks without finding what the call names. */
   readonly hasSearched?: boolean
 }
 
 interface Deps {
+  /** The replicas' head. */
   readonly local: Pick<HeadView, 'served'>
-  /** Routes at the local head. */
+  /** Routes requests at the replicas' head. */
   readonly router: Router
   readonly forwarder: Forwarder
   readonly clock: Clock
@@ -51,6 +59,7 @@ interface Deps {
 
 export class EarlierHead {
   readonly #deps: Deps
+  /** For each node head, the replicas' head at that time, and the newest block that the two chains share. */
   readonly #checks = new WeakMap<
     HeadContext,
     { readonly own: HeadContext; readonly common: Promise<BlockRef> }
@@ -66,63 +75,79 @@ export class EarlierHead {
   }
 
   /**
-   * Sends a call to a replica at the newest block that it shares with `head`, unless the call names a later one, and then
-   * to each replica that may store more.
+   * Sends a call to a replica, at the newest block that the replicas share with `head`. If that replica
+   * passes the call on, tries each one that may store more.
    *
-   * @returns no item if a later block may change the response, as when it does not find a hash
+   * @returns undefined if the call names a later block, and no item if a later block may change the response,
+   * as when a hash was not found
    */
   async read(call: Call, head: HeadContext, limits: CallLimits): Promise<EarlierRead | undefined> {
     const check = this.#check(head)
     const newest = check && newestBlockOf(call, head)
     if (check === undefined || newest === undefined || newest > check.own.head.number) return undefined
+
     const { own } = check
     const needs = requirementsOf(call.method)
     if (this.#deps.router.isSuspect(own, needs)) return undefined
+
     const replicas = this.#deps.router.replicasFor(needs)
     const read = {
       method: call.method,
       part: partReadBy(call.method, call.params),
       need: needOf(call, { head }),
     }
+
+    // Wait for the common block only if a replica is available.
     let sources = replicas.list(own, partToCheck(call))
     const common = sources.some(({ holder }) => holder) ? await check.common : undefined
     if (common === undefined || newest > common.number) return undefined
-    // The tags keep the meaning that they have at `head`.
+
+    // Bind the call to the common block. `safe` and `finalized` keep the meaning that they have at `head`.
     const upTo = (block: BlockRef): BlockRef => (block.number > common.number ? common : block)
     const at = { ...own, head: common, safe: upTo(head.safe), finalized: upTo(head.finalized) }
-    for (let holder; (holder = replicas.choose(sources)?.holder); ) {
+
+    for (;;) {
+      const holder = replicas.choose(sources)?.holder
+      if (holder === undefined) return undefined
+
       const { value } = await replicas.send(
         bodyOf([call], false),
         { holder, head: at, how: 'unhedged' },
         limits,
       )
       const item = value?.response.items[0]
-      const from = holder.link
-      const isLack = item?.kind === 'forward'
-      sources = sources.filter(({ id }) =>
-        isLack ? mayHaveMore(id, { ...item, from }, read) : !value && id.group !== from.group,
-      )
+      const attempt = { from: holder.link, item, hasResponded: value !== undefined }
+      sources = sources.filter(({ id }) => isWorthTrying(id, attempt, read))
+
       const later = item && atLaterHead(call, item, { at, head })
       if (later !== undefined) return { item: later, free: value?.response.free }
+
       value?.response.free?.()
       if (sources.length === 0) return { hasSearched: item !== undefined && item.kind !== 'retry' }
     }
-    return undefined
   }
 
-  /** Compares the two chains, once for each node head. */
+  /**
+   * Starts the comparison of the replicas' chain with that of a node head, once for each such head. Returns
+   * undefined unless `head` is a node head that is at least as high as the replicas' head.
+   */
   #check(head: HeadContext) {
     const own = isNodeHead(head) ? this.#deps.local.served() : undefined
     if (own === undefined || own.head.number > head.head.number) return undefined
+
     if (!this.#checks.has(head)) this.#checks.set(head, { own, common: this.#findCommon(own, head) })
     return this.#checks.get(head)
   }
 
-  /** Bisects the replicas' unfinalized blocks, starting with their head, which is nearly always the result. */
+  /**
+   * Finds the newest block that both chains share, by a binary search over the replicas' unfinalized blocks.
+   * It tries their head first, which is nearly always the result.
+   */
   async #findCommon(own: HeadContext, head: HeadContext): Promise<BlockRef> {
     const { forwarder, router, clock } = this.#deps
     const limits = { untilMs: clock.nowMs() + CHECK_TIMEOUT_MS, caller: new AbortController() }
     const hashIn = (json = 'null'): unknown => JSON.parse(json)?.hash
+
     let common = own.finalized
     let above = own.head.number + 1
     for (let number = own.head.number; number > common.number; number = (common.number + above) >>> 1) {
@@ -133,12 +158,14 @@ export class EarlierHead {
       )
       const hash = hashIn(response?.kind === 'result' ? response.json : undefined) as BlockHash | undefined
       if (hash === undefined) break
+
       const isCommon = number === own.head.number ? hash === own.head.hash : await hasHash(number, hash)
       if (isCommon) common = { number, hash }
       else above = number
     }
     return common
 
+    /** Returns true if the replicas, still at the head `own`, have this block. */
     async function hasHash(number: number, hash: BlockHash): Promise<boolean> {
       const body = encodeCall('eth_getHeaderByNumber', [quantityText(number)])
       const routed = await router.route(body, { ...limits, minBlock: 0 })
@@ -149,23 +176,43 @@ export class EarlierHead {
 }
 
 /**
- * Returns the number of the newest block that a call names by a number or a tag, or undefined if it reads the head
- * itself. A page may end early, so only its start counts.
+ * Returns true if a replica is worth trying after an attempt at the replica `from`: either that one has passed the
+ * call on and this one may store more, or that one has not responded and this is another replica.
+ */
+function isWorthTrying(
+  link: Link,
+  { from, item, hasResponded }: { from: Link; item: ResponseItem | undefined; hasResponded: boolean },
+  read: Parameters<typeof mayHaveMore>[2],
+): boolean {
+  if (item?.kind === 'forward') return mayHaveMore(link, { ...item, from }, read)
+  return !hasResponded && link.group !== from.group
+}
+
+/**
+ * Returns the number of the newest block that a call names by a number or a tag, or undefined if it reads the
+ * head itself. For a paged query only the start counts, because a page may end early.
  */
 function newestBlockOf(call: Call, head: HeadContext): number | undefined {
   const { method, params } = call
   const { blocks, isOpen } = needOf(call, { head })
+
   if (hasTrait(method, 'paged')) {
     const cursor = cursorOf(call)
     return cursor ? Math.max(cursor.from.head.number, cursor.block.number) : blocks[0]?.number
   }
+
   if (method === 'debug_traceBlock') return parentNumberOf(params)
-  // A node describes itself better than a replica can.
+
+  // Leave a call that names no block to the node if it can be forwarded, because a node describes itself
+  // better than a replica can.
   if (isOpen || (blocks.length === 0 && methodOf(method)?.forwarded !== false)) return undefined
   return Math.max(0, ...blocks.map(({ number = 0 }) => number))
 }
 
-/** Returns 0 for an invalid block, whose error is the same at every head. */
+/**
+ * Returns the parent's number for a `debug_traceBlock`, or 0 if the block is invalid, because that error is
+ * the same at every head.
+ */
 function parentNumberOf(params: unknown): number {
   const invalid = paramsErrorOf('debug_traceBlock', params, undefined)
   return invalid ? 0 : Number(parentSelectors((params as [string])[0])[0])
@@ -176,26 +223,36 @@ function cursorOf({ params }: Call): Cursor | undefined {
   return typeof text === 'string' ? parseCursor(text) : undefined
 }
 
-/** Returns what a response at the head `at` says at the later `head`, or undefined if that may differ. */
+/**
+ * Converts a response at the head `at` into the response at the later `head`. Returns undefined if they may
+ * differ.
+ */
 function atLaterHead(
   call: Call,
   item: ResponseItem,
   { at, head }: Record<'at' | 'head', HeadContext>,
 ): EarlierRead['item'] {
-  if (item.kind !== 'responded' && item.kind !== 'encoded') return item.kind === 'streamed' ? item : undefined
+  if (item.kind === 'streamed') return item
+  if (item.kind !== 'responded' && item.kind !== 'encoded') return undefined
   const isPage = hasTrait(call.method, 'paged')
   if (item.kind === 'encoded' && !isPage) return item
+
   const json = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
   const code = errorCodeIn(json)
   if (code === CODE.limit || code === CODE.timeout || deniedBy(call, json, head) === 'hash') return undefined
   if (code === undefined) return isPage ? pageAtLaterHead(call, { item, json }, { at, head }) : item
-  // The node may have moved to a side chain, or have had the block of a cursor that the replica does not know.
-  return (isPage && cursorOf(call)) || (code !== CODE.reverted && json.includes('canonical'))
-    ? undefined
-    : item
+
+  // Drop two errors that the node may not share: it may know the block of a cursor that the replica does not, and
+  // it may have moved to a chain that the replica considers not canonical.
+  if (isPage && cursorOf(call)) return undefined
+  if (code !== CODE.reverted && json.includes('canonical')) return undefined
+  return item
 }
 
-/** A page that ends at the replica's head is not the last. Returns undefined if it made no progress. */
+/**
+ * Marks a page as having more results if it is the last one only because it has reached the replica's head.
+ * Returns undefined if such a page has made no progress.
+ */
 function pageAtLaterHead(
   call: Call,
   { item, json }: Required<Pick<EarlierRead, 'item'>> & { readonly json: string },
@@ -203,6 +260,7 @@ function pageAtLaterHead(
 ): EarlierRead['item'] {
   const { number: end = Infinity } = needOf(call, { head }).blocks[1] ?? {}
   if (!json.endsWith(LAST_PAGE) || Math.min(end, head.head.number) <= at.head.number) return item
+
   const cursor = cursorOf(call)
   if (cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS) return undefined
   return { kind: 'responded', json: `${json.slice(0, -LAST_PAGE.length)}"more":true}}` }

@@ -28,12 +28,12 @@ import { concatStreams } from '#base/lib/byte-stream.ts'
 import { sizeOf } from '#base/lib/bytes.ts'
 import { extractResult, type SizeLimits, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
 
-/** Providers use these codes when their quota is used up. */
+/** The error codes with which providers report that a quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
 export interface EndpointDeps {
   readonly http: HttpClient
-  /** Without them, no response is streamed. */
+  /** The limits on large responses. If they are absent, no response is streamed. */
   readonly sizeLimits?: SizeLimits | undefined
   readonly clock: Clock
   readonly log: Logger
@@ -61,12 +61,15 @@ export class Endpoint {
     })
   }
 
-  /** Returns true if calls are waiting for their turn. */
+  /** Returns true if calls are queued because the limit on concurrent calls is reached. */
   isBusy(): boolean {
     return this.#permits.waiting > 0
   }
 
-  /** Sends one call when its turn has come. Returns undefined if the server fails or the deadline passes. */
+  /**
+   * Sends one call, after waiting for a free slot. Returns undefined if the server fails or the deadline
+   * passes.
+   */
   async request(
     method: string,
     params: unknown,
@@ -74,15 +77,23 @@ export class Endpoint {
   ): Promise<ForwardResponse | undefined> {
     const { http, clock, metrics, sizeLimits } = this.#deps
     const { callerKey, signal } = caller
-    const turn = await this.#permits.acquire({ caller: callerKey, signal, deadline: { clock, untilMs } })
-    if (turn !== 'acquired') return undefined
+    const permit = await this.#permits.acquire({ caller: callerKey, signal, deadline: { clock, untilMs } })
+    if (permit !== 'acquired') return undefined
+
     try {
       const timeoutMs = Math.ceil(untilMs - clock.nowMs())
       if (timeoutMs <= 0) return undefined
       metrics.externalCalls.add(1, { target: this.#kind })
-      // A gateway may have no disk, so a large result waits in memory, but is not parsed.
+
+      // Collect a large result in memory without parsing it. It is not spooled, because a gateway may have no
+      // disk.
       const pieces: Uint8Array[] = []
-      const large = { write: (piece: Uint8Array) => void pieces.push(piece), end() {} }
+      const large = {
+        write(piece: Uint8Array): void {
+          pieces.push(piece)
+        },
+        end() {},
+      }
       const response = await http.request(this.#url, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
@@ -92,16 +103,17 @@ export class Endpoint {
         responseBytesMax: routingLimits.upstreamResponseBytesMax.value,
         overflow: mayStream && sizeLimits ? () => withinLimits(sizeLimits, extractResult(large)) : undefined,
       })
+
       const forwarded =
         pieces.length > 0 ? toStreamed(pieces) : reencode(parseResponse(response, { method, params }))
       this.#problem.resolved()
-      return forwarded.kind === 'error'
-        ? { ...forwarded, json: this.#withoutKeys(forwarded.json) }
-        : forwarded
+      if (forwarded.kind === 'error') return { ...forwarded, json: this.#withoutKeys(forwarded.json) }
+      return forwarded
     } catch (error) {
       if (signal.aborted) return undefined
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return TOO_LARGE
+
       this.#problem.report({ error: messageOf(error) })
       return undefined
     } finally {
@@ -110,8 +122,8 @@ export class Endpoint {
   }
 
   /**
-   * Adds the server's head to a response that may depend on a block from number `from` on. Returns undefined if the
-   * server does not report its head.
+   * Adds the server's head to a response that may depend on block `call.from` or a later one. Returns any
+   * other response unchanged, and undefined if the server does not report its head.
    */
   async withHead(
     call: Parameters<typeof mayRevealBlock>[0],
@@ -125,6 +137,7 @@ export class Endpoint {
       const further = await this.request(method, params, limits)
       return further && parse(further)
     }
+
     if (!(await mayRevealBlock(call, parse(response), request))) return response
     const clientHead = await requestHead(request)
     return clientHead && { ...response, clientHead }
@@ -142,6 +155,7 @@ export class Endpoint {
   }
 }
 
+/** Wraps the pieces of a large result in a streamed response, and empties `pieces`. */
 function toStreamed(pieces: Uint8Array[]): ForwardResponse {
   const bytes = sizeOf(pieces)
   const stream = concatStreams([...pieces.splice(0), '}'].map((piece) => [piece]))
@@ -171,18 +185,22 @@ function parseResponse(
   { method, params }: Pick<ForwardRequest, 'method' | 'params'>,
 ): ClientResponse {
   const wrong = (what: string) => new Fault('gateway/endpoint', `endpoint responded ${what}`)
-  // Some providers reject a call with HTTP 400 and a valid JSON-RPC error.
+  // Accept HTTP 400 too, because some providers send it with a valid JSON-RPC error.
   if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
+
   let parsed: ClientResponse | null
   try {
     parsed = JSON.parse(decodeUtf8Lossy(body))
   } catch {
     throw wrong('with a body that is not JSON')
   }
+
   const { result, error: own } = parsed ?? {}
   const isError = typeof own?.code === 'number' && typeof own.message === 'string'
   const error = isError ? toGethError(method, own, params) : own
-  // With `data`, the same code suggests a smaller log range instead.
+
+  // Do not take an error with `data` for rate limiting, because providers use the same code to suggest a
+  // smaller log range.
   if (THROTTLED.includes(error?.code) && error?.data === undefined) throw wrong('with a rate limit error')
   if (isError && error !== undefined) return { error }
   if (result === undefined || error != null) throw wrong('with neither a result nor an error')

@@ -1,17 +1,21 @@
 /**
- * The nodes and upstreams as sources of a call: which of them may serve it, in what order, and what a response means
- * to the planner (routing/plan.ts).
+ * Presents the nodes and upstreams as sources to the planner (routing/plan.ts): which of them may serve a
+ * call, in what order, and what outcome each response is.
  *
- * Only a light call is hedged, because a slow call would otherwise occupy every node. A read of history
- * is not, because its masters have their own order (history-masters.ts). Upstreams get only reads of the chain.
+ * Only a light call is hedged, because a slow call would otherwise occupy every node. A read of old blocks is
+ * not hedged either, because its masters have their own order (history-masters.ts). Upstreams get only reads
+ * of the chain.
  *
- * A node without the served head is believed only about blocks that it has, and one with a short history does not
- * speak for one with a longer. Both are decided here for all methods alike, from the call's blocks and the response.
+ * The response of a node without the served head is trusted only for blocks that the node has. A "not found"
+ * from a node with a short history does not count while one with a longer history has not responded. Both
+ * rules are applied here, to all methods alike.
  *
- * A heavy call may be what brings a node down, so it goes nowhere else while it is in flight, or once it is lost.
+ * A heavy call may be what crashes a node, so it is sent to no other node while it is in flight, or after it
+ * was lost.
  *
- * With `--preconfirmations`, a read of `pending` goes to the caller's own node, and is not hedged, because another node
- * may be a flashblock ahead or behind. It does not ask for the node's head, so its response is not held (hold.ts).
+ * With `--preconfirmations`, a read of `pending` goes to the caller's own node, and is not hedged, because
+ * another node may be a flashblock ahead or behind. It does not ask for the node's head, so its response is
+ * not held (hold.ts).
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { clientOf } from '#gateway/routing/members.ts'
@@ -55,6 +59,7 @@ import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
 import { headId } from '#ethereum/chain/block/decided-head.ts'
 import { hasBlock } from '#ethereum/chain/block/client-chain.ts'
 
+/** geth's error for a block hash that it does not know. */
 const UNKNOWN_BLOCK: ForwardResponse = {
   kind: 'error',
   json: JSON.stringify({ code: CODE.server, message: 'header for hash not found' }),
@@ -62,9 +67,14 @@ const UNKNOWN_BLOCK: ForwardResponse = {
 }
 
 export interface ForwardOptions {
-  /** Set if the caller has a response without a node, so that none is waited for. */
+  /**
+   * Set if the gateway already has an acceptable response, so that it does not wait for an unavailable node.
+   */
   readonly isOptional?: boolean | undefined
-  /** Set if all nodes are searched. For a transaction that may be old, one node gets a head start. */
+  /**
+   * Set to search all nodes for a transaction or a block. With `anyAge`, the best node for old blocks gets a
+   * head start.
+   */
   readonly search?: 'recent' | 'anyAge' | undefined
   /** Selects the node for a read of `pending`, if callers have their own nodes. */
   readonly callerKey?: CallerKey
@@ -81,6 +91,7 @@ interface Deps {
   readonly preconfirmations?: boolean | undefined
 }
 
+/** Sends calls to the masters' nodes and to the upstreams. */
 export class Forwarder {
   readonly #deps: Deps
 
@@ -89,8 +100,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a call that is not meant for replicas. Returns undefined if nobody responds, or `OUTCOME_UNKNOWN` if a
-   * call with side effects may have run.
+   * Forwards a call that is not meant for replicas. Returns undefined if no source responds, or
+   * `OUTCOME_UNKNOWN` if a call with side effects may have run.
    */
   async request(
     call: ForwardRequest & ForwardOptions,
@@ -102,6 +113,7 @@ export class Forwarder {
     const send = (ask: Ask, each: CallLimits) => (budget?.within(ask) ?? ask)(call, each)
     const { callerKey } = limits.caller
     const view = () => ({ sources: this.sourcesFor({ ...call, callerKey }, attempts, send) })
+
     const end = await this.#deps.loop.run({
       limits,
       attempts,
@@ -109,14 +121,21 @@ export class Forwarder {
       searchMs: this.searchMs(call),
       view,
     })
+
     if (end.kind === 'missing') return bestReport(attempts)
     return end.kind === 'timeout' && !isRepeatable ? OUTCOME_UNKNOWN : answerOf(end)
   }
 
-  /** Queries all nodes that are at the head. After the first conclusive response, the others have `slowAfterMs`. */
+  /**
+   * Sends a call to all nodes that are at the head, and returns their responses. After the first conclusive
+   * one, the other nodes have `slowAfterMs` to respond. If one has not responded, "not found" responses are
+   * left out.
+   */
   async requestAll(call: ForwardRequest, limits: CallLimits): Promise<readonly ForwardResponse[]> {
     const { masters, loop } = this.#deps
     const attempts: Sent<ForwardResponse>[] = []
+
+    // Mark each answer as tentative, so that the planner goes on to wait for the other nodes.
     const sendTo = (link: Link) => async (each: CallLimits) => {
       const reply = await this.#askNode(link, call, each)
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
@@ -128,13 +147,18 @@ export class Forwarder {
         send: node.link && sendTo(node.link),
       })),
     })
+
     const end = await loop.run({ limits, attempts, searchMs: this.searchMs({ search: 'recent' }), view })
     limits.caller.explain?.(`queried the transaction pools of ${attempts.length} masters`)
+
     const responses = attempts.flatMap(({ outcome }) => outcome.value ?? [])
     return end.kind === 'missing' ? responses : responses.filter((response) => !isAbsent(response))
   }
 
-  /** Runs `send` once some node is available, and again as the planner decides. Returns its answer. */
+  /**
+   * Runs `send`, which addresses all nodes at once, as soon as any node is available. The planner may run it
+   * again. Returns its answer, or undefined if there is none.
+   */
   async toAllNodes<T>(send: () => Promise<Reply<T>>, limits: CallLimits): Promise<T | undefined> {
     const { masters, loop } = this.#deps
     return answerOf(
@@ -148,7 +172,10 @@ export class Forwarder {
     ...this.#deps.upstreams.map(({ source }) => source),
   ]
 
-  /** See `Request.searchMs`. */
+  /**
+   * Returns how long the other nodes of a search have after the first "not found", or undefined if it is no
+   * search.
+   */
   searchMs({ search }: ForwardOptions): number | undefined {
     return search && slowAfterMs(this.#deps.masters.alive())
   }
@@ -168,27 +195,32 @@ export class Forwarder {
     const { isPending } = needOf(call)
     const isExclusive = isHeavy(call)
     const skipsHold = preconfirmations && isPending
+
     const serverOf = (source: Source, ask: Ask | undefined): Server<T> => ({
       ...source,
       isOptional,
       isExclusive,
       send: ask && ((limits) => send(coalesce?.(String(source.id), ask) ?? ask, limits)),
     })
+
     const askOf =
       (link: Link, node: NodeSource): Ask =>
       async (request, limits) => {
         const sent = skipsHold ? { ...request, reportHeadFrom: undefined } : request
         const cause = this.#extraCauseOf(request, call, attempts)
         const own = await this.#askNode(link, { ...sent, cause }, limits)
+
         const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
         const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
-        return node.lacksHead ? weigh(reply, request, node) : reply
+        return node.lacksHead ? checkLaggingReply(reply, request, node) : reply
       }
+
     const nodes = this.#byHistory(this.#nodesFor(call, attempts), call, attempts).map(({ link, ...node }) =>
       serverOf(node, link && askOf(link, node)),
     )
     if (isPending || methodOf(method)?.forwarded !== true) return nodes
-    // The call waits for a busy upstream only if no other has a response.
+
+    // Put the busy upstreams last, so that the call queues at one only if no other has a response.
     const ordered = upstreams.toSorted((a, b) => Number(a.endpoint.isBusy()) - Number(b.endpoint.isBusy()))
     const ask =
       (one: Upstream): Ask =>
@@ -197,29 +229,39 @@ export class Forwarder {
     return [...nodes, ...ordered.map((upstream) => serverOf(upstream.source, ask(upstream)))]
   }
 
-  /** Returns the cause of a request that is an extra one, however few its body has sent (routing/own-calls.ts). */
+  /**
+   * Returns the cause of a request that the node would not get without Drover, and that therefore counts
+   * against its master's budget for extra requests (routing/own-calls.ts). Returns undefined for the caller's
+   * own call.
+   */
   #extraCauseOf(
     request: ForwardRequest,
     call: ForwardRequest & ForwardOptions,
     attempts: readonly Sent<unknown>[],
   ): ForwardRequest['cause'] {
-    // Let a lookup wait for the budget in place of the call, because identical lookups share a response meanwhile.
+    // Charge a preparatory lookup to the budget, rather than the call that follows it, because identical
+    // lookups share one response while they wait.
     if (request.method !== call.method && !hasTrait(call.method, 'fee')) return 'check'
 
-    // A slow node is often a busy one. Once it is known to be away, the other one takes its calls without a budget.
-    const working = attempts.filter(({ outcome }) => outcome.kind === 'inFlight')
-    if (call.search !== undefined || working.length < 2) return undefined
+    // Count a call as a hedge while it is in flight at two nodes that are up, because a slow node is often a
+    // busy one. Once the first node is known to be down, the second takes over its calls without a budget.
+    const inFlight = attempts.filter(({ outcome }) => outcome.kind === 'inFlight')
+    if (call.search !== undefined || inFlight.length < 2) return undefined
+
     const nodes = this.#deps.masters.sources().filter(isUp)
     const isAtNode = ({ source }: Sent<unknown>): boolean => nodes.some(({ id }) => id === source.id)
-    return working.filter(isAtNode).length > 1 ? 'hedge' : undefined
+    return inFlight.filter(isAtNode).length > 1 ? 'hedge' : undefined
   }
 
+  /** Lists the nodes for a call in the order of preference, each with the delay after which the call is hedged. */
   #nodesFor(call: ForwardRequest & ForwardOptions, attempts: readonly Sent<unknown>[]): NodeSource[] {
     const { masters, coverage } = this.#deps
     const { method, search } = call
     const { isPending, isOpen } = needOf(call)
-    // With gossip, a master can join at any time.
+
+    // If no master is known yet, wait for one where it can be expected, as with gossip.
     if (masters.count() === 0) return coverage.expectsMaster() ? [masters.together()] : []
+
     const own = isPending ? masters.sourcesOfCaller(call.callerKey) : undefined
     if (own !== undefined) return own
 
@@ -227,20 +269,26 @@ export class Forwarder {
     const nodes = isPending
       ? masters.pendingSources()
       : masters.sources(this.#orderFor(call), call.head?.head)
+
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const hedgeAfterMsOf = (link: Link): number | undefined => {
       if (search === undefined) return isLight && history === undefined ? slowAfterMs([link]) : undefined
-      return search === 'anyAge' && history !== undefined && link === nodes[0]?.link ? slowAfterMs([link]) : 0
+      const hasHeadStart = search === 'anyAge' && history !== undefined && link === nodes[0]?.link
+      return hasHeadStart ? slowAfterMs([link]) : 0
     }
+
+    // Skip a node that has pruned as much as one that has already given a partial response.
     const isPartial = ({ id }: Source) =>
       attempts.some((one) => one.source.id === id && one.outcome.kind === 'partial')
     const hasNoMore = (link: Link): boolean =>
       nodes
         .filter(isPartial)
         .some((pruned) => history && pruned.link && hasPrunedAsMuch(link, pruned.link, history))
+
     return nodes.flatMap((node) => {
       if (node.link === undefined) return node
-      // It would serve the call at its own head.
+      // Keep a call that is not pinned from a node without the served head, which would serve it at its own
+      // head.
       if (node.lacksHead && isOpen) return { ...node, state: 'behind' }
       return hasNoMore(node.link) ? [] : { ...node, hedgeAfterMs: hedgeAfterMsOf(node.link) }
     })
@@ -260,31 +308,38 @@ export class Forwarder {
   }
 
   /**
-   * Compares the nodes' histories once one has reported missing data. Marks those that keep more, and drops those
-   * that keep less, unless they may have the hash in their pools or among their side blocks.
+   * Compares the nodes' histories once one has reported missing data. Marks the nodes that keep more than all
+   * that have reported. Drops those that keep less, unless the report was "not found", because they may have
+   * the hash in their pools or among their side blocks.
    */
   #byHistory(nodes: NodeSource[], call: ForwardRequest, attempts: readonly Sent<unknown>[]): NodeSource[] {
     const reports = call.head === undefined ? [] : attempts.flatMap((one) => reportOfMissingData(one) ?? [])
     if (reports.length === 0) return nodes
+
     const need = needOf(call, { numberOf: () => call.blockNumber })
     const lacking = reports.map(({ id, isDenial }) => ({
       client: this.#deps.masters.sources().find((node) => node.id === id)?.client,
       read: isDenial && need.named ? lookupOf(need) : need,
       isDenial,
     }))
+
     return nodes.flatMap((node) => {
       const hasLess = lacking.some(
         ({ client, read, isDenial }) => !isDenial && keepsMore(client, node.client, read),
       )
       const hasMore = lacking.every(({ client, read }) => keepsMore(node.client, client, read))
-      return hasLess ? [] : hasMore ? { ...node, hasMore: need.range ? 'surely' : 'perhaps' } : node
+      if (hasLess) return []
+      if (!hasMore) return node
+      return { ...node, hasMore: need.range ? 'surely' : 'perhaps' }
     })
   }
 
+  /** Sends a call to the node of one master, and classifies the response for the planner. */
   async #askNode(link: Link, call: ForwardRequest, limits: CallLimits): Promise<Reply<ForwardResponse>> {
     const { method, params, head, mayStream } = call
     const { explain } = limits.caller
     explain?.(`forwarded ${method} to the node of ${link.member.name}`)
+
     const floor = this.#floorOf(link, call)
     const history = historyOf(call)
     const finalized = history && finalizedFor(link, history)
@@ -297,8 +352,10 @@ export class Forwarder {
 
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
+
     const { number = Infinity } = clientOf(link) ?? {}
-    // No reorg goes below the finalized block. Such a node is syncing, which takes longer than a request.
+    // Treat a node below the finalized block as having refused the call, not as having left the head. No
+    // reorg goes that deep, so the node is syncing, which takes longer than a request may wait.
     const left = (error: RpcError): Reply<ForwardResponse> => ({
       kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
       left: headId(head),
@@ -306,21 +363,24 @@ export class Forwarder {
     })
     if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
-    // The block exists, so null only means that this node lacks it. reth and Besu respond in this way.
+
+    // Turn null into "unknown block" if the block is known to exist. reth and Besu return null for a block
+    // that they lack.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
-    return call.leftIf?.includes(value.errorKind)
-      ? left(retryError('client_left_block'))
-      : { kind: outcomeOf(call, value), value }
+    if (call.leftIf?.includes(value.errorKind)) return left(retryError('client_left_block'))
+    return { kind: outcomeOf(call, value), value }
   }
 
   /**
-   * Returns the lowest head at which a node may serve a call. It may have rewound since its last status, which only a
-   * dev node's user asks for.
+   * Returns the lowest head at which a node may serve a call. A read of `pending` needs the served head, and
+   * the node may have rewound below that since its last status. A dev node is exempt, because its user has
+   * asked for the rewind.
    */
   #floorOf({ member }: Link, call: ForwardRequest): number {
     return !member.isDevNode && needOf(call).isPending ? this.#deps.masters.served : 0
   }
 
+  /** Returns the outcome of a lost call. A heavy read ends with an error, so that it is not sent to another node. */
   #afterLoss(call: ForwardRequest, { untilMs }: CallLimits): Reply<ForwardResponse> {
     if (!methodOf(call.method)?.repeatable || !isHeavy(call)) return { kind: 'lost' }
     return {
@@ -330,51 +390,69 @@ export class Forwarder {
   }
 }
 
-/** Counts a request to a node. Returns its cause if the node's master must pay for it from a budget. */
+/**
+ * Counts a request to a node. Returns its cause if it is an extra request, which the master's budget must
+ * cover.
+ */
 function causeAt(link: Link, { cause }: ForwardRequest, { ownCalls }: CallLimits): ForwardRequest['cause'] {
-  // Every read of state is compared with a dev node's, and a test suite must not wait for a budget.
+  // Exempt a dev node, because every state read is compared with it, and a test suite must not wait for a
+  // budget.
   if (link.member.isDevNode) return undefined
   return cause ?? (ownCalls?.take(link) ? undefined : 'check')
 }
 
-/** Returns true if a node has responded from below `floor` on its own chain. A response from another branch is held. */
+/**
+ * Returns true if a node has responded at a head below `floor` on its own chain. A response from another
+ * branch does not count, because hold.ts deals with it.
+ */
 function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number): boolean {
   const chain = clientOf(link)?.chain
   if (chain === undefined || clientHead === undefined) return false
   return clientHead.number < floor && hasBlock(chain, clientHead) !== false
 }
 
+/** Classifies a node's response for the planner. */
 function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['kind'] {
   const { method } = call
   const { errorKind } = response
-  // Only the other nodes can tell whether the transaction exists.
+
+  // Count a failed lookup as partial, because only the other nodes can tell whether the transaction exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
-  // The node has run the call, so its error is final.
+
+  // Accept any response to a call with side effects, because the node has run it.
   if (methodOf(method)?.repeatable !== true) return 'answer'
+
   if (response.isIncomplete) return 'partial'
   if (isMissingData(errorKind)) return lacks
   if (hasTrait(method, 'lookup')) return isAbsent(response) ? 'tentative' : 'answer'
-  const named = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response) && needOf(call).named
-  // The node may have pruned the block of the hash, or no longer index its transactions.
+
+  // Treat "not found" for a hash as tentative, because the node may have pruned that block, or may no longer index
+  // its transactions.
+  const isUnconfirmed = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response)
+  const named = isUnconfirmed ? needOf(call).named : undefined
   return named && (named.by === 'transaction' || !response.isHistory) ? 'tentative' : 'answer'
 }
 
-/** Returns what the reply of a node without the served head means. */
-function weigh(
+/**
+ * Returns the reply of a node without the served head if it is valid all the same, and otherwise
+ * `uninformed`.
+ */
+function checkLaggingReply(
   reply: Reply<ForwardResponse>,
   call: ForwardRequest,
   node: NodeSource,
 ): Reply<ForwardResponse> {
   const { kind, value, left } = reply
-  const holds =
+  const isValid =
     kind === 'left' ? node.state === 'ready' : !value || couldKnow(node.client, call, { kind, value })
-  if (holds) return reply
+  if (isValid) return reply
+
   value?.streamed?.stream.cancel()
   return { kind: 'uninformed', left, value: gatewayError(retryError('client_on_other_chain')) }
 }
 
-/** Returns true if the response of a node without the served head holds all the same. */
+/** Returns true if a node's response does not depend on the blocks that it lacks below the served head. */
 function couldKnow(
   client: ClientStatus | undefined,
   call: ForwardRequest,
@@ -383,19 +461,26 @@ function couldKnow(
   const { errorKind } = response
   if (errorKind === 'unsupported' || errorKind === 'unbounded' || response.isOwn) return true
   if (response.clientHead !== undefined) return false
-  // Such a transaction may be in a block that the node lacks.
+
+  // Do not trust a pending transaction, because it may be in a block that the node lacks.
   const isInPool = hasTrait(call.method, 'lookup') && response.json.includes('"blockNumber":null')
   if (kind === 'answer' && !isInPool) return true
-  // A replica has searched the blocks from `chainFrom` on for the hash. The node must have all the earlier ones.
+
+  // Trust "not found" for a hash only if the node has every block before `chainFrom`. A replica has searched
+  // the later ones.
   const { head, blockNumber, chainFrom = Infinity } = call
   const read = needOf(call)
   const isDenial = isInPool || kind === 'tentative' || errorKind === 'unknownBlock'
   if (!isDenial || read.named === undefined || blockNumber !== undefined) return false
+
   const reached = Math.min(client?.number ?? 0, head?.finalized.number ?? 0)
   return reached + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
 }
 
-/** Returns the node of an attempt that lacked the data, and whether it has said that there is none. */
+/**
+ * Returns the node of an attempt that lacked the data, or undefined for any other attempt. `isDenial` is true
+ * if the node reported that the data does not exist, rather than that it has pruned it.
+ */
 function reportOfMissingData({ source: { id, tier }, outcome: { kind, value } }: Sent<unknown>) {
   const { errorKind } = (value ?? {}) as Partial<ForwardResponse>
   const isReport = tier === 'node' && (kind === 'tentative' || kind === 'lacks' || kind === 'partial')
@@ -408,12 +493,14 @@ export function bestReport(
   attempts: readonly Sent<ForwardResponse | ResponseItem>[],
 ): ForwardResponse | undefined {
   const responses = (kind: Outcome['kind']) =>
-    attempts.flatMap(({ outcome: { value, ...own } }) =>
-      own.kind === kind && value && isForwarded(value) ? value : [],
-    )
-  // An error that says that the data is pruned is better than a result that hides it.
-  const pruned = responses('lacks').find(({ errorKind }) => isMissingData(errorKind))
-  // A node that lacks only the state has found the hash that another denies.
+    attempts.flatMap(({ outcome }) => {
+      const { value } = outcome
+      return outcome.kind === kind && value && isForwarded(value) ? value : []
+    })
+
+  // Prefer "pruned state" to "not found", because that node has found the hash which another one does not know.
   const found = responses('lacks').find(({ errorKind }) => errorKind === 'prunedState')
+  // Prefer an error about pruned data to a partial result, which would hide the gap.
+  const pruned = responses('lacks').find(({ errorKind }) => isMissingData(errorKind))
   return found ?? responses('tentative')[0] ?? pruned ?? responses('partial')[0] ?? responses('lacks')[0]
 }

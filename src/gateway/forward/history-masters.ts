@@ -13,40 +13,54 @@ import { clientOf } from '#gateway/routing/members.ts'
 import type { ForwardRequest } from './master-request.ts'
 import { masterStatus } from './master-selector.ts'
 
+/** A read of old blocks, with the head that it is bound to. */
 export interface History extends Read {
   readonly head: NonNullable<ForwardRequest['head']>
 }
 
-/** Describes a call that reads a finalized block or one from before the feed, or that may turn out to. */
+/**
+ * Describes a call that reads, or may read, a finalized block or one from before the feed. Returns undefined
+ * for any other.
+ */
 export function historyOf(call: ForwardRequest): History | undefined {
   const { head, blockNumber, chainFrom = 0 } = call
   if (head === undefined) return undefined
+
   const read = needOf(call, { numberOf: () => blockNumber })
   const isOld = read.range ? read.range.from <= Math.max(head.finalized.number, chainFrom - 1) : read.named
   return isOld ? { ...read, head } : undefined
 }
 
-/** Orders masters for a read. */
+/**
+ * Orders masters for a read: by how much of its data their nodes have, then by whether they follow the served
+ * chain, then by distance, and then by name.
+ */
 export function orderForHistory(masters: readonly Link[], read: History): readonly Link[] {
-  const byName = masters.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
   const from = read.range?.from ?? 0
   const best = Math.min(...masters.map((link) => oldestAt(clientOf(link), read)))
-  const lackOf = (link: Link): number => {
+
+  // Give the rank 0 to the nodes that have the read's first block or, if none has, about as much as the best node.
+  // Rank the others by their oldest block.
+  const sufficient = best <= from ? from : best + SKEW_BLOCKS
+  const historyRank = (link: Link): number => {
     const oldest = oldestAt(clientOf(link), read)
-    return oldest <= (best <= from ? from : best + SKEW_BLOCKS)
-      ? 0
-      : Math.min(oldest, Number.MAX_SAFE_INTEGER)
+    return oldest <= sufficient ? 0 : Math.min(oldest, Number.MAX_SAFE_INTEGER)
   }
-  const isOff = (link: Link): number => {
-    const number = clientOf(link)?.number ?? 0
-    return Number(number + SKEW_BLOCKS < read.head.head.number || finalizedFor(link, read) === 0)
+  const chainRank = (link: Link): number => {
+    const isBehind = (clientOf(link)?.number ?? 0) + SKEW_BLOCKS < read.head.head.number
+    return isBehind || finalizedFor(link, read) === 0 ? 1 : 0
   }
+
+  const byName = masters.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
   return nearestFirst(byName, ({ roundTrip }) => roundTrip).toSorted(
-    (a, b) => lackOf(a) - lackOf(b) || isOff(a) - isOff(b),
+    (a, b) => historyRank(a) - historyRank(b) || chainRank(a) - chainRank(b),
   )
 }
 
-/** Returns true if a node has pruned the blocks of a read, and another one has pruned as much. */
+/**
+ * Returns true if the node of `pruned` has pruned blocks of a read, and that of `other` has pruned about as
+ * much or more.
+ */
 export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boolean {
   const from = read.range?.from ?? 0
   const oldest = oldestAt(clientOf(pruned), read)

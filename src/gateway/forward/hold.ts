@@ -1,14 +1,15 @@
 /**
- * Holds a request until the served head has followed the nodes, which are usually ahead of it.
+ * Holds a response until the served head has caught up with the node that gave it. Nodes are usually ahead of
+ * that head.
  *
- * A response that is not pinned to a served block, such as a rejection by the pool or a read of `pending`, comes
- * with the node's head. It is held until that block is on the served chain, because the caller's next request
- * would otherwise deny what it revealed (P3 in docs/internals/promises.md). The gateways of a group serve a head only after
- * all have given up the previous one, so this holds at each of them. If another block is served at that height, the
- * call is sent again.
+ * A response that is not pinned to a served block, such as a rejection by the pool or a read of `pending`,
+ * comes with the node's head. It is held until that block is on the served chain, because the caller's next
+ * request could otherwise contradict it (P3 in docs/internals/promises.md). The gateways of a group serve a
+ * head only after all have stopped serving the previous one, so this is true at each of them. If another
+ * block is served at that height, the call is sent again.
  *
- * The same budget of time covers a pinned read whose block the nodes have left. It waits for the next served
- * head, and its body is repeated there.
+ * The same time budget covers a pinned read whose block is no longer on the nodes' chain. That read waits for
+ * the next served head, at which its body is repeated.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -57,17 +58,22 @@ export function createHolds(deps: Deps): OpenHold {
   return (limits) => new Hold(limits, shared)
 }
 
-/** Resolves to undefined if no replica has responded. */
+/**
+ * Tests whether a block is on the chain of a served head. Resolves to undefined if no replica has responded.
+ */
 type ChainCheck = (block: BlockRef, served: HeadContext) => Promise<boolean | undefined>
 type HoldDeps = Deps & { readonly slots: Semaphore; readonly isOnChain: ChainCheck }
 
+/** The waits of one body for the served head. Call `close` when the body is done. */
 export class Hold implements HoldBudget {
   readonly stopping: AbortSignal
   /** The served head at which the last response was released. */
   releasedAt: HeadContext | undefined
+
   readonly #limits: CallLimits
   readonly #deps: HoldDeps
-  /** Set by the first wait. */
+
+  /** The deadline of all waits. The first wait sets it. */
   #endMs: number | undefined
   #hasSlot = false
   /** Set if the last response was held only because no replica could confirm its block. */
@@ -80,7 +86,8 @@ export class Hold implements HoldBudget {
   }
 
   /**
-   * Returns a response once the node's head that came with it is served, or undefined at the deadline.
+   * Returns a response once the node's head that came with it is on the served chain, or undefined at the
+   * deadline.
    *
    * @param askAgain repeats the call, or returns undefined if it must not be repeated
    */
@@ -90,6 +97,7 @@ export class Hold implements HoldBudget {
   ): Promise<Settled | undefined> {
     const { head, loop, isOnChain } = this.#deps
     let last = first
+
     const replyWith = (value: Settled): Reply<Settled> => {
       const reveals = value.clientHead?.number
       if ((reveals ?? 0) > (head.served()?.head.number ?? 0))
@@ -98,21 +106,29 @@ export class Hold implements HoldBudget {
       last = value
       return { kind: 'answer', value, reveals }
     }
+
     const send = async (): Promise<Reply<Settled>> => {
-      // The head may have moved to the branch of the last response.
+      // Check the last response again before repeating the call, because the head may have moved to its
+      // branch.
       if (last !== first && (await confirm(last)).kind === 'answer') return { kind: 'answer', value: last }
       const next = this.isOver() ? undefined : await askAgain()
       return next === undefined ? { kind: 'refused' } : replyWith(next)
     }
+
     const confirm = async (value: Settled): Promise<Reply<Settled>> => {
       const served = head.served() as HeadContext
       const isServed = await isOnChain(value.clientHead as BlockRef, served)
       this.#lacksReplica = isServed === undefined
-      // If the node insists on another branch, it is the served chain that has yet to follow a reorg.
+
+      // Repeat the call at once after the first mismatch. If the node is still on another branch then, the
+      // served chain has yet to follow a reorg, so wait for the head to move.
       if (!isServed) return { kind: 'left', left: value === first ? undefined : headId(served) }
+
       this.releasedAt = served
       return { kind: 'answer', value }
     }
+
+    // Let the planner do the waiting, as if `first` were the answer of an attempt at a single node.
     const source = { id: 'node', tier: 'node', state: 'ready', sinceMs: 0, send } as const
     const attempts = [{ source, sentMs: 0, endedMs: 0, outcome: replyWith(first) }]
     const view = () => ({ sources: [source] })
@@ -121,12 +137,13 @@ export class Hold implements HoldBudget {
     )
   }
 
-  /** Waits briefly until another head than this one is served. */
+  /** Waits briefly until a head other than `from` is served. */
   async untilMoved(from: HeadContext): Promise<void> {
     const { head, clock } = this.#deps
     const { signal, explain } = this.#limits.caller
     const hasMoved = () => headId(head.served()) !== headId(from) || undefined
     explain?.(`the node has left block ${from.head.number}: waited for a new head`)
+
     await orAborted(
       head.wait(hasMoved, Math.min(this.enter(), clock.nowMs() + NEW_HEAD_WAIT_MS), signal),
       this.stopping,
@@ -149,10 +166,12 @@ export class Hold implements HoldBudget {
     return this.#deps.stopping.aborted ? retryError('shutting_down') : undefined
   }
 
+  /** Releases the slot that the hold has taken. */
   close(): void {
     if (this.#hasSlot) this.#deps.slots.release(this.#limits.caller.callerKey)
   }
 
+  /** Returns true if the deadline has passed, the caller has disconnected, or the gateway is stopping. */
   isOver(): boolean {
     const { clock, stopping } = this.#deps
     return (
@@ -160,38 +179,49 @@ export class Hold implements HoldBudget {
     )
   }
 
+  /** Starts the hold if it has not started, and returns its deadline. That is short if too many requests are held. */
   enter(): number {
     const { slots, clock, metrics } = this.#deps
     const { untilMs, caller } = this.#limits
     const nowMs = clock.nowMs()
+
     if (this.#endMs === undefined) {
       metrics.heldRequests.add(1)
       this.#hasSlot = slots.tryAcquire(caller.callerKey)
       const endMs = untilMs - Math.min(LAST_ATTEMPT.maxMs, LAST_ATTEMPT.share * (untilMs - nowMs))
       this.#endMs = this.#hasSlot ? endMs : Math.min(endMs, nowMs + OVERFLOW_WAIT_MS)
     }
+
     return this.stopping.aborted ? -Infinity : this.#endMs
   }
 }
 
-/** Returns the test of whether a block at or below a served head is on its chain. Requests share its reads. */
+/**
+ * Creates the test of whether a block at or below a served head is on its chain. Concurrent requests share
+ * its header reads.
+ */
 function createChainCheck(read: BodyRequester): ChainCheck {
   const reads = new WeakMap<HeadContext, Map<number, Promise<string | undefined>>>()
   const headerAt = async (number: number): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: [quantityText(number)] }
     return resultOf(await read(utf8(JSON.stringify(call)), new AbortController().signal))
   }
+
   return async ({ number, hash }, served) => {
     if (number >= served.head.number) return hash === served.head.hash
+
     const headers = reads.get(served) ?? new Map<number, Promise<string | undefined>>()
     const header = headers.get(number) ?? headerAt(number)
     reads.set(served, headers.set(number, header))
+
     const json = await header
     if (json === undefined) {
       headers.delete(number)
       return undefined
     }
-    // A replica has no header of a block from before its feed.
+
+    // Accept a block for which the replica has no header, because that block is from before the replica's
+    // feed.
     return json === 'null' || JSON.parse(json).hash === hash
   }
 }

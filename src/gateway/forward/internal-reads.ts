@@ -1,6 +1,7 @@
 /**
- * The reads that the gateway itself makes for subscriptions, filters, sessions and transactions. They are about the
- * replicas' own blocks, so a node serves them only while no replica can, or in a retry, because they may have missed one.
+ * Serves the reads that the gateway itself makes for subscriptions, filters, sessions and transactions. These
+ * concern the replicas' own blocks, so a node serves them only while no replica can, or in a retry, because
+ * the replicas may have missed a block.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import { BLOCK_READS } from '#gateway/routing/requirements.ts'
@@ -21,7 +22,7 @@ import { headId } from '#ethereum/chain/block/decided-head.ts'
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
 
 export interface ReadOptions extends RouteOptions {
-  /** Returns true if a call's result is null. It is asked before a node is. */
+  /** Returns true if a call's result is known to be null. It is called before the call is sent to a node. */
   readonly isAbsent?: (route: CallRoute) => Promise<boolean>
 }
 
@@ -32,36 +33,48 @@ export class InternalReader {
     this.#deps = deps
   }
 
-  /** Serves a valid body at one head. Returns undefined if nobody can. */
+  /** Serves a valid body at one head. Returns undefined if no source can. */
   async read(body: Uint8Array, options: ReadOptions): Promise<Read | undefined> {
     const { router, head } = this.#deps
     const routed = await router.route(body, options)
     if (routed.kind === 'late' || routed.kind === 'unavailable') return undefined
+
     const own = routed.kind === 'response' ? routed.response : undefined
     if (routed.kind === 'response' && !routed.response.items.some(({ kind }) => kind === 'forward'))
       return routed
+
     const calls = readCalls(body)
     if (typeof calls === 'string') return undefined
     const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
+
+    // Start again at the new head if a source has left this one. Copy the caller without its burst, which is bound
+    // to the old head.
     const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
-    const { signal, callerKey, isShared } = options.caller // without the burst, which is bound to the old head
-    if (isStale && headId(head.served()) !== headId(routed.head))
+    if (isStale && headId(head.served()) !== headId(routed.head)) {
+      const { signal, callerKey, isShared } = options.caller
       return this.read(body, { ...options, caller: { signal, callerKey, isShared } })
+    }
+
     return { ...routed, response: { ...own, batch: calls.batch, items } }
   }
 
-  /** Routes those of the calls that a routed body has no response to. */
+  /**
+   * Returns a response for each call: its item in `items` if that is a response, or else the result of
+   * routing it alone.
+   */
   complete(
     calls: readonly Call[],
     { routed, items }: { readonly routed: Routed; readonly items: readonly ResponseItem[] },
     limits: Omit<ReadOptions, 'minBlock'>,
   ): Promise<ResponseItem[]> {
-    // A retry asks all nodes, because only one of them may have seen a block that a reorg has removed.
+    // In a retry, ask all nodes, because only one of them may have seen a block that a reorg has removed.
     const search = limits.avoided && 'recent'
     const budget = new ResponseBudget(this.#deps.isShort)
+
     return mapInChunks([...calls.entries()], async ([i, call]): Promise<ResponseItem> => {
       const item = items[i]
       if (item !== undefined && item.kind !== 'forward') return item
+
       const route = new CallRoute(
         call,
         {
@@ -75,13 +88,16 @@ export class InternalReader {
         },
         this.#deps,
       )
-      const served =
-        (await route.fromReplicas()) ??
-        (limits.avoided ? undefined : route.lack) ??
-        ((await limits.isAbsent?.(route))
-          ? toForwardResponse({ result: null })
-          : await route.fromAnyone({ search }))
+
+      // Return a replica's report of missing data as it is, except in a retry, which goes on to the nodes.
+      let served = await route.fromReplicas()
+      if (!limits.avoided) served ??= route.lack
+      if (served === undefined) {
+        const isAbsent = await limits.isAbsent?.(route)
+        served = isAbsent ? toForwardResponse({ result: null }) : await route.fromAnyone({ search })
+      }
       if (!isForwarded(served)) return served
+
       const json = success(call, served).json as string | ByteStream
       if (typeof json !== 'string') return { kind: 'streamed', stream: json }
       const cause = route.isStale ? 'left' : 'deferred'
@@ -89,13 +105,16 @@ export class InternalReader {
     })
   }
 
-  /** Returns a function that reads a body within `timeMaxMs`. See `Caller.isShared` for the other option. */
+  /**
+   * Returns a function that reads a body within `timeMaxMs`. `isShared` is passed on as `Caller.isShared`.
+   */
   requester({ timeMaxMs, isShared }: { timeMaxMs: number; isShared: boolean }, clock: Clock): BodyRequester {
     /**
      * The replicas that have responded to each body, which a retry avoids. A removed block may exist only on
      * the busiest replica, which the balancer would never pick.
      */
     const servedBy = new WeakMap<Uint8Array, readonly Link[]>()
+
     return async (body, signal, callerKey, part) => {
       const avoided = servedBy.get(body)
       const caller = { signal, callerKey, isShared }
@@ -103,7 +122,9 @@ export class InternalReader {
       const untilMs = clock.nowMs() + timeMaxMs
       const { from, response } =
         (await this.read(body, { minBlock: 0, untilMs, caller, needs, avoided })) ?? {}
-      // Once all holders have responded, start over.
+
+      // Add the replica to those that a retry avoids. If it is among them already, all have responded, so
+      // start over.
       if (from !== undefined)
         servedBy.set(body, avoided?.includes(from) === false ? [...avoided, from] : [from])
       return response

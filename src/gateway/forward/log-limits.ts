@@ -4,7 +4,9 @@ import { logsTooLarge, tooManyLogs } from '#ethereum/rpc/server/size-errors.ts'
 import { queriedRange } from '#ethereum/rpc/methods/need.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 
-/** No log's JSON is shorter, so most results need not be parsed to be counted. */
+/**
+ * A lower bound on the length of one log's JSON. It lets most results pass the limit without being parsed.
+ */
 const LOG_CHARACTERS_MIN = 256
 
 /**
@@ -20,13 +22,16 @@ export function withinLogLimits(
   const range = method === 'eth_getLogs' && head !== undefined ? queriedRange(request, head) : undefined
   if (range === undefined || range.from >= range.to) return response
   const { from, to } = range
-  // The logs in a stream cannot be counted.
+
+  // Reject a streamed result that is large enough to exceed the limit, because its logs cannot be counted.
   const mayExceed = exceeds((response.streamed?.bytes ?? 0) / LOG_CHARACTERS_MIN, logsMax)
   if (mayExceed) response.streamed?.stream.cancel()
   if (response.errorKind === 'tooLarge' || mayExceed)
     return toForwardResponse({ error: logsTooLarge({ from, to: Math.floor((from + to) / 2) }).error })
+
   if (response.kind !== 'result' || !exceeds(response.json.length / LOG_CHARACTERS_MIN, logsMax))
     return response
+
   const excess = (JSON.parse(response.json) as readonly { readonly blockNumber?: unknown }[])[logsMax]
   if (excess === undefined) return response
   return toForwardResponse({

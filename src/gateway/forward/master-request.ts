@@ -18,11 +18,15 @@ import { type ByteStream, readThrough } from '#base/lib/byte-stream.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import { collectBody } from '#base/io/net/http.ts'
 
-/** Enough for the members that a master writes before a result. */
+/** The most bytes that precede the result in a master's response. */
 const PREFIX_BYTES_MAX = 256
-/** After its deadline, a stream may still wait for the earlier responses of its batch to be sent. */
+/**
+ * How long a stream may stay unread after its deadline. It may have to wait for the earlier responses of its
+ * batch.
+ */
 const UNREAD_GRACE_MS = 60_000
 
+/** A call for a node or an upstream, with what is needed to keep its response consistent with the served head. */
 export interface ForwardRequest {
   readonly method: string
   readonly params?: unknown
@@ -34,9 +38,12 @@ export interface ForwardRequest {
   readonly blockNumber?: number
   /** Set if the call names a block of the served chain by its hash, so that the block is known to exist. */
   readonly held?: true
-  /** The errors which mean that the node has left that block. */
+  /** The errors which mean that this block is no longer on the node's chain. */
   readonly leftIf?: readonly (ErrorKind | undefined)[] | undefined
-  /** The replica's first block. A node that has not reached it cannot rule out a result in older blocks. */
+  /**
+   * The first block that a replica has searched. A node that has not reached it cannot rule out a result in
+   * older blocks.
+   */
   readonly chainFrom?: number
   /** Asks for the server's head with a response that may depend on a block from this number on. */
   readonly reportHeadFrom?: number | undefined
@@ -44,15 +51,18 @@ export interface ForwardRequest {
   readonly isCacheable?: boolean
   /** Set if the gateway may cache the response across heads. See block-key.ts. */
   readonly blockKey?: string | undefined
-  /** Set if the operator has allowed the caller work that the server cannot bound. */
+  /** Set if the operator lets this caller send work that the server cannot limit. */
   readonly isTrusted?: true | undefined
   /** Set if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
   readonly hasRun?: true | undefined
-  /** A server whose trace_* has another format counts as lacking those methods. */
+  /** The cluster's format of trace_*. A server with another format counts as lacking those methods. */
   readonly traceFormat?: TraceFormat | undefined
   /** Set if the gateway need not read the result, so that a large one may be streamed. */
   readonly mayStream?: boolean | undefined
-  /** Set if the node would not get the request without Drover. A hedge does not wait for the master's budget. */
+  /**
+   * Why the request is sent, if the node would not get it without Drover. Such a request waits for the
+   * master's budget for extra requests, except that a hedge does not wait.
+   */
   readonly cause?: 'sample' | 'check' | 'hedge' | undefined
 }
 
@@ -66,25 +76,25 @@ export interface ForwardResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
   /**
-   * A large result, followed by the brace that closes its response. `json` is then empty. The stream has one reader,
-   * and is cancelled if nobody begins to read.
+   * A large result, followed by the brace that closes its response. `json` is then empty. The stream has one
+   * reader, and is cancelled if reading does not begin in time.
    */
   readonly streamed?: { readonly stream: ByteStream; readonly bytes: number }
-  /** Present for a node's error. */
+  /** The class of the error, if a node or an upstream has returned one. */
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
   /** The response is that of an identical call, so this call was not sent. */
   readonly isShared?: true
-  /** The response is about finalized blocks, and says nothing about the node's head. */
+  /** The response is about finalized blocks, so it does not show that the node has the head. */
   readonly isHistory?: true
-  /** The node may have pruned what the result lacks. */
+  /** The result may be incomplete, because the node has pruned some of the data. */
   readonly isIncomplete?: true
   /** The response is the gateway's own, or a replica's. */
   readonly isOwn?: true
-  /** It is an error of Drover's that callers should retry. */
+  /** The response is one of Drover's own errors that callers should retry. */
   readonly isRetryable?: true
-  /** It says that no source has the data. */
+  /** The response reports that no source has the data. */
   readonly isMissing?: true
   /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
   readonly clientHead?: BlockRef | undefined
@@ -99,7 +109,10 @@ export function isForwarded(served: ForwardResponse | ResponseItem): served is F
   return served.kind === 'result' || served.kind === 'error'
 }
 
-/** Sends a body to one master. Every response of its node is an `answer`, and only that has a value. */
+/**
+ * Sends a body to one master. Every response of its node, even an error, is an `answer`. No other outcome has
+ * a value.
+ */
 export async function requestMaster(
   link: Link,
   body: Uint8Array,
@@ -114,21 +127,34 @@ export async function requestMaster(
 ): Promise<Reply<ForwardResponse>> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return { kind: 'deferred' }
+
   const outcome = await link.request({ body, deadlineMs, isTransaction }, caller)
-  // `overloaded` may also mean that there was no room for the response.
+  // Only a draining master has certainly not run the call. `overloaded` may also mean that it had no memory
+  // for the response.
   if (outcome.kind !== 'response')
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'draining' ? 'deferred' : 'lost' }
+
   const { items, block: clientHead } = outcome.response
-  const cause = items[0]?.kind === 'retry' ? items[0].cause : 'lost'
-  if (items[0]?.kind === 'streamed')
-    return readStream(items[0].stream, { clientHead, mayStream }, (rest) =>
+  const [item] = items
+  if (item?.kind === 'streamed')
+    return readStream(item.stream, { clientHead, mayStream }, (rest) =>
       cancelIfUnread(rest, clock, untilMs - clock.nowMs() + UNREAD_GRACE_MS),
     )
+
   const text = responseText(outcome.response)
-  if (text === undefined) return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
+  if (text === undefined) {
+    const cause = item?.kind === 'retry' ? item.cause : 'lost'
+    return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
+  }
   return { kind: 'answer', value: { ...readResponse(text), ...(clientHead && { clientHead }) } }
 }
 
+/**
+ * Reads a master's streamed response up to its result. The result stays a stream if `mayStream` is set, and is
+ * otherwise read into memory.
+ *
+ * @param guard wraps a stream that is passed on
+ */
 async function readStream(
   stream: ByteStream,
   { clientHead, mayStream }: Pick<ForwardResponse, 'clientHead'> & Pick<ForwardRequest, 'mayStream'>,
@@ -136,17 +162,13 @@ async function readStream(
 ): Promise<Reply<ForwardResponse>> {
   try {
     const { start, rest } = await readThrough(stream, '"result":', PREFIX_BYTES_MAX)
-    const streamed = {
-      stream: mayStream ? guard(rest) : rest,
-      bytes: readMasterResponse(start)?.bytes ?? Infinity,
+    if (mayStream) {
+      const streamed = { stream: guard(rest), bytes: readMasterResponse(start)?.bytes ?? Infinity }
+      return { kind: 'answer', value: { ...readResponse(start), streamed, clientHead } }
     }
-    const text = mayStream
-      ? ''
-      : new TextDecoder().decode(await collectBody({ body: rest }, COLLECTED_BYTES_MAX))
-    return {
-      kind: 'answer',
-      value: { ...readResponse(start + text), ...(mayStream && { streamed }), clientHead },
-    }
+
+    const text = new TextDecoder().decode(await collectBody({ body: rest }, COLLECTED_BYTES_MAX))
+    return { kind: 'answer', value: { ...readResponse(start + text), clientHead } }
   } catch (error) {
     if (faultCode(error) === 'net/response-too-large') return { kind: 'answer', value: TOO_LARGE }
     if (faultCode(error) !== 'net/lost') throw error
@@ -154,7 +176,10 @@ async function readStream(
   }
 }
 
-/** Cancels a stream that nobody has begun to read in time, so that a discarded response frees its slot and its spool. */
+/**
+ * Wraps a stream so that it is cancelled unless reading begins in time. A discarded response then frees its
+ * slot and its spool.
+ */
 function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): ByteStream {
   let isCancelled = false
   const cancel = (): void => {
@@ -163,6 +188,7 @@ function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): By
     isCancelled = true
   }
   const timer = clock.after(timeoutMs, cancel)
+
   return {
     cancel,
     async next() {
@@ -173,16 +199,23 @@ function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): By
   }
 }
 
-/** The response to a call that may have had its side effect. It is not -32005, which client libraries retry. */
+/**
+ * The error for a call that may have had its side effect. Its code is not -32005, which client libraries
+ * would retry.
+ */
 export const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 
-/** The response to a heavy call that a node has lost, and to the later ones of its body. */
+/**
+ * The error for a heavy call during which a node became unreachable, and for the later heavy calls of its
+ * body.
+ */
 export const HEAVY_CALL_LOST = gatewayError(NODE_LOST)
 
 /**
  * Encodes a call as a JSON-RPC request body.
  *
- * @param forMaster the fields that only a master reads. One of an earlier release ignores those that it lacks.
+ * @param forMaster the fields that only a master reads. A master of an earlier release ignores those that it
+ * does not know.
  */
 export function encodeCall(
   method: string,
@@ -228,25 +261,27 @@ export function wellFormed(json: string): string {
 /** Decodes the response object of a master or replica to a call with id 1. */
 export function readResponse(text: string): ForwardResponse {
   const { kind, json = '', history, errorKind, isDuplicate } = readMasterResponse(text) ?? {}
-  return {
-    ...(kind === 'result'
-      ? { kind, json }
-      : kind && errorKind
-        ? { kind, json, errorKind }
-        : toForwardResponse(JSON.parse(text))),
-    ...(isDuplicate && { isDuplicate }),
-    ...(history !== undefined && { isHistory: true }),
-    ...(history === 'cached' && { isShared: true }),
-    ...(history === 'incomplete' && { isIncomplete: true }),
-  }
+
+  let response: { -readonly [Key in keyof ForwardResponse]: ForwardResponse[Key] }
+  if (kind === 'result') response = { kind, json }
+  else if (kind && errorKind) response = { kind, json, errorKind }
+  else response = toForwardResponse(JSON.parse(text))
+
+  if (isDuplicate) response.isDuplicate = true
+  if (history !== undefined) response.isHistory = true
+  if (history === 'cached') response.isShared = true
+  if (history === 'incomplete') response.isIncomplete = true
+  return response
 }
 
+/** The error for a response that exceeds a size limit. */
 export const TOO_LARGE: ForwardResponse = {
   kind: 'error',
   json: JSON.stringify({ code: CODE.tooLarge, message: 'response too large' }),
   errorKind: 'tooLarge',
 }
 
+/** Builds an error response that comes from the gateway itself. */
 export function gatewayError(error: RpcError): ForwardResponse {
   return {
     kind: 'error',
@@ -256,15 +291,18 @@ export function gatewayError(error: RpcError): ForwardResponse {
   }
 }
 
+/** Builds a result that comes from the gateway itself. */
 export function gatewayResult(result: unknown): ForwardResponse {
   return { kind: 'result', json: JSON.stringify(result), isOwn: true }
 }
 
+/** A parsed JSON-RPC response object. */
 export interface ClientResponse {
   readonly result?: unknown
   readonly error?: RpcError
 }
 
+/** Encodes a parsed response as a node's, and classifies its error. */
 export function toForwardResponse(response: ClientResponse): ForwardResponse {
   return response.error === undefined
     ? { kind: 'result', json: JSON.stringify(response.result ?? null) }

@@ -1,16 +1,19 @@
 /**
- * Tracks the state of each master's node for the planner. A node is available
- * while its master is responsive and it is connected, responsive, not under maintenance and on the cluster's chain.
+ * Tracks the state of each master's node, and lists the nodes as sources for the planner (routing/plan.ts). A
+ * node is *available* while its master is responsive, and it is itself connected, responsive, not under
+ * maintenance and on the cluster's chain.
  *
- * A node is `ready` if it has the served head by its hash. While no node has, one that has moved on to a higher or a
- * competing block is too, because the served head is about to follow it.
+ * An available node is `ready` if it has the served head, compared by hash, and otherwise `behind`. While no
+ * node has that head, a node that has moved on to a higher or a competing block is `ready` too, because the
+ * served head is about to follow it.
  *
- * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
- * pool and would return the same nonce twice.
+ * Reads of `pending` stick to one node while it is available, because a node that was down lacks transactions
+ * in its pool and would return the same nonce twice.
  *
- * With `--preconfirmations`, each caller has a node of its own instead, because nodes differ in their newest flashblock.
- * It follows from the caller's address, so it is the same at every gateway and worker. A node that fails or lags loses
- * its callers until it has kept up for a while, so that they do not go back and forth with every block.
+ * With `--preconfirmations`, each caller has a node of its own instead, because nodes differ in their newest
+ * flashblock. The choice follows from the caller's address, so it is the same at every gateway and worker. A
+ * node that fails or lags loses its callers until it has kept up for a while, so that they do not switch back
+ * and forth with every block.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -28,46 +31,72 @@ import type { ClientStatus, MasterStatus } from '#cluster/link/codec/master-stat
 import { nearestFirst } from '#cluster/net/distance.ts'
 import { rankFor } from './rendezvous.ts'
 
-/** 500 ms. With each block, one node is briefly behind another. */
+/**
+ * How long a node may lack the served head before it counts as lagging (500 ms). Nodes get each block at
+ * slightly different times.
+ */
 const CATCH_UP_MS = gatewayLimits.headWaitMaxMs.value
-/** The usual bound on a node's time for a light call. */
+/** The time within which a node usually responds to a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
-/** While a node is not ready, statuses arrive more often than this, unless this process is paused. */
+/**
+ * A gap between two refreshes that means that this process was paused. Statuses arrive more often while a
+ * node is not ready.
+ */
 const PAUSE_MS_MIN = 400
-/** 10 s. */
+/** How long a node must keep up after a failure before it gets its callers back (10 s). */
 const RECOVERY_MS = gatewayLimits.pendingRecoveryMs.value
 
+/** A node as the planner sees it. */
 export interface NodeSource extends Source {
   readonly link?: Link | undefined
-  /** The node's last status, which outlasts the connection to its master. */
+  /** The node's last status, which is kept after the connection to its master is lost. */
   readonly client?: ClientStatus | undefined
-  /** Set if it is available, but is believed only about the blocks that it has. */
+  /**
+   * Set if the node is available but lacks the served head, so that its responses count only for the blocks
+   * that it has.
+   */
   readonly lacksHead?: boolean
-  /** Until when it is worth waiting for, if it has only just fallen behind or silent. */
+  /** Until when the node is worth waiting for, if it has only just fallen behind or silent. */
   readonly catchesUpByMs?: number
-  /** When it last came back to this gateway, before which it may have missed or lost transactions. */
+  /**
+   * When this gateway last saw the node return from an outage, in which it may have missed or lost
+   * transactions.
+   */
   readonly returnedMs?: number
-  /** Since when it has been available to its master, on which all gateways agree. A master of 0.3.0 does not say. */
+  /**
+   * Since when the node has been available to its master. All gateways agree on this. A master of release
+   * 0.3.0 does not report it.
+   */
   readonly upSinceMs?: number | undefined
 }
 
+/** What the selector remembers of one master's node. */
 interface Node {
   readonly address: string
   readonly link: Link | undefined
   readonly state: 'ready' | 'behind' | 'silent' | 'down'
-  /** When it was first seen to be available, or not to be. */
+  /** When the node last changed between available and unavailable. */
   readonly sinceMs: number
-  /** When it was first seen not to be `ready`. */
+  /** When the node was first seen not to be `ready`. */
   readonly unreadySinceMs: number
   client: ClientStatus | undefined
-  /** The last served head that it had, unless it has left that while another node kept it. */
+  /**
+   * The last served head that the node had. It is cleared if the node lacks the served head while another
+   * node has it.
+   */
   had: BlockRef | undefined
-  /** When it last failed or lagged while another node was `ready`. Undefined until it has been `ready` itself. */
+  /**
+   * When the node last failed or lagged while another one was `ready`. Undefined until it has been `ready`
+   * itself.
+   */
   failedMs: number | undefined
-  /** When it last stopped being `down`. Without `upSinceMs` it decides the rank, so the first time does not count. */
+  /**
+   * When the node last stopped being `down`. If its master reports no `upSinceMs`, this decides the node's
+   * rank for transactions, so its first connection does not count as a return.
+   */
   readonly returnedMs: number
-  /** Infinity while its master reports that it is down. */
+  /** See `NodeSource.upSinceMs`. It is Infinity while the master reports that the node is down. */
   upSinceMs: number | undefined
 }
 
@@ -82,8 +111,9 @@ interface Deps {
 export class MasterSelector {
   readonly #deps: Deps
   readonly #changes = new Listeners()
-  /** The master that serves reads of `pending`. */
-  readonly #first: SharedChoice<string>
+  /** The address of the master that serves reads of `pending`. */
+  readonly #pendingMaster: SharedChoice<string>
+
   #nodes: readonly Node[] = []
   #served: BlockRef | undefined
   #finalized = 0
@@ -93,62 +123,71 @@ export class MasterSelector {
 
   constructor(deps: Deps) {
     this.#deps = deps
-    this.#first = deps.pendingMaster ?? createOwnChoice()
+    this.#pendingMaster = deps.pendingMaster ?? createOwnChoice()
   }
 
   /** Calls a listener whenever the state of a node changes. */
   readonly watch = this.#changes.add
 
-  /** Call it with each served head. */
+  /** Records a new served head, and updates the nodes' states for it. */
   onHead({ head, finalized }: HeadContext): void {
     if (head.hash !== this.#served?.hash)
       this.#recent = [...this.#recent.slice(-SKEW_BLOCKS), { block: head, atMs: this.#deps.clock.nowMs() }]
-    ;[this.#served, this.#finalized] = [head, finalized.number]
+    this.#served = head
+    this.#finalized = finalized.number
     this.refresh()
   }
 
-  /** Brings the states up to date. Call it for each status or loss of any member. */
+  /**
+   * Updates the states of all nodes, and returns them. Call it whenever a member sends a status or is lost.
+   */
   refresh(): readonly Node[] {
     const { links, clock } = this.#deps
     const connected = links.all('master')
     const nowMs = clock.nowMs()
+
     const gapMs = nowMs - this.#refreshedMs
     const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
     this.#refreshedMs = nowMs
-    const isHeld = connected.some((link) => this.#availability(link) === 'ready' && this.hasHead(link))
+
+    const anyHasHead = connected.some((link) => this.#availability(link) === 'ready' && this.hasHead(link))
     this.#nodes = links.members('master').map((address): Node => {
       const link = connected.find((one) => one.address === address)
       const last = before.find((one) => one.address === address)
       const client = clientOf(link) ?? last?.client
-      const { state, had } = this.#stateOf(link, last, isHeld)
+      const { state, had } = this.#stateOf(link, last, anyHasHead)
       const upSinceMs = link && upSinceOf({ link, state }, last, nowMs)
+
+      // Keep the same object if the state has not changed, because a new object notifies the listeners below.
       if (last?.state === state && last.link === link) return Object.assign(last, { client, had, upSinceMs })
-      const failedMs = last?.failedMs
-      const hasReturned = last?.state === 'down' && state !== 'down' && (failedMs ?? upSinceMs) !== undefined
-      const returnedMs = hasReturned ? nowMs : (last?.returnedMs ?? -Infinity)
-      const times = { sinceMs: nowMs, unreadySinceMs: nowMs, failedMs, returnedMs, upSinceMs }
-      const now = { address, link, state, client, had, ...times }
-      if (last && isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
-      if (last && last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
-      return now
+      return afterChange({ address, link, state, client, had, upSinceMs }, last, nowMs)
     })
+
     noteFailures(this.#nodes, nowMs)
     if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
     return this.#nodes
   }
 
-  /** @param isHeld whether any node has the served head. If none has, the head is about to follow the highest. */
-  #stateOf(link: Link | undefined, last: Node | undefined, isHeld: boolean): Pick<Node, 'state' | 'had'> {
+  /**
+   * Determines the state of a node, and the last served head that it had.
+   *
+   * @param anyHasHead whether any available node has the served head
+   */
+  #stateOf(link: Link | undefined, last: Node | undefined, anyHasHead: boolean): Pick<Node, 'state' | 'had'> {
     const state = this.#availability(link)
     const served = this.#served
     if (state === 'down') return { state, had: undefined }
     if (this.hasHead(link as Link)) return { state, had: served }
-    const had = isHeld ? undefined : last?.had
+
+    // If no node has the served head, that head will follow a node that is higher, or that has replaced it at the
+    // same height. Such a node stays ready.
+    const had = anyHasHead ? undefined : last?.had
     const lead = ((clientOf(link) ?? last?.client)?.number ?? 0) - this.served
-    const isFollowed = !isHeld && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
+    const isFollowed = !anyHasHead && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
     return { state: state === 'ready' && !isFollowed ? 'behind' : state, had }
   }
 
+  /** The served head. */
   get head(): BlockRef | undefined {
     return this.#served
   }
@@ -194,21 +233,22 @@ export class MasterSelector {
    */
   atHead(callerKey?: CallerKey): readonly Link[] {
     const own = this.sourcesOfCaller(callerKey)
-    if (own !== undefined) {
-      const ready = own.flatMap(({ state, link }) => (state === 'ready' && link) || [])
-      return own[0]?.state === 'ready' ? ready : []
-    }
+    if (own !== undefined) return own[0]?.state === 'ready' ? linksOf(own, 'ready') : []
 
     const found = linksOf(this.refresh(), 'ready')
-    if (this.#deps.clock.nowMs() < this.#firstExpectedUntilMs()) return []
-    const isFirst = ({ address }: Link): number => Number(address === this.#first.get())
-    if (found[0] !== undefined && !found.some(isFirst)) this.#first.propose(found[0].address)
-    return found.toSorted((a, b) => isFirst(b) - isFirst(a))
+    if (this.#deps.clock.nowMs() < this.#pendingWaitUntilMs()) return []
+
+    // Choose another master for `pending` if the current one is not at the head.
+    const servesPending = ({ address }: Link): boolean => address === this.#pendingMaster.get()
+    if (found[0] !== undefined && !found.some(servesPending)) this.#pendingMaster.propose(found[0].address)
+    return found.toSorted((a, b) => Number(servesPending(b)) - Number(servesPending(a)))
   }
 
   /** Returns the masters whose nodes have the served head, or have only just fallen behind it. */
   current(): readonly Link[] {
-    return this.sources().flatMap((node) => (isUp(node) && !this.#staysBehind(node) && node.link) || [])
+    return this.sources()
+      .filter((node) => isUp(node) && !this.#staysBehind(node))
+      .flatMap(({ link }) => link ?? [])
   }
 
   /** Returns true if a master's node has the served head. A dev node may replace any block, so only its number counts. */
@@ -225,36 +265,46 @@ export class MasterSelector {
   }
 
   /**
-   * Lists all nodes for a read that is pinned, which a node without the served head may serve too.
+   * Lists all nodes for a pinned read, which a node without the served head may serve too. Nodes that stay behind
+   * come last.
    *
-   * @param head the request's. On a fast chain, a node may reach each head only after the next is served.
+   * @param head the request's head. A node that has it counts as ready, because on a fast chain a node may reach
+   *   each head only after the next is served.
    */
   sources(order = this.ordered(), head?: BlockRef): NodeSource[] {
-    const sources = this.#inOrder(order).map((node): NodeSource => {
-      const { address: id, link, state, unreadySinceMs, client, returnedMs, upSinceMs } = node
-      const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
-      const source = { id, tier: 'node', link, client, catchesUpByMs, returnedMs, upSinceMs } as const
-      if (state !== 'behind' || client === undefined) return { ...source, state, sinceMs: node.sinceMs }
-      if (link?.member.isDevNode || (head && hasHead(client, head)))
-        return { ...source, state: 'ready', sinceMs: node.sinceMs }
-      const reached = head ? this.#recent.findLastIndex(({ block }) => hasHead(client, block)) : -1
-      const laggingMs = reached < 0 ? -Infinity : (this.#recent[reached + 1]?.atMs ?? -Infinity)
-      const sinceMs = Math.max(node.sinceMs, unreadySinceMs, laggingMs)
-      // After a reorg to a shorter branch, it is the served head that has to follow.
-      const isReorg = node.had?.hash === this.#served?.hash && client.number >= this.#finalized
-      return { ...source, state: isReorg ? 'ready' : 'lagging', sinceMs, lacksHead: true }
-    })
+    const sources = this.#inOrder(order).map((node) => this.#toSource(node, head))
     return sources.sort((a, b) => Number(this.#staysBehind(a)) - Number(this.#staysBehind(b)))
+  }
+
+  #toSource(node: Node, head: BlockRef | undefined): NodeSource {
+    const { address: id, link, state, unreadySinceMs, client, returnedMs, upSinceMs } = node
+    const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
+    const source = { id, tier: 'node', link, client, catchesUpByMs, returnedMs, upSinceMs } as const
+    if (state !== 'behind' || client === undefined) return { ...source, state, sinceMs: node.sinceMs }
+    if (link?.member.isDevNode || (head && hasHead(client, head)))
+      return { ...source, state: 'ready', sinceMs: node.sinceMs }
+
+    // Measure the lag from when the first head that the node still lacks was served.
+    const reached = head ? this.#recent.findLastIndex(({ block }) => hasHead(client, block)) : -1
+    const laggingMs = reached < 0 ? -Infinity : (this.#recent[reached + 1]?.atMs ?? -Infinity)
+    const sinceMs = Math.max(node.sinceMs, unreadySinceMs, laggingMs)
+
+    // Keep a node ready if it has left the served head for a shorter branch, because that head has to follow it.
+    const isReorg = node.had?.hash === this.#served?.hash && client.number >= this.#finalized
+    return { ...source, state: isReorg ? 'ready' : 'lagging', sinceMs, lacksHead: true }
   }
 
   /** Lists all nodes for a read of the pool or of `pending`, which must not be older than the served head. */
   pendingSources(): NodeSource[] {
     const nodes = this.#inOrder(this.atHead())
-    const notBeforeMs = this.#firstExpectedUntilMs()
+    const notBeforeMs = this.#pendingWaitUntilMs()
     return nodes.map((node) => ({ ...toPendingSource(node), notBeforeMs }))
   }
 
-  /** Lists the same nodes with a caller's own node first. Returns undefined unless callers have their own nodes. */
+  /**
+   * Lists the nodes for a caller's read of `pending`, with its own node first. Returns undefined without
+   * `--preconfirmations` or a caller.
+   */
   sourcesOfCaller(callerKey: CallerKey): NodeSource[] | undefined {
     if (!this.#deps.preconfirmations || callerKey === undefined) return undefined
 
@@ -263,11 +313,13 @@ export class MasterSelector {
     const ranked = rankFor(String(callerKey), nodes)
     const working = ranked.filter((node) => !isFailing(node, nowMs))
 
-    // Put the nodes that have failed recently last, in the order of their failures, so that a recovery moves nobody.
+    // Put the nodes that have failed recently last, in the order of their failures, so that no caller moves
+    // when one recovers.
     const failedMs = (node: Node): number => Math.max(node.failedMs ?? -Infinity, nowMs - RECOVERY_MS)
     const nearest = nearestFirst(working, ({ link }) => link?.roundTrip)
     const ordered = nearest.toSorted((a, b) => failedMs(a) - failedMs(b))
 
+    // If the caller's node has only just fallen behind, wait for it before trying the others.
     const [first] = ordered
     const isAwaited = first !== undefined && first.state !== 'ready'
     const notBeforeMs = isAwaited ? first.unreadySinceMs + CATCH_UP_MS : -Infinity
@@ -275,18 +327,23 @@ export class MasterSelector {
     return [...ordered, ...failing].map((node) => ({ ...toPendingSource(node), notBeforeMs }))
   }
 
-  /** Returns one source that stands for all nodes, as in a broadcast. It briefly waits for one to reach the head. */
+  /**
+   * Returns one source that represents all nodes, as for a broadcast. A call to it waits briefly for a node
+   * to reach the head.
+   */
   together(): Source {
     const nodes = this.refresh()
     const available = nodes.filter(isAvailable)
     const sinceMs = Math.max(...(available.length > 0 ? available : nodes).map((node) => node.sinceMs))
-    const away = nodes.some(({ state }) => state === 'silent') ? 'silent' : 'down'
+    const outage = nodes.some(({ state }) => state === 'silent') ? 'silent' : 'down'
+
     const notBeforeMs = nodes.some(({ state }) => state === 'ready')
-      ? this.#firstExpectedUntilMs()
+      ? this.#pendingWaitUntilMs()
       : Math.max(...nodes.map((node) => node.unreadySinceMs)) + gatewayLimits.headWaitMaxMs.value
-    return { id: 'nodes', tier: 'node', state: available.length > 0 ? 'ready' : away, sinceMs, notBeforeMs }
+    return { id: 'nodes', tier: 'node', state: available.length > 0 ? 'ready' : outage, sinceMs, notBeforeMs }
   }
 
+  /** Returns `ready` for an available node, whatever its head is, and otherwise `silent` or `down`. */
   #availability(link: Link | undefined): Node['state'] {
     const client =
       link?.lastStatus()?.status.phase === 'ready' && !hasForked(link) ? clientOf(link) : undefined
@@ -295,19 +352,41 @@ export class MasterSelector {
   }
 
   /** Returns until when reads of `pending` wait for their usual node to reach the head. */
-  #firstExpectedUntilMs(): number {
-    const first = this.#nodes.find(({ address }) => address === this.#first.get())
-    return first?.state === 'behind' ? first.unreadySinceMs + slowAfterMs(this.alive()) : -Infinity
+  #pendingWaitUntilMs(): number {
+    const usual = this.#nodes.find(({ address }) => address === this.#pendingMaster.get())
+    return usual?.state === 'behind' ? usual.unreadySinceMs + slowAfterMs(this.alive()) : -Infinity
   }
 
+  /** Returns all nodes: first those of `links`, in that order, and then the others. */
   #inOrder(links: readonly Link[]): Node[] {
-    const placeOf = ({ link }: Node): number =>
+    const rankOf = ({ link }: Node): number =>
       link && links.includes(link) ? links.indexOf(link) : links.length
-    return this.#nodes.toSorted((a, b) => placeOf(a) - placeOf(b))
+    return this.#nodes.toSorted((a, b) => rankOf(a) - rankOf(b))
   }
 }
 
-/** Dates a node's return by the handshake of its master's link, and from then on by the statuses on that link. */
+/** Builds the record of a node whose state or link has changed, and carries over the times that still apply. */
+function afterChange(
+  current: Omit<Node, 'sinceMs' | 'unreadySinceMs' | 'failedMs' | 'returnedMs'>,
+  last: Node | undefined,
+  nowMs: number,
+): Node {
+  // Count the first connection as a return only if the master reports `upSinceMs` (see `Node.returnedMs`).
+  const failedMs = last?.failedMs
+  const countsReturn = (failedMs ?? current.upSinceMs) !== undefined
+  const hasReturned = last?.state === 'down' && current.state !== 'down' && countsReturn
+  const returnedMs = hasReturned ? nowMs : (last?.returnedMs ?? -Infinity)
+
+  const node = { ...current, sinceMs: nowMs, unreadySinceMs: nowMs, failedMs, returnedMs }
+  if (last && isAvailable(last) === isAvailable(node)) node.sinceMs = last.sinceMs
+  if (last && last.state !== 'ready') node.unreadySinceMs = last.unreadySinceMs
+  return node
+}
+
+/**
+ * Returns since when a node has been available to its master, or undefined if the master does not report that. The
+ * handshake of the master's link gives the first value, and the statuses on that link update it.
+ */
 function upSinceOf(
   { link, state }: { readonly link: Link; readonly state: Node['state'] },
   last: Node | undefined,
@@ -321,13 +400,19 @@ function upSinceOf(
   return Math.min(knownMs ?? nowMs - clientAgeMs, nowMs)
 }
 
-/** A pause of this process does not count towards an outage, which may have ended in the meantime. */
+/**
+ * Shifts a node's times by a pause of this process. The pause must not count towards an outage, which may
+ * have ended meanwhile.
+ */
 function afterPause(node: Node, pausedMs: number): Node {
   const sinceMs = node.sinceMs + (isAvailable(node) ? 0 : pausedMs)
   return { ...node, sinceMs, unreadySinceMs: node.unreadySinceMs + pausedMs }
 }
 
-/** Records which nodes are losing their callers to another one. */
+/**
+ * Updates `failedMs` of the failing nodes. It does nothing unless another node is ready to take over their
+ * callers.
+ */
 function noteFailures(nodes: readonly Node[], nowMs: number): void {
   if (!nodes.some(({ state }) => state === 'ready')) return
 
@@ -350,8 +435,12 @@ function isAvailable({ state }: Node): boolean {
   return state === 'ready' || state === 'behind'
 }
 
-function linksOf(nodes: readonly Node[], wanted: Node['state']): Link[] {
-  return nodes.flatMap(({ state, link }) => (state === wanted && link) || [])
+function linksOf(nodes: readonly Pick<NodeSource, 'state' | 'link'>[], wanted: Node['state']): Link[] {
+  const links: Link[] = []
+  for (const { state, link } of nodes) {
+    if (state === wanted && link !== undefined) links.push(link)
+  }
+  return links
 }
 
 /**
@@ -363,11 +452,18 @@ export function slowAfterMs(masters: readonly Link[]): number {
   return Math.min(LIGHT_CALL_MS + timeoutMs, SLOW_AFTER_MS_MAX)
 }
 
+/** Creates a choice that is local to this process, for a gateway without workers. */
 function createOwnChoice(): SharedChoice<string> {
   let chosen: string | undefined
-  return { get: () => chosen, propose: (value) => void (chosen = value) }
+  return {
+    get: () => chosen,
+    propose(value) {
+      chosen = value
+    },
+  }
 }
 
+/** Returns a status if it is a master's, and otherwise undefined. */
 export function masterStatus(status: Status | undefined): MasterStatus | undefined {
   return status?.kind === 'masterStatus' ? status : undefined
 }

@@ -7,7 +7,9 @@ import { MODULES } from '#ethereum/rpc/methods/method-table.ts'
 import { type ForwardResponse, gatewayResult } from './master-request.ts'
 import { forwardingError } from '#gateway/calls/policy.ts'
 
-/** Merges the namespaces of replicas with a node's. */
+/**
+ * Returns the replicas' namespaces, plus those of the node's `rpc_modules` response that the caller can use.
+ */
 export function clusterModules(
   client: ForwardResponse | undefined,
   lists: readonly ForwardLists[],
@@ -15,6 +17,7 @@ export function clusterModules(
   const usable = [...PASS_THROUGH.keys(), ...lists.flatMap(({ forwardMethods = [] }) => forwardMethods)]
     .filter((method) => forwardingError({ method, params: [] }, lists) === undefined)
     .map((method) => method.split('_')[0])
+
   const offered = Object.entries((client?.kind === 'result' && JSON.parse(client.json)) || {})
   const added = Object.fromEntries(offered.filter(([name]) => usable.includes(name)))
   return gatewayResult({ ...added, ...MODULES })

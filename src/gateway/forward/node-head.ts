@@ -1,9 +1,11 @@
 /**
- * Keeps a gateway from denying what a node already has (docs/internals/routing.md#before-a-denial).
+ * Keeps a gateway from responding "not found" (a *denial*) for something that a node already has
+ * (docs/internals/routing.md#before-a-denial).
  *
- * A caller may learn of a block from a node before any master does, so no status can rule that block out. A response
- * that a later block could change from "not found" is therefore checked against the nodes' head, which is read after
- * the request has arrived. If that head is higher, the body waits for it and is read again (batch-order.ts).
+ * A caller may learn of a block from a node before any master does, so no status can rule that block out. A
+ * denial that a later block could change is therefore checked against the nodes' head, which is read after
+ * the request has arrived. If that head is higher, the body waits for it and is read again
+ * (request/batch-order.ts).
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -25,9 +27,15 @@ import { encodeCall, requestMaster } from './master-request.ts'
 import { type MasterSelector, slowAfterMs } from './master-selector.ts'
 import { SETTLE_MS } from '#gateway/head/machine/follow-node.ts'
 
-/** A block that is further than this above the last status of every node is denied without a check. */
+/**
+ * How far a block may be above the last status of every node and still be checked. A higher one is denied at
+ * once.
+ */
 const AHEAD_BLOCKS_MAX = 1_024
-/** Once one master has responded, the others have this long. It exceeds their pause between two reads. */
+/**
+ * How long the other masters have to respond after the first one. It exceeds a master's pause between two
+ * reads of its node's head.
+ */
 const GRACE_MS = 40
 const REQUEST = encodeCall(CLIENT_HEAD, [])
 
@@ -37,6 +45,7 @@ export type Denied = number | 'hash'
 /** Returns true if a response has one of the forms of "not found". It is cheap enough to run on every response. */
 export function mayDeny(method: string, json: ResponseText | undefined): boolean {
   if (typeof json !== 'string') return false
+
   const code = errorCodeIn(json)
   if (code !== undefined) return code !== CODE.reverted && code !== CODE.limit && code !== TIMED_OUT.code
   return hasNullResult(json) || (isEmpty(json) && hasTrait(method, 'raw'))
@@ -46,14 +55,18 @@ function isEmpty(json: string): boolean {
   return json.endsWith(':"0x"}') || json.endsWith(':[]}')
 }
 
-/** Returns what a response at `head` denies, if a later block may have it. */
+/**
+ * Returns what a response at `head` has not found, if a later block may have it. Returns undefined otherwise.
+ */
 export function deniedBy(call: Call, json: ResponseText | undefined, head: HeadContext): Denied | undefined {
   if (typeof json !== 'string') return undefined
   if (hasTrait(call.method, 'lookup') && json.includes('"blockNumber":null')) return 'hash'
   if (!mayDeny(call.method, json)) return undefined
+
   const { blocks } = needOf(call, { head })
   const newest = Math.max(...blocks.map(({ number = 0 }) => number))
   if (newest > head.head.number) return newest
+
   const isOtherError = errorCodeIn(json) !== undefined && !/not found|unknown block/.test(json)
   return !isOtherError && blocks.some(({ named }) => named) ? 'hash' : undefined
 }
@@ -69,10 +82,11 @@ interface Deps {
   readonly clock: Clock
 }
 
+/** Reads the nodes' current head, and waits for it to be served. */
 export class NodeHead {
   readonly #deps: Deps
   readonly #read = shareFreshRead(() => this.#requestHighest())
-  /** The last block for which a call has waited in vain. */
+  /** The last block whose wait has timed out. */
   #missed: BlockRef | undefined
 
   constructor(deps: Deps) {
@@ -85,21 +99,29 @@ export class NodeHead {
     return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : undefined
   }
 
-  /** Waits until the head moves to a block's height. Returns false once a working pipeline would have got there. */
+  /**
+   * Waits until the served head reaches a block's height, and returns true if it does. Gives up after the
+   * time that a healthy cluster needs for that, because the head is then stalled.
+   */
   async waitUnlessStalled(block: BlockRef, { untilMs, caller }: CallLimits): Promise<boolean> {
     const { head, clock } = this.#deps
     const from = head.served()?.head
     const isReached = (now = head.served()?.head) =>
       !isAheadOf(now, block) || (now?.number === block.number && now.hash !== from?.hash) || undefined
+
+    // Do not wait if the head is still stalled below a block whose wait has already timed out.
     if (this.#missed !== undefined && isAheadOf(from, this.#missed) && this.#missed.number <= block.number)
       return isReached() === true
-    // The other half of the request's time is for the read itself.
+
+    // Use at most half of the remaining time, and leave the other half for the read itself.
     const waitMs = Math.min(SETTLE_MS - head.lagMs(), (untilMs - clock.nowMs()) / 2)
     const isServed = await head.wait(isReached, clock.nowMs() + waitMs, caller.signal)
+
     if (!caller.signal.aborted) this.#missed = isServed ? undefined : block
     return isServed === true
   }
 
+  /** Asks the nearest masters for their nodes' heads, and returns the highest one that arrives in time. */
   async #requestHighest(): Promise<BlockRef | undefined> {
     const { masters, clock } = this.#deps
     const current = masters.current()
@@ -107,10 +129,12 @@ export class NodeHead {
       current.length > 0 ? current : masters.ordered(),
       ({ roundTrip }) => roundTrip,
     )
+
     const over = new AbortController()
     const timeoutMs = slowAfterMs(links)
     const timeout = clock.after(timeoutMs, () => over.abort())
     const limits = { untilMs: clock.nowMs() + timeoutMs, caller: { signal: over.signal }, clock }
+
     let grace: Timer | undefined
     const headAt = async (link: Link): Promise<BlockRef | []> => {
       const head = (await requestMaster(link, REQUEST, limits)).value?.clientHead
@@ -120,7 +144,9 @@ export class NodeHead {
     const heads = (await Promise.all(links.map(headAt))).flat()
     timeout.cancel()
     grace?.cancel()
-    // A sibling of the served head counts only once all nodes have left that head.
+
+    // At equal heights, prefer the served head, so that a competing block counts only once all nodes have
+    // left that head.
     const isServed = ({ hash }: BlockRef) => Number(hash === this.#deps.head.served()?.head.hash)
     return heads.sort((a, b) => b.number - a.number || isServed(b) - isServed(a))[0]
   }

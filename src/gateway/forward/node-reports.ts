@@ -2,11 +2,13 @@
 import { masterStatus } from './master-selector.ts'
 import type { NodeReports } from '#gateway/head/head.ts'
 import type { Clock } from '#base/io/clock.ts'
+import type { MasterStatus } from '#cluster/link/codec/master-status.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { isResponsive } from '#gateway/routing/members.ts'
 
 /**
- * Returns the current reports of all masters. The nodes of every feed count, because they follow one chain.
+ * Returns the current reports of all masters. It includes the nodes of every feed, because they all follow
+ * the same chain.
  *
  * @param served the served feed, if there is one
  */
@@ -22,28 +24,37 @@ export function nodeReports(
     const status = masterStatus(link.lastStatus()?.status)
     return status === undefined ? [] : { link, status }
   })
+
+  // Without a served feed, use the feed of the oldest generation.
   const [oldest] = masters.map(({ link }) => link.member).sort((a, b) => a.generation - b.generation)
   const feed = served ?? (oldest && feedOf(oldest))
   const readers = masters.filter(({ link }) => feedOf(link.member) === feed).map(({ status }) => status)
-  return {
-    feed,
-    nodes: masters.flatMap(({ link, status: { phase, client } }) => {
-      const isAvailable = phase === 'ready' && client.state === 'connected' && isResponsive(link, clock)
-      return client.chain === undefined
-        ? []
-        : { ...client.chain, isAvailable, mayRevert: link.member.isDevNode }
-    }),
-    isComplete: masters.length >= Math.max(links.members('master').length, Number(usesGossip)),
-    read: {
-      // A master that has just started knows only that the head was decided before its position.
-      position: Math.max(0, ...readers.map(({ head, applied }) => head?.position ?? applied - 1)),
-      number: Math.max(
-        0,
-        ...readers.map(
-          ({ client, head }) => head?.head.number ?? (client.behind && client.number + client.behind),
-        ),
-      ),
-    },
-    nowMs: clock.nowMs(),
+
+  const nodes = masters.flatMap(({ link, status: { phase, client } }) => {
+    if (client.chain === undefined) return []
+    const isAvailable = phase === 'ready' && client.state === 'connected' && isResponsive(link, clock)
+    return { ...client.chain, isAvailable, mayRevert: link.member.isDevNode }
+  })
+
+  // With gossip, expect at least one master, even if none has been discovered yet.
+  const expected = Math.max(links.members('master').length, usesGossip ? 1 : 0)
+  const read = {
+    position: Math.max(0, ...readers.map(headPositionOf)),
+    number: Math.max(0, ...readers.map(headNumberOf)),
   }
+  return { feed, nodes, isComplete: masters.length >= expected, read, nowMs: clock.nowMs() }
+}
+
+/**
+ * Returns the feed position of the newest head that a master has read. A master that has just started knows only
+ * that the head was decided before its own position.
+ */
+function headPositionOf({ head, applied }: MasterStatus): number {
+  return head?.position ?? applied - 1
+}
+
+/** Returns the number of the newest head that a master has read, or 0 if it is unknown. */
+function headNumberOf({ head, client }: MasterStatus): number {
+  if (head !== undefined) return head.head.number
+  return client.behind === 0 ? 0 : client.number + client.behind
 }

@@ -4,7 +4,7 @@ import type { OptionTable } from '#base/lib/options.ts'
 /** geth's `--rpc.txsync.defaulttimeout` and `--rpc.txsync.maxtimeout`. */
 export const TX_SYNC_SECONDS = { default: 20, max: 60 } as const
 
-/** A gateway applies a change of these in the cluster file without a restart. */
+/** The lists of methods that a gateway reloads from the cluster file without a restart. */
 export const methodListOptions = {
   preferNode: {
     flag: 'prefer-node',

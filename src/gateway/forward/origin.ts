@@ -7,29 +7,38 @@ import type { Origin } from '#gateway/calls/origin.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
-/** A replica's response that was only compared with a dev node's. Beside any other node, the call is not forwarded. */
+/**
+ * The origin of a replica's response that was compared with a dev node's. With any other node, the call would
+ * not be forwarded.
+ */
 export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }
 const CACHE: Origin = { source: 'cache' }
 const REPLICA: Origin = { source: 'replica' }
-/** A replica has answered, but it or another one has asked a node for state. */
+/**
+ * The origin of a replica's response for which that replica, or another one, has fetched state from a node.
+ */
 export const FETCHED: Origin = { source: 'node', reason: 'fetched' }
 
-/** Returns who answered a call as `X-Drover-Sources` reports it. A node's response remains the node's in a cache. */
+/**
+ * Returns who answered a call, as `X-Drover-Sources` reports it. A cached response of a node keeps its
+ * forward reason.
+ */
 export function toCallSource(origin: Origin | undefined): CallSource {
   return { source: origin?.source ?? 'gateway', reason: origin?.reason ?? origin?.sharedReason }
 }
 
 /** Returns the origin of a replica's response. */
 export function originOfItem(item: ResponseItem, isCached?: true): Origin {
-  return isCached ? CACHE : item.usedClient ? FETCHED : REPLICA
+  if (isCached) return CACHE
+  return item.usedClient ? FETCHED : REPLICA
 }
 
 /** Returns the origin of a forwarded call. Without a response, the call still counts as one for the node. */
 export function originOfForward(reason: ForwardReason, response?: ForwardResponse): Origin {
-  // While the head stands still, the cache would hide that every answer came from the node.
-  return response?.isShared && reason !== 'stand_in'
-    ? { source: 'cache', sharedReason: reason }
-    : { source: response?.isUpstream ? 'upstream' : 'node', reason }
+  // Count a shared response as cached, unless it is the stand-in's. While the head is stalled, the cache would
+  // otherwise hide that every answer comes from the node.
+  if (response?.isShared && reason !== 'stand_in') return { source: 'cache', sharedReason: reason }
+  return { source: response?.isUpstream ? 'upstream' : 'node', reason }
 }
 
 /** Returns the origin of a call that goes straight to a master. A private relay counts as an upstream. */

@@ -2,9 +2,10 @@
  * Pins a call to the served chain, so that its result is right at the request's head whichever node or upstream
  * serves it (P3 in docs/internals/promises.md).
  *
- * A block is named by its hash if the method accepts one. Otherwise tags become numbers, and the call carries `at`, a
- * block that must be canonical at the server before and after the call. A call that may read any other block asks for
- * the server's head, and its response is held until that is served (hold.ts).
+ * The pinned call names its block by hash if the method accepts one. Otherwise its tags become numbers, and
+ * it carries `at`, a block that must be canonical at the server before and after the call. A call that may
+ * read any other block also asks for the server's head, and its response is held until that head is served
+ * (hold.ts).
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -29,9 +30,10 @@ export function needAt(call: Unpinned, head: HeadContext, known: KnownBlocks): N
 }
 
 /**
- * Returns the request that is sent for a call.
+ * Pins a call, and returns the request to send to a node or an upstream.
  *
- * @param searched.chainFrom the first block that a replica has searched
+ * @param searched the head, and the first block that a replica has searched
+ * @param known what is known of the blocks that the call selects
  */
 export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks): ForwardRequest {
   const { head } = searched
@@ -40,6 +42,8 @@ export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks)
   const [only] = need.blocks
   const { number = 0, hash } = known[0] ?? {}
   const isRecent = number > head.finalized.number
+
+  // If the method accepts a hash for its block, and that block is served, name it by its hash or else its number.
   if (
     only?.param.takesHash &&
     only.number !== undefined &&
@@ -51,21 +55,26 @@ export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks)
     if (hash !== undefined)
       return { ...request, held: true, blockNumber: number, leftIf: leftIf({ number, hash }, head) }
   }
-  // After a reorg, the node may lack the block, or have the transaction in another one.
+
+  // If the call names a hash on the served chain, have the server check a block that is not finalized. After a
+  // reorg, the server may lack that block, or have the transaction in another one.
   if (need.named !== undefined && hash !== undefined)
     return { ...request, blockNumber: number, ...(isRecent && { at: toCheck({ number, hash }) }) }
-  return {
-    ...request,
-    ...(need.blocks.some((one) => one.number !== undefined && one.value !== 'earliest') && {
-      at: toCheck(anchorOf(need, known, head)),
-    }),
-    // A block that a node has found by its hash may be on a side chain, so only its master can tell that it is final.
-    ...(need.named && isRecent && number <= head.head.number && { blockNumber: number }),
-    reportHeadFrom: reportHeadFrom(call.method, need, searched),
-  }
+
+  const pinned: { -readonly [Key in keyof ForwardRequest]: ForwardRequest[Key] } = request
+  const namesNumber = need.blocks.some((one) => one.number !== undefined && one.value !== 'earliest')
+  if (namesNumber) pinned.at = toCheck(anchorOf(need, known, head))
+  // Pass on the number of a hash only for a recent block. An older one that a node has found by its hash may be
+  // on a side chain, so only the master can tell whether it is finalized.
+  if (need.named && isRecent && number <= head.head.number) pinned.blockNumber = number
+  pinned.reportHeadFrom = reportHeadFrom(call.method, need, searched)
+  return pinned
 }
 
-/** Returns the oldest block of known hash that descends from all that a call reads. A server may lack the later ones. */
+/**
+ * Returns the oldest block with a known hash that descends from all the blocks that a call reads. It is the
+ * best one to check, because a server may not have the later ones yet.
+ */
 function anchorOf({ range }: Need, known: KnownBlocks, { head, finalized }: HeadContext): BlockRef {
   const { to = Infinity } = range ?? {}
   const hash = known.find((block) => block?.number === to)?.hash
@@ -78,7 +87,10 @@ export function toCheck({ number, hash }: BlockRef): NonNullable<ForwardRequest[
   return { number: quantityText(number), hash }
 }
 
-/** Returns `ForwardRequest.reportHeadFrom` for a call that may read a block after the head. */
+/**
+ * Returns `ForwardRequest.reportHeadFrom` for a call that may read a block after the head, and undefined for
+ * any other.
+ */
 export function reportHeadFrom(
   method: string,
   need: Need,
@@ -87,11 +99,16 @@ export function reportHeadFrom(
   const newest = searched?.head.head.number ?? -1
   const isPinned = !need.isOpen && need.blocks.every(({ number = Infinity }) => number <= newest)
   if (isPinned || hasTrait(method, 'lookup')) return undefined
-  // No replica has searched the blocks before `chainFrom`, and no reorg reaches the finalized ones.
-  return searched ? Math.max(Math.min(searched.chainFrom, newest + 1), searched.head.finalized.number + 1) : 0
+  if (searched === undefined) return 0
+
+  // Skip the blocks before `chainFrom`, which no replica has searched, and the finalized ones, which no reorg reaches.
+  return Math.max(Math.min(searched.chainFrom, newest + 1), searched.head.finalized.number + 1)
 }
 
-/** reth forgets a block as soon as a reorg removes it, and by default proves only its own head. */
+/**
+ * Lists the errors which mean that a block has left the node's chain, or is no longer its head. reth forgets
+ * a block as soon as a reorg removes it, and by default proves only its own head.
+ */
 function leftIf({ number, hash }: BlockRef, { head, finalized }: HeadContext): ErrorKind[] {
   if (hash === head.hash) return ['unknownBlock', 'prunedState']
   return number > finalized.number ? ['unknownBlock'] : []

@@ -10,16 +10,16 @@ import { REPLICA_TRACERS, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/tabl
 /** The name of the default tracer in the lists. */
 const STRUCT_LOGS = 'structLogs'
 const TRACERS: readonly string[] = [...REPLICA_TRACERS, STRUCT_LOGS]
-/** These describe the server itself. */
+/** Matches the methods that describe the server itself, whose results differ between a replica and a node. */
 const ABOUT_SERVER = /^(drover_|web3_clientVersion$|net_(listening|peerCount)$|eth_accounts$)/
 
 export type MethodLists = Readonly<Record<'preferNode' | 'skipSelfCheck', readonly string[]>>
 
 /** The methods for which a replica and a node should give the same result. */
-export const SHARED_METHODS: readonly string[] = Object.entries(METHODS).flatMap(
-  ([name, { where, forwarded }]) =>
-    where === 'replica' && (forwarded || hasTrait(name, 'constant')) && !ABOUT_SERVER.test(name) ? name : [],
-)
+export const SHARED_METHODS: readonly string[] = Object.entries(METHODS)
+  .filter(([name, { where, forwarded }]) => where === 'replica' && (forwarded || hasTrait(name, 'constant')))
+  .map(([name]) => name)
+  .filter((name) => !ABOUT_SERVER.test(name))
 
 /** Returns true if a list has a call's method, or one of its tracers. */
 export function isListed(call: NodeCall, list: readonly string[]): boolean {
@@ -38,7 +38,10 @@ export function entryFor(call: NodeCall): string {
   return tracersOf(call)[0] ?? call.method
 }
 
-/** Returns true if a node gets calls like this one only with `unboundedCalls`, unless they state little gas. */
+/**
+ * Returns true if calls like this one are forwarded only with `--forward-methods unboundedCalls`, unless they
+ * have a low gas limit.
+ */
 export function mayBeUnbounded({ method, params }: NodeCall): boolean {
   const withoutGas = method === 'debug_traceCall' ? (params as unknown[]).with(0, {}) : params
   return boundOf({ method, params: withoutGas }, 0).kind === 'unbounded'

@@ -10,7 +10,10 @@ interface RankedNode {
   readonly client?: ClientStatus | undefined
 }
 
-/** Orders the nodes for a key. The masters of one node stay together, and all gateways know them by the same names. */
+/**
+ * Orders the nodes for a key. It hashes the node's id, or else its master's name, so all gateways get the
+ * same order, and several masters of one node are adjacent.
+ */
 export function rankFor<N extends RankedNode>(key: string, nodes: readonly N[]): readonly N[] {
   if (nodes.length < 2) return nodes
 

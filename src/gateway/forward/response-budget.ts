@@ -1,7 +1,8 @@
 /**
- * Bounds the responses to the calls of one body that are routed one by one. All of them stay in memory until the last
- * one arrives, except that one may be a stream: like geth, a batch includes the response that exceeds its limit.
- * Once a node has lost a heavy call of the body, no further one is sent.
+ * Limits the total size of the responses to those calls of one body that are routed one by one. All of them
+ * stay in memory until the last one arrives. One of them may be a stream, because, as in geth, a batch
+ * includes the response that exceeds its limit. Once a node has become unreachable during a heavy call, no
+ * further heavy call of the body is sent.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
@@ -19,13 +20,22 @@ import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
-/** A body that holds more than this gives up under memory pressure, which frees it. Any other waits. */
+/**
+ * The most bytes that a body may hold while it waits under memory pressure. A body with more fails, which
+ * frees them.
+ */
 const WAITING_BYTES_MAX = 1024 * 1024
+
+/** The error for a call that fails because the gateway is low on memory. */
 export const OUT_OF_MEMORY = gatewayError(retryError('low_memory'))
 
 export class ResponseBudget {
+  /** The size of the responses so far. */
   bytes = 0
+  /** Set once a node has become unreachable during a heavy call of the body. */
   hasLostNode = false
+
+  /** Aborts the heavy calls in flight when the budget is spent. */
   #spent: AbortController | undefined
   readonly #isShort: MemoryGuard['isShort']
 
@@ -33,42 +43,54 @@ export class ResponseBudget {
     this.#isShort = isShort
   }
 
-  /** Makes the calls to a source count against the budget. */
+  /**
+   * Wraps the `Ask` of a source, so that its responses count against the budget, and calls fail once that is
+   * spent.
+   */
   within(ask: Ask): Ask {
     return async (call, limits) => {
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
       if (this.hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
       if (this.#isShort())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
+
       const reply = await ask(call, isHeavy(call) ? this.#untilSpent(limits) : limits)
       if (reply.value?.streamed) this.admit(reply.value.streamed.stream)
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
-      // A response that was dropped under memory pressure must not look as if the source had failed.
+
+      // Blame a lost read on memory pressure if there is any, because the gateway may have dropped the
+      // response itself.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
       if (this.#isShort(reply.value?.json.length) && mayBeDropped)
         return { kind: 'answer', value: OUT_OF_MEMORY }
+
       this.hasLostNode ||= reply.value === HEAVY_CALL_LOST
       this.bytes += reply.value?.json.length ?? 0
       return this.#stopIfSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
     }
   }
 
-  /** Counts a streamed response. If there is no room for it, cancels it and returns false. */
+  /** Counts a streamed response. If that exceeds the budget, cancels the stream and returns false. */
   admit(stream: ByteStream): boolean {
     this.bytes += STREAMED_BYTES_MIN
     if (this.#stopIfSpent()) stream.cancel()
     return !this.isSpent()
   }
 
+  /** Returns true if the budget is spent, and then aborts the heavy calls in flight. */
   #stopIfSpent(): boolean {
     if (!this.isSpent()) return false
+
     this.#spent?.abort()
-    this.#spent = undefined // a rebind returns the budget
+    this.#spent = undefined // a rebind restores the budget, and later calls then need a new signal
     return true
   }
 
-  /** Cancels a call once there is no room for its response, so that no node builds it and no master reads it. */
+  /**
+   * Returns limits that abort a call once the budget is spent, so that no node builds a response that would
+   * be dropped.
+   */
   #untilSpent(limits: CallLimits): CallLimits {
     const { caller } = limits
     this.#spent ??= new AbortController()
@@ -79,7 +101,7 @@ export class ResponseBudget {
     return this.bytes > BYTES_MAX
   }
 
-  /** Reads a replica's response into memory. */
+  /** Reads a replica's response into memory, and counts it against the budget. */
   async collect(text: ResponseText): Promise<Reply<ForwardResponse | ResponseItem>> {
     try {
       const bytes = await collectBody({ body: text }, Math.max(0, BYTES_MAX - this.bytes))
@@ -90,9 +112,8 @@ export class ResponseBudget {
       }
     } catch (error) {
       if (faultCode(error) === undefined) throw error
-      return faultCode(error) === 'net/response-too-large'
-        ? { kind: 'answer', value: TOO_LARGE }
-        : { kind: 'lost' }
+      if (faultCode(error) === 'net/response-too-large') return { kind: 'answer', value: TOO_LARGE }
+      return { kind: 'lost' }
     }
   }
 }

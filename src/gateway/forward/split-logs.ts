@@ -19,12 +19,15 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
   const { call, head, lack } = route
   const { from = Infinity, to = 0 } = needOf(call, { head }).range ?? {}
   const oldest = route.oldestLogs()
-  if (lack?.reason !== 'old_block' || from >= oldest || to < oldest || to > head.head.number)
-    return route.fromAnyone()
+  const spansOldest = from < oldest && oldest <= to && to <= head.head.number
+  if (lack?.reason !== 'old_block' || !spansOldest) return route.fromAnyone()
+
   caller.explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
   const [filter] = call.params as [object]
   const part = (first: number, last: number): Call =>
     ownCall(call.method, [{ ...filter, fromBlock: quantityText(first), toBlock: quantityText(last) }])
+
+  // Read the older part from a node. A result that has to be streamed is too large to be joined.
   const [pinned] = route.pinned.params as [object]
   const older = await route.fromAnyone({ params: [{ ...pinned, toBlock: quantityText(oldest - 1) }] })
   if (older.kind === 'result' && older.streamed !== undefined) {
@@ -32,9 +35,12 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
     return toForwardResponse(logsTooLarge({ from, to: oldest - 1 }))
   }
   if (older.kind !== 'result' || !older.json.startsWith('[')) return older
+
+  // Read the recent part from a replica, and join the two.
   const readRecent = async (last: number): Promise<ForwardResponse> => {
     const rest = route.beside(part(oldest, last))
-    // The replicas may have pruned further blocks in the meantime.
+    // Split again if no replica serves it, because the replicas may have pruned further blocks in the
+    // meantime.
     const served = (await rest.fromReplicas()) ?? (await readSplitLogs(rest, logsMax, caller))
     route.isStale ||= rest.isStale
     return served.kind === 'responded' ? readResponse(served.json) : (served as ForwardResponse)
@@ -43,17 +49,21 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
     withinLogLimits({ ...part(from, last), head }, join(older, recent), logsMax)
   const recent = await readRecent(to)
   if (recent.kind === 'result') return joinUpTo(to, recent)
-  // The caller needs a range that starts where its own does, so the older logs count too.
+
+  // If the recent part was too large, suggest a range that starts at the caller's `from`. The older logs
+  // count towards the limit too, so check the replica's suggestion together with them.
   const { code, data } = JSON.parse(recent.json) as RpcError
   if (code === CODE.tooLarge) return toForwardResponse(logsTooLarge({ from, to: oldest - 1 }))
   const suggested = Number((data as { readonly to?: unknown } | undefined)?.to)
   if (Number.isNaN(suggested)) return recent
+
   const fitting = await readRecent(Math.max(oldest, suggested))
   if (fitting.kind === 'error') return toForwardResponse(tooManyLogs(logsMax, { from, to: oldest - 1 }))
   const joined = joinUpTo(suggested, fitting)
   return joined.kind === 'error' ? joined : toForwardResponse(tooManyLogs(logsMax, { from, to: suggested }))
 }
 
+/** Concatenates two lists of logs without parsing them. Returns `recent` if that is not a list. */
 function join(older: ForwardResponse, recent: ForwardResponse): ForwardResponse {
   if (recent.kind === 'error' || !recent.json.startsWith('[')) return recent
   const lists = [older, recent].map(({ json }) => json.slice(1, -1)).filter((list) => list !== '')

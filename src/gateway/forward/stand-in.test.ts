@@ -170,15 +170,11 @@ test('no method reads or reveals a block after the served head through a stand-i
     if (method.where !== 'replica' || !method.forwarded || /RawTransaction(ByHash)?$|BadBlock/.test(name))
       return []
     const values = selectors[params[index]?.type ?? ''] ?? []
-    const valid: unknown[] = params.map(({ name, type, isList, mayBeNull }) =>
-      name === 'bundles'
-        ? [{ transactions: [] }]
-        : isList
-          ? []
-          : mayBeNull
-            ? null
-            : (VALID[name] ?? VALID[type] ?? {}),
-    )
+    const valid: unknown[] = params.map(({ name, type, isList, mayBeNull }) => {
+      if (name === 'bundles') return [{ transactions: [] }]
+      if (isList) return []
+      return mayBeNull ? null : (VALID[name] ?? VALID[type] ?? {})
+    })
     return values.map((value) => rpc(name, valid.with(index, value)))
   })
   for (let at = 0; at < calls.length; at += 50) {

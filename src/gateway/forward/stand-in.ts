@@ -1,8 +1,10 @@
 /**
- * What a replica does for a call before it passes it on, done by the gateway while no replica can
- * (docs/internals/routing.md): it validates the call, and finds the blocks that its hashes name.
+ * Lets a node serve reads while no replica is available (docs/internals/routing.md). The gateway then does
+ * what a replica would do before it passes a call on: it validates the call, and looks up the blocks that its
+ * hashes name.
  *
- * Nodes are usually ahead of the served head, so a later block is reported as unknown (P3 in docs/internals/promises.md).
+ * Nodes are usually ahead of the served head, so a later block is reported as unknown (P3 in
+ * docs/internals/promises.md).
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -35,12 +37,18 @@ import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
-/** Results that a replica has without reading anything. A node's own accounts stay hidden. */
+/**
+ * The results that a replica returns without reading anything. They are not forwarded, so a node's own
+ * accounts stay hidden.
+ */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
-/** The parent of a block in RLP. See `parentSelectors`. */
+/** Describes the two values from `parentSelectors` as block parameters, for `needOf`. */
 const PARENT = [0, 1].map((index) => ({ index, by: 'block' as const }))
 
-/** Returns the response to a call that is invalid, exceeds a limit or has a constant result. */
+/**
+ * Returns the response to a call that is invalid, exceeds a limit or has a constant result, and undefined for
+ * any other.
+ */
 export function checkCall(
   call: Call,
   head: HeadContext,
@@ -50,14 +58,19 @@ export function checkCall(
   return orFailure(() => {
     if (hasTraceFormat(method) && call.traceFormat === undefined)
       return gatewayError(retryError('no_replica'))
+
     checkParams(method, given, call.traceFormat)
     if (Object.hasOwn(CONSTANTS, method)) return toForwardResponse({ result: CONSTANTS[method] })
+
     if (methodOf(method)?.forwarded && !PASS_THROUGH.has(method)) checkAtHead(call, head, settings)
     return checkLimits(call, head, settings)
   })
 }
 
-/** Returns the response to a call that exceeds a limit. A replica may pass a call on before it has checked those. */
+/**
+ * Returns the error for a call that exceeds a limit, or undefined. A replica may pass a call on before it
+ * checks the limits.
+ */
 export function checkLimits(
   call: Call,
   head: HeadContext,
@@ -65,11 +78,12 @@ export function checkLimits(
 ): ForwardResponse | undefined {
   return orFailure(() => {
     if (methodOf(call.method)?.forwarded) checkRange(call, head, settings)
-    timeoutMsOf(traceOptionsOf(call) ?? {})
+    timeoutMsOf(traceOptionsOf(call) ?? {}) // throws if the trace's timeout is invalid
     return undefined
   })
 }
 
+/** Runs a check, and turns an `RpcFailure` that it throws into a response. */
 function orFailure(check: () => ForwardResponse | undefined): ForwardResponse | undefined {
   try {
     return check()
@@ -84,29 +98,34 @@ export function isClientOnly(call: Call): boolean {
   return PASS_THROUGH.has(call.method) || clientTracersOf(call).length > 0 || needOf(call).isPending
 }
 
-/** An outcome, and whether the absent replicas are known to have nothing better. */
+/** The outcome of a call at a stand-in. */
 export type StandInReply = Reply<ForwardResponse> & {
+  /** Set if the unavailable replicas are known to have no better response. */
   readonly isBeyondReplicas?: boolean
-  /** Set if the answer says that the call's block or transaction does not exist. */
+  /** Set if the answer reports that the call's block or transaction does not exist. */
   readonly isDenial?: true
 }
 
 type Send = (request: ForwardRequest) => Promise<Reply<ForwardResponse>>
 
+/** Serves calls at a node in place of the replicas, and remembers what those replicas store. */
 export class StandIn {
   readonly #masters: Pick<MasterSelector, 'ordered' | 'current'>
   readonly #clock: Clock
   readonly #expectsReplica: () => boolean
-  /** The first block that a replica has had, and the most blocks below its head for which one has had state. */
+
+  /** The oldest block that any replica has had. */
   #oldestBlock = Infinity
+  /** The longest state history that any replica has had, in blocks. */
   #stateBlocks = 0
   /** The head that a ready replica has reported last. */
   #replicaHead: number | undefined
   /** The verified head that a ready replica has reported last. */
   verifiedNumber: number | undefined
+  /** The served head that a node was found to have left, and when that was first seen. */
   #left: { readonly hash: string; readonly sinceMs: number } | undefined
 
-  /** @param expectsReplica returns false if none can come without a change of the configuration */
+  /** @param expectsReplica returns false if no replica can join without a change of the configuration */
   constructor(
     masters: Pick<MasterSelector, 'ordered' | 'current'>,
     expectsReplica: () => boolean,
@@ -120,52 +139,68 @@ export class StandIn {
   /** Remembers what a replica stores, which still matters once it is gone. */
   onStatus({ member }: Link, status: Status): void {
     if (status.kind !== 'status') return
-    if (status.phase === 'ready')
-      [this.verifiedNumber, this.#replicaHead] = [status.verifiedNumber, status.head.head.number]
+
+    if (status.phase === 'ready') {
+      this.verifiedNumber = status.verifiedNumber
+      this.#replicaHead = status.head.head.number
+    }
     if (member.holds !== 'state')
       this.#oldestBlock = Math.min(this.#oldestBlock, status.backfilledFrom ?? status.chainFrom)
     if (member.holds !== 'index' && status.phase === 'ready')
       this.#stateBlocks = Math.max(this.#stateBlocks, status.head.head.number - status.historyFrom)
   }
 
+  /** Returns true if any node can serve reads in place of the replicas. */
   readonly isAvailable = (): boolean => this.#masters.ordered().length > 0
 
-  /** Returns how long ago a node was first found to have left this head, unless one has had it since. */
+  /**
+   * Returns how long ago a node was first found to have left this head. Returns undefined if none was, or if
+   * a node has had it since.
+   */
   leftForMs({ head }: HeadContext): number | undefined {
     return this.#left?.hash === head.hash ? this.#clock.nowMs() - this.#left.sinceMs : undefined
   }
 
-  /** Returns true if replicas may have older blocks than those for which the nodes have this resource. */
+  /** Returns true if the nodes may lack a resource for old blocks that replicas have. */
   mayLack(resource: Resource): boolean {
     const kept = this.#masters.current().map((link) => clientOf(link)?.profile?.oldest[resource] ?? 0)
     return kept.length > 0 && Math.min(...kept) > Math.max(1, this.#oldestStored('blocks'))
   }
 
-  /** Returns the oldest block that the absent replicas have. Those that the gateway has never seen may have all. */
+  /**
+   * Returns the oldest block or state that the unavailable replicas have. If none has been seen yet, an
+   * expected one may have everything.
+   */
   #oldestStored(what: 'blocks' | 'state'): number {
     if (this.#replicaHead === undefined) return this.#expectsReplica() ? 0 : Infinity
     return what === 'blocks' ? this.#oldestBlock : this.#replicaHead - this.#stateBlocks
   }
 
-  /** Notes from each call whether its node has the head. Without replicas, the head is unlikely to follow a reorg. */
+  /**
+   * Wraps `send` to track whether the nodes still have `head`. Once they have lacked it for too long, calls
+   * fail instead of waiting, because without replicas the served head is unlikely to follow a reorg.
+   */
   watch(head: HeadContext, send: Send): Send {
     return async (request) => {
       const reply = await send(request)
       const { kind, value, left } = reply
+
       const hasHead =
         value?.kind === 'result' && !value.isHistory && (request.at?.hash === head.head.hash || request.held)
       const leftMs = this.leftForMs(head)
       if (hasHead && leftMs !== undefined) this.#left = undefined
       if (left !== undefined && leftMs === undefined)
         this.#left = { hash: head.head.hash, sinceMs: this.#clock.nowMs() }
+
       const isOver = kind === 'left' && (leftMs ?? 0) >= gatewayLimits.outageWaitMaxMs.value
       return isOver ? { kind: 'refused', value } : reply
     }
   }
 
   /**
-   * Like `serve`, for a call whose hashes are of blocks that were once served. Its result holds on any branch and above
-   * the head, so it needs no lookup, and no reorg makes it wait.
+   * Serves a call whose hashes name blocks that were once served. Its result is valid on any branch, and even
+   * above the head, so the call is sent without a lookup and does not wait after a reorg. Falls back to
+   * `serve` if it fails.
    */
   async serveAgain(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
     const { blocks } = needOf(call, { head })
@@ -174,18 +209,22 @@ export class StandIn {
     return reply && reply.value?.kind !== 'error' ? reply : this.serve(call, head, send)
   }
 
-  /** Serves a valid call at one node or upstream. */
+  /** Serves a valid call at one node or upstream, as a replica at `head` would. */
   async serve(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
     const { method, params } = call
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
-    // Without replicas, only a node head moves. At any other, no response can be held, and pruned state shows no reorg.
+
+    // Without replicas, the served head moves only if it is a node head. At any other head, do not ask for a
+    // response to be held, and do not take pruned state for a reorg, because the wait would never end.
     const isMoving = isNodeHead(head)
     if (methodOf(method)?.data === 'server') {
       const request = isMoving ? pin(call, { head, chainFrom: head.head.number + 1 }, []) : { method, params }
       return { ...(await send(request)), isBeyondReplicas: isClientOnly(call) }
     }
+
+    // Find the number of each block that the call names, and deny the call if one is after the head.
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
     const numbers = await this.#numbersOf(blocks, head, send)
@@ -193,34 +232,44 @@ export class StandIn {
     const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
     if (later !== undefined && !isClientOnly(call))
       return deny(call, { block: later, number: numbers[0], head }, send)
-    // Naming the head by its hash saves the master two calls to check `at`.
-    const known = numbers.map((number, i) =>
-      number === undefined
-        ? undefined
-        : number === head.head.number && !blocks[i]?.named
-          ? head.head
-          : { number },
-    )
+
+    const known = numbers.map((number, i) => {
+      if (number === undefined) return undefined
+      // Name the head by its hash, which saves the master the two calls that check `at`.
+      return number === head.head.number && !blocks[i]?.named ? head.head : { number }
+    })
     const pinned: ForwardRequest =
       parent && !later ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
     const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
+
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
-    const judged = this.#judge(call, reply, oldest)
-    if (judged.isBeyondReplicas || reply.value?.errorKind !== 'prunedState') return judged
-    // Replicas keep no history for a block that a reorg has removed.
-    return { ...judged, isBeyondReplicas: await isRemoved(blocks[0], { number: oldest, head }, send) }
+    const classified = this.#classify(call, reply, oldest)
+    if (classified.isBeyondReplicas || reply.value?.errorKind !== 'prunedState') return classified
+
+    // Accept "pruned state" for a block that a reorg has removed, because replicas keep no state for it either.
+    return { ...classified, isBeyondReplicas: await isRemoved(blocks[0], { number: oldest, head }, send) }
   }
 
-  /** A node's report of missing data, or of a limit that replicas lack, is final only if no replica can do better. */
-  #judge(call: Call, reply: Reply<ForwardResponse>, oldest: number): StandInReply {
+  /**
+   * Decides whether a replica could do better than a node's reply. A report of missing data, or of a limit that
+   * replicas do not have, is final only if none could.
+   *
+   * @param oldest the oldest block that the call reads
+   */
+  #classify(call: Call, reply: Reply<ForwardResponse>, oldest: number): StandInReply {
     const { json, errorKind } = reply.value ?? {}
     const isNull = reply.kind === 'answer' && json === 'null' && hasTrait(call.method, 'everyBlock')
     const isOverLimit = errorKind === 'tooLarge' && traceOptionsOf(call) !== undefined
-    const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
-    // Replicas compute trace_* from a node's state, too.
+
+    // A replica can do better at any age if the node lacks the method or refuses a trace_* call, because replicas
+    // can compute trace_* from a node's state. Otherwise it needs the block, or its state.
     const isAnyAge = errorKind === 'unsupported' || (errorKind === 'unbounded' && hasTraceFormat(call.method))
+    const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
     const isOlder = !isAnyAge && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
-    const kind = isNull ? 'tentative' : isOverLimit ? 'lacks' : reply.kind
+
+    let { kind } = reply
+    if (isNull) kind = 'tentative'
+    else if (isOverLimit) kind = 'lacks'
     return { ...reply, kind, isBeyondReplicas: isClientOnly(call) || isOlder }
   }
 
@@ -233,17 +282,21 @@ export class StandIn {
     const numbers = new Map(
       [head.head, head.safe, head.finalized].map(({ hash, number }) => [`block ${hash}`, number]),
     )
+
     for (const { hash, by } of blocks.flatMap(({ named }) => named ?? [])) {
       if (numbers.has(`${by} ${hash}`)) continue
+
       const { method, flags, field, resource } = LOOKUPS[by]
       const reply = await send({ method, params: [hash, ...flags], head, at: toCheck(head.head) })
       const { value } = reply
       if (value?.errorKind === 'prunedHistory') return { ...reply, isBeyondReplicas: !this.mayLack(resource) }
       if (value?.kind !== 'result') return withoutResponse(reply)
+
       const found = JSON.parse(value.json) as Readonly<Record<string, unknown>> | null
       if (found === null && this.mayLack(resource)) return { kind: 'lacks' }
       numbers.set(`${by} ${hash}`, Number(found?.[field] ?? Infinity))
     }
+
     return blocks.map(({ number, named }) => (named ? numbers.get(`${named.by} ${named.hash}`) : number))
   }
 }
@@ -255,13 +308,17 @@ async function isRemoved(
   send: Send,
 ): Promise<boolean> {
   if (block?.named?.by !== 'block') return false
+
   const params = [quantityText(number), false]
   const { value } = await send({ method: 'eth_getBlockByNumber', params, head, at: toCheck(head.head) })
   const hash = value?.kind === 'result' ? JSON.parse(value.json)?.hash : undefined
   return hash !== undefined && hash !== block.named.hash
 }
 
-/** Responds to a call whose `block` is unknown or later than the head. `number` is that of its first block. */
+/**
+ * Responds "not found" to a call whose `block` is unknown or later than the head. `number` is that of the
+ * call's first block.
+ */
 async function deny(
   call: Call,
   { block, number, head }: { block: SelectedBlock; number: number | undefined; head: HeadContext },
@@ -269,14 +326,20 @@ async function deny(
 ): Promise<StandInReply> {
   const unindexed = await reportOfShortIndex(call, number, send)
   if (unindexed !== undefined) return unindexed
+
+  // Let the node validate any parameters that only it understands, because their error takes precedence.
   const checked = hasClientParams(call) ? await send({ method: call.method, params: call.params }) : undefined
   if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
-  // Another node may have kept an older block with that hash.
+
+  // Make the denial of a hash tentative, because another node may have kept an older block with that hash.
   const kind = block.named ? 'tentative' : 'answer'
   return { kind, value: unknownBlockResponse(call, block, head), isDenial: true, isBeyondReplicas: true }
 }
 
-/** Returns the error of geth's trace_* for a transaction that was not found, and may be older than its index. */
+/**
+ * Returns the error of geth's trace_* for a transaction that was not found and may be older than the node's
+ * transaction index. Returns undefined in any other case.
+ */
 async function reportOfShortIndex(
   { method, params, traceFormat }: Call,
   blockNumber: number | undefined,
@@ -284,16 +347,21 @@ async function reportOfShortIndex(
 ): Promise<StandInReply | undefined> {
   if (traceFormat !== 'geth' || !hasTrait(method, 'byTransaction') || blockNumber !== Infinity)
     return undefined
+
   const reply = await send({ method, params })
   return reply.value?.errorKind === 'prunedHistory' ? { ...reply, isBeyondReplicas: true } : undefined
 }
 
+/** How to find the block number of each kind of hash, and what a node must have kept for that. */
 const LOOKUPS = {
   block: { method: 'eth_getBlockByHash', flags: [false], field: 'number', resource: 'blocks' },
   transaction: { method: 'eth_getTransactionByHash', flags: [], field: 'blockNumber', resource: 'tx' },
 } as const
 
-/** Returns the outcome of an attempt in which a preparatory call has failed. The caller must not get its response. */
+/**
+ * Returns the outcome of an attempt in which a preparatory call has failed. It drops the node's response,
+ * which is not one to the caller's own call.
+ */
 export function withoutResponse(reply: Reply<ForwardResponse>): Reply<ForwardResponse> {
   const { value } = reply
   return value === undefined || value.isOwn || value === TOO_LARGE ? reply : { kind: 'lacks' }

@@ -11,6 +11,7 @@ export function success(call: RpcCall, response: ForwardResponse): Settled {
     stream?.cancel()
     return {}
   }
+
   const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
   const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
   const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`

@@ -19,7 +19,7 @@ export function isAbsent({ json }: ForwardResponse): boolean {
   return json === 'null' || json === '"0x"'
 }
 
-/** Returns true if a response has one of the forms in which nodes say that they do not know a hash. */
+/** Returns true if a response has one of the forms in which nodes report an unknown hash. */
 export function isNotFound(method: string, { kind, json, errorKind }: ForwardResponse): boolean {
   if (kind === 'error') return errorKind !== 'reverted' && json.includes('not found')
   return json === 'null' || (hasTrait(method, 'raw') && (json === '"0x"' || json === '[]'))
@@ -38,11 +38,13 @@ export function atServedHead(
 ): ForwardResponse {
   if (response.kind === 'error' || !hasTrait(method, 'lookup') || !hasTrait(method, 'namesBlock'))
     return response
+
   const found = JSON.parse(response.json) as Record<string, unknown> | null
   const { blockNumber } = found ?? {}
   if (found === null || typeof blockNumber !== 'string') return response
   if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response
   if (preconfirmations && Number(blockNumber) > head.head.number) return response
+
   if (method === 'eth_getTransactionReceipt') return { ...response, json: 'null' }
   return { ...response, json: JSON.stringify(pendingObject(found)) }
 }

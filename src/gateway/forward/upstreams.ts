@@ -30,10 +30,12 @@ import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
+/** How long a call waits for an upstream to get the served head, if there is a further upstream to try. */
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
+/** The timeout of a call at an upstream that is not the last one. */
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
-/** How long an upstream that is far behind is assumed to stay so. */
+/** How long a measurement of an upstream's lag is reused. */
 const LAG_TTL_MS = 5_000
 
 /** Why an upstream has not served a call, and what that means to the planner. */
@@ -47,14 +49,15 @@ const FAILURES = {
   'lacks the data': 'lacks',
 } as const
 type Failure = keyof typeof FAILURES
-/** An upstream's place among those of a call. */
-type Place = 'earlier' | 'last'
+/** Whether an upstream is the last one that a call can try. */
+type Order = 'earlier' | 'last'
 
+/** What has been learned about an upstream since it was probed at `atMs`. */
 interface UpstreamInfo {
   readonly atMs: number
   readonly isOurChain: boolean
   readonly unknownMethods: Set<string>
-  /** Probed at the first call of trace_*. */
+  /** Its format of trace_*, which is probed at the first such call. */
   traces?: { readonly format: TraceFormat | undefined } | undefined
 }
 
@@ -66,18 +69,21 @@ interface Deps {
 }
 
 /**
- * An upstream may be the operator's own archive node, so it gets no unbounded work either. Returns the parameters to
- * send, or what cannot be limited.
+ * Limits the work of a call as for a node, because an upstream may be the operator's own archive node.
+ * Returns the parameters to send, or a description of what cannot be limited.
  */
 function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
   const bound = boundOf(
     { ...call, blockNumber: call.blockNumber ?? call.head?.head.number },
     DEFAULT_SETTINGS.callGasMax,
   )
+
   if (call.isTrusted || bound.kind === 'bounded') return call
   if (bound.kind === 'unbounded') return bound.what
   if (bound.of === 'block') return 'the struct logs of a whole block'
-  // A result that is cut at this limit is too large to be received.
+
+  // Limit the struct logs to the largest response that is accepted. Do not stream them, so that a truncated
+  // trace is rejected as too large.
   return {
     mayStream: false,
     params:
@@ -86,19 +92,27 @@ function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'm
 }
 
 export class Upstream {
-  /** It sends no status, so only an attempt shows whether it is up. */
+  /**
+   * The upstream as the planner sees it. It is always ready, because it sends no status: only an attempt
+   * shows whether it is up.
+   */
   readonly source: Source
   readonly endpoint: Endpoint
   readonly #deps: Deps
+
   /**
-   * Counts only the gateway's own probe, which follows each failure, so that a caller's heavy calls cannot
-   * open the breaker.
+   * The circuit breaker. It counts only the failures of the gateway's own probe, which follows each failed
+   * call, so that a caller's heavy calls cannot open it.
    */
   readonly #breaker = new CircuitBreaker()
   #info: UpstreamInfo | undefined
+  /** Set if a call has failed since the last successful probe. */
   #hasFailed = false
-  /** The last block that it lacked, and since when it has lacked each one that was asked for. */
+  /**
+   * The last block that the upstream lacked, and since when it has lacked every block that it was asked for.
+   */
   #lag: { readonly number: number; readonly sinceMs: number } | undefined
+  /** The last measurement of how many blocks the upstream is behind. */
   #measured: { readonly blocks: number; readonly atMs: number } | undefined
 
   constructor(endpoint: Endpoint, deps: Deps) {
@@ -107,57 +121,69 @@ export class Upstream {
     this.#deps = deps
   }
 
-  /** Sends a call to this upstream. Only the last one has all of the request's time. */
+  /** Sends a call to this upstream. Only the last upstream may use all of the request's remaining time. */
   async request(
     call: ForwardRequest,
     { untilMs, caller }: CallLimits,
-    place: Place,
+    order: Order,
   ): Promise<Reply<ForwardResponse>> {
     const params = boundedParams(call)
     if (typeof params === 'string')
       return { kind: 'lacks', value: { ...toForwardResponse({ error: refusal(params) }), isOwn: true } }
-    const ownMs = place === 'last' ? Infinity : this.#deps.clock.nowMs() + FAILOVER_MS
+
+    const ownMs = order === 'last' ? Infinity : this.#deps.clock.nowMs() + FAILOVER_MS
     const response = await this.#request(
       { ...call, ...params },
       { untilMs: Math.min(untilMs, ownMs), caller },
-      place,
+      order,
     )
+
     const hasFailed = typeof response === 'string'
     caller.explain?.(`${this.endpoint.name}: ${hasFailed ? response : 'responded'}`)
-    return hasFailed
-      ? { kind: FAILURES[response] }
-      : { kind: 'answer', value: { ...response, isUpstream: true } }
+    if (hasFailed) return { kind: FAILURES[response] }
+    return { kind: 'answer', value: { ...response, isUpstream: true } }
   }
 
-  async #request(call: ForwardRequest, limits: CallLimits, place: Place): Promise<ForwardResponse | Failure> {
+  /** Sends a call, with the checks before and after it. Returns its response, or why there is none. */
+  async #request(call: ForwardRequest, limits: CallLimits, order: Order): Promise<ForwardResponse | Failure> {
     const { method, params, at, reportHeadFrom: from, mayStream } = call
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
     if (info.unknownMethods.has(method)) return 'lacks the method'
+
     const mismatch = call.traceFormat && (await this.#checkTraceFormat(call, info, limits))
     if (mismatch !== undefined) return mismatch
-    const lag = at && (await this.#check(at, limits, place))
+    const lag = at && (await this.#checkCanonical(at, limits, order))
     if (lag !== undefined) return lag
+
     const response = await (method === 'eth_getAccountInfo'
       ? this.#accountInfo(params, limits)
       : this.#call(method, params, { ...limits, mayStream }))
     if (response === undefined) return 'no response'
     if (response.errorKind === 'unsupported') return this.#noteRefusal(method, info, limits)
-    // A pruned node returns null too, so null does not prove that an object is absent.
+
+    // Treat null as missing data. It does not prove that an object is absent, because a pruned node returns
+    // it too.
     const isAbsent = response.json === 'null' || (response.json === '"0x"' && hasTrait(method, 'raw'))
     if (isMissingData(response.errorKind) || isAbsent) return 'lacks the data'
-    if (at && (await this.#check(at, limits, place))) return 'lacks the served head'
+
+    // Check the block again, because the upstream may have had a reorg during the call.
+    if (at && (await this.#checkCanonical(at, limits, order))) return 'lacks the served head'
     if (from === undefined) return response
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
   }
 
-  /** A server may have refused only a call's parameters, such as one tracer. That must not cost other callers the method. */
+  /**
+   * Remembers a method as unsupported if the upstream also refuses it without parameters. It may have refused
+   * only this call's parameters, such as one tracer, and that must not disable the method for other callers.
+   */
   async #noteRefusal(method: string, info: UpstreamInfo, limits: CallLimits): Promise<Failure> {
     if ((await this.#call(method, [], limits))?.errorKind === 'unsupported') info.unknownMethods.add(method)
     return 'lacks the method'
   }
 
+  /** Sends one request. If there is no response, the upstream is probed again before the next call. */
   async #call(
     method: string,
     params: unknown,
@@ -168,31 +194,36 @@ export class Upstream {
     return response
   }
 
+  /** Returns a failure if a trace_* call needs another format than the upstream has. */
   async #checkTraceFormat(
     call: ForwardRequest,
     info: UpstreamInfo,
     limits: CallLimits,
   ): Promise<Failure | undefined> {
     if (!hasTraceFormat(call.method)) return undefined
+
     info.traces ??= await this.#probeTraces(limits)
     if (info.traces === undefined) return 'no response'
     return info.traces.format === call.traceFormat ? undefined : 'lacks the trace format'
   }
 
+  /** Probes the upstream's format of trace_*. Returns undefined if it has not responded. */
   async #probeTraces(limits: CallLimits): Promise<UpstreamInfo['traces']> {
     let hasResponded = true
     const format = await probeTraceFormat(async (method, params) => {
       const response = await this.#call(method, params, limits)
       hasResponded &&= response !== undefined
       if (response?.kind !== 'error') return undefined
-      return response.errorKind === 'unsupported'
-        ? 'unsupported'
-        : (JSON.parse(response.json) as RpcError).code
+      if (response.errorKind === 'unsupported') return 'unsupported'
+      return (JSON.parse(response.json) as RpcError).code
     })
     return hasResponded ? { format } : undefined
   }
 
-  /** Few providers have the method, and they refuse it in many ways. */
+  /**
+   * Composes `eth_getAccountInfo` from standard methods, because few providers have it, and they refuse it in
+   * many ways.
+   */
   async #accountInfo(params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined> {
     const composed = await composeAccountInfo(
       (method) => this.#call(method, params, limits),
@@ -201,53 +232,64 @@ export class Upstream {
     return 'failure' in composed ? composed.failure : toForwardResponse(composed)
   }
 
+  /**
+   * Returns what is known about the upstream, after probing its chain id if that has expired or a call has failed.
+   * Returns undefined if the probe fails, or while the circuit breaker is open.
+   */
   async #probe(limits: CallLimits): Promise<UpstreamInfo | undefined> {
     const { clock, links, log, metrics } = this.#deps
     if (this.#info && !this.#hasFailed && clock.nowMs() - this.#info.atMs < INFO_TTL_MS) return this.#info
     if (!this.#breaker.admits(clock.nowMs())) return undefined
+
     const caller = { signal: new AbortController().signal, callerKey: limits.caller.callerKey }
     const request = (method: string, ...params: unknown[]) =>
       this.endpoint.request(method, params, { untilMs: clock.nowMs() + PROBE_TIMEOUT_MS, caller })
-    // A proxy answers eth_chainId itself, even if the nodes behind it hang.
+
+    // After a failure, request a block first, because a proxy answers eth_chainId itself even if the nodes
+    // behind it hang.
     const hasNode = !this.#hasFailed || (await request('eth_getBlockByNumber', 'latest', false)) !== undefined
     const response = hasNode ? await request('eth_chainId') : undefined
     if (response?.kind !== 'result') {
       if (this.#breaker.failed(clock.nowMs())) metrics.circuitBreakerTrips.add(1, { target: 'upstream' })
       return undefined
     }
+
     this.#breaker.succeeded()
     this.#hasFailed = false
+
     const chainId = response.json.replaceAll('"', '')
     const isInteger = /^(0x[\da-f]{1,64}|\d{1,78})$/i.test(chainId)
     const isOurChain = isInteger && toJsonInteger(BigInt(chainId)) === links.identity()?.chainId
     if (!isOurChain)
       log.error('upstream is on a different chain: check --upstreams', { name: this.endpoint.name, chainId })
-    return (this.#info = { atMs: clock.nowMs(), isOurChain, unknownMethods: new Set() })
+
+    this.#info = { atMs: clock.nowMs(), isOurChain, unknownMethods: new Set() }
+    return this.#info
   }
 
   /**
-   * Checks that a block is canonical at the upstream. It may receive the newest block a little later than the
-   * cluster, but one that stays behind is not waited for.
+   * Returns a failure unless a block is canonical at the upstream. The call may be retried if the upstream is
+   * only slightly behind, because it may receive the newest block a little later than the cluster.
    */
-  async #check(
+  async #checkCanonical(
     at: NonNullable<ForwardRequest['at']>,
     limits: CallLimits,
-    place: Place,
+    order: Order,
   ): Promise<Failure | undefined> {
     const { clock } = this.#deps
     const number = Number(at.number)
     const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
     if (block?.json !== 'null') {
       if (number >= (this.#lag?.number ?? 0)) this.#lag = undefined
-      return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
-        ? undefined
-        : 'lacks the served head'
+      const isCanonical = block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
+      return isCanonical ? undefined : 'lacks the served head'
     }
-    const { sinceMs } = (this.#lag = { number, sinceMs: this.#lag?.sinceMs ?? clock.nowMs() })
-    const staysBehind = place !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS
-    return staysBehind || (await this.#lagBehind(number, limits)) > SKEW_BLOCKS
-      ? 'lacks the served head'
-      : 'is about to have the served head'
+
+    const sinceMs = this.#lag?.sinceMs ?? clock.nowMs()
+    this.#lag = { number, sinceMs }
+    const staysBehind = order !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS
+    if (staysBehind || (await this.#lagBehind(number, limits)) > SKEW_BLOCKS) return 'lacks the served head'
+    return 'is about to have the served head'
   }
 
   /** Returns by how many blocks the upstream was behind when that was last measured. */

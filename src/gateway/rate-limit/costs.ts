@@ -4,25 +4,22 @@ import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
 
-const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
+/** The default cost of a method, by its cost class. */
+const CLASS_COSTS = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to a node. */
 export const FORWARDED_COST = 10
 /** Costs of the pass-through methods that are heavy, and of those that are off by default. */
 const PASS_THROUGH_COSTS = { heavy: 100, off: 500 }
 const SUBSCRIPTION_COST = 10
+
+/** The default cost of each method and subscription. A later entry overrides an earlier one. */
 const OWN_COSTS: Costs = new Map([
   ...[...SUBSCRIPTIONS.keys()].map((name) => [name, SUBSCRIPTION_COST] as const),
   ...Object.entries(METHODS).map(
     ([name, { where, costClass }]) =>
-      [name, where === 'master' ? FORWARDED_COST : BY_LANE[costClass]] as const,
+      [name, where === 'master' ? FORWARDED_COST : CLASS_COSTS[costClass]] as const,
   ),
-  ...[...PASS_THROUGH].map(
-    ([name, { off, workload }]) =>
-      [
-        name,
-        off ? PASS_THROUGH_COSTS.off : workload !== 'read' ? PASS_THROUGH_COSTS.heavy : FORWARDED_COST,
-      ] as const,
-  ),
+  ...[...PASS_THROUGH].map(([name, method]) => [name, passThroughCost(method)] as const),
   ...Object.entries({
     eth_getLogs: 20,
     drover_getStateChanges: 20,
@@ -36,6 +33,11 @@ const OWN_COSTS: Costs = new Map([
     debug_unsubscribe: 1,
   }),
 ])
+
+function passThroughCost({ off, workload }: { readonly off?: unknown; readonly workload?: unknown }): number {
+  if (off) return PASS_THROUGH_COSTS.off
+  return workload === 'read' ? FORWARDED_COST : PASS_THROUGH_COSTS.heavy
+}
 
 /** Cost units by the name of a method or subscription. Has an entry for every supported method. */
 export type Costs = ReadonlyMap<string, number>
@@ -52,6 +54,7 @@ export function parseCosts(entries: readonly string[], forwardMethods: readonly 
   const unlisted = forwardMethods.filter((name) => /^\w+_\w+$/.test(name))
   const own = new Map([...unlisted.map((name) => [name, FORWARDED_COST] as const), ...OWN_COSTS])
   const names = [...own.keys()]
+
   const rules = entries.map((entry) => {
     const [, pattern = '', units] = /^(.+)=([1-9]\d{0,8})$/.exec(entry) ?? []
     if (!names.some((name) => matches(pattern, name)))
@@ -61,15 +64,17 @@ export function parseCosts(entries: readonly string[], forwardMethods: readonly 
       )
     return { pattern, units: Number(units) }
   })
+
   const costOf = (name: string): number => {
-    const named = rules.findLast(({ pattern }) => matches(pattern, name))
-    const granted = rules.findLast(({ pattern }) => grants(pattern, name))
-    const inherited = rules.filter(({ pattern }) => restricts(pattern, name))
-    const usual = effectsOf(name).map((effect) => own.get(effect) ?? 0)
-    return (
-      (named ?? granted)?.units ??
-      Math.max(own.get(name) ?? 0, ...usual, ...inherited.map(({ units }) => units))
-    )
+    // Prefer a rule that matches the name itself to one that matches the method of which it is a variant.
+    const rule =
+      rules.findLast(({ pattern }) => matches(pattern, name)) ??
+      rules.findLast(({ pattern }) => grants(pattern, name))
+    if (rule !== undefined) return rule.units
+
+    const defaults = effectsOf(name).map((effect) => own.get(effect) ?? 0)
+    const inherited = rules.filter(({ pattern }) => restricts(pattern, name)).map(({ units }) => units)
+    return Math.max(own.get(name) ?? 0, ...defaults, ...inherited)
   }
   return new Map(names.map((name) => [name, costOf(name)]))
 }

@@ -1,15 +1,17 @@
 /**
- * The limits of API keys across a gateway group (docs/reference/api-keys.md#limits-across-gateways).
+ * Enforces the limits of API keys across a gateway group (docs/reference/api-keys.md#limits-across-gateways).
  *
- * Ten times a second, each gateway reports what its accounts have spent and how many WebSockets they have. The
- * coordinator adds the spending to one bucket for each account, and replies with the buckets that have changed. A
- * gateway checks requests against its copy of these buckets, besides its own ones, and so never waits for a reply.
+ * Ten times a second, each gateway reports what its accounts have spent and how many WebSockets they have.
+ * The coordinator adds the spending to one token bucket for each account, and replies with the buckets that
+ * have changed. A gateway checks requests against its copy of these buckets as well as against its own, so it
+ * never waits for a reply.
  *
- * A bucket is the time at which it is full again, as in the generic cell rate algorithm (GCRA). Costs are milliseconds
- * of the account's rate, so the coordinator needs no key table.
+ * A bucket is represented by the time at which it will be full again, as in the generic cell rate algorithm
+ * (GCRA). A cost is expressed as the milliseconds that the account's rate needs to refill it, so the
+ * coordinator needs no key table.
  *
- * Invariant: no bucket is emptier than an exact one that saw every request at once. Lost, late and repeated messages
- * therefore make the limit more lenient, and never reject a caller who is within it.
+ * Invariant: no bucket has fewer tokens than an exact one that saw every request without delay. Lost, late
+ * and repeated messages therefore make the limit more lenient, and never reject a caller who is within it.
  */
 import { ANONYMOUS } from '#cluster/control/client/api-keys.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -17,39 +19,53 @@ import type { Account } from './token-bucket.ts'
 
 export const REPORT_INTERVAL_MS = 100
 /**
- * Spending counts as if it had happened this long before it was added. Of a report that is even older, the part that
- * the rate has covered meanwhile is dropped.
+ * The delay that is allowed for a report. Spending is added to a bucket as if it had happened this long ago.
+ * If a report is even older, its spending is reduced by what the bucket would have refilled in the extra
+ * time.
  */
 const DELAY_MS = 500
-/** An older report is ignored, and the WebSockets of a gateway that is silent for this long stop counting. */
+/**
+ * The age at which a report is ignored, and at which the WebSockets of a gateway that has stopped reporting
+ * no longer count.
+ */
 const SILENCE_MS = 1_000
-/** Sizes of the lists in one message. A typical entry takes 30 bytes. */
+/** The size limits of the two lists in one message. A typical entry takes 30 bytes. */
 const BUCKETS_BYTES_MAX = 24 * 1024
 const SOCKETS_BYTES_MAX = 8 * 1024
 const ENTRY_OVERHEAD_BYTES = 18
-/** Anonymous accounts that have a bucket, and that wait to be sent to one gateway. Keys are bounded by their table. */
+/**
+ * The most anonymous accounts that have a bucket. Accounts with a key need no limit, because the key table
+ * bounds them.
+ */
 const ADDRESSES_MAX = 65_536
+/** The most anonymous accounts whose buckets wait to be sent to one gateway. */
 const UNSENT_ADDRESSES_MAX = 1_024
 
 /** Values by `Account.id`. */
 type Entries = readonly (readonly [id: string, value: number])[]
 
+/** A gateway's periodic report to the coordinator. */
 export interface UsageReport {
   readonly kind: 'usage'
-  /** The same for all processes of one gateway. */
+  /** The id of the gateway, which is the same for all of its processes. */
   readonly gateway: string
-  /** By the sender's clock. */
+  /** When the report was sent, by the sender's clock. */
   readonly sentMs: number
-  /** The coordinator that last replied, and a time by its clock that is not later than any of the spending. */
+  /**
+   * The coordinator that replied last, and a time on its clock that is no later than any of the reported
+   * spending.
+   */
   readonly since: { readonly coordinator: string; readonly ms: number } | undefined
+  /** The spending since the previous report, in milliseconds of each account's rate. */
   readonly spentMs: Entries
   readonly sockets: Entries
 }
 
+/** The coordinator's reply to a `UsageReport`. */
 export interface UsageReply {
   readonly kind: 'usageReply'
   readonly coordinator: string
-  /** By the coordinator's clock. */
+  /** When the reply was made, by the coordinator's clock. */
   readonly nowMs: number
   /** The report's `sentMs`. */
   readonly sentMs: number
@@ -59,15 +75,22 @@ export interface UsageReply {
   readonly sockets: Entries
 }
 
-/** A gateway's side. Each of its processes has one. */
+/**
+ * The gateway's side of the protocol: it reports spending, and keeps a copy of the group's buckets. Each
+ * process has one.
+ */
 export class GroupLimits {
   readonly #gateway: string
   readonly #clock: Clock
   readonly #buckets = new Buckets()
+  /** The spending since the last report, by account. */
   readonly #spentMs = new Map<string, number>()
   readonly #withSockets = new Set<Account>()
   #reportedMs = -Infinity
+
+  /** The newest reply, and a lower bound on how far the coordinator's clock is ahead of this one. */
   #reply: Pick<UsageReply, 'coordinator' | 'sentMs'> & { readonly clockOffsetMs: number }
+  /** The WebSockets at the other gateways, by account. */
   #sockets: ReadonlyMap<string, number> = new Map()
 
   /** @param gateway the id of the whole gateway, also in a worker */
@@ -77,16 +100,19 @@ export class GroupLimits {
     this.#reply = { coordinator: '', sentMs: -Infinity, clockOffsetMs: -Infinity }
   }
 
-  /** Returns the time until the group's bucket can pay `units`, by the rules of `Account.waitMs`. */
+  /** Returns the time until the group's bucket has `units` tokens, by the rules of `Account.waitMs`. */
   waitMs(account: Account, units: number, nowMs: number): number {
     const { rate } = account.terms
     if (rate === undefined) return 0
+
     const spareMs = (Math.max(0, account.burst - units) * 1_000) / rate
     return Math.max(0, this.#buckets.fullAtMs(account.id) - nowMs - spareMs)
   }
 
+  /** Deducts units from the local copy of the group's bucket, and records them for the next report. */
   spend({ id, terms: { rate } }: Account, units: number): void {
     if (rate === undefined || units === 0) return
+
     const costMs = (units * 1_000) / rate
     this.#buckets.add(id, costMs, this.#clock.nowMs())
     if (hasRoom(this.#spentMs, id, ADDRESSES_MAX))
@@ -97,6 +123,7 @@ export class GroupLimits {
     this.#withSockets.add(account)
   }
 
+  /** Returns the account's WebSockets at other gateways, or 0 if the coordinator has not replied recently. */
   socketsElsewhere({ id }: Account): number {
     return this.#clock.nowMs() < this.#reply.sentMs + SILENCE_MS ? (this.#sockets.get(id) ?? 0) : 0
   }
@@ -107,13 +134,17 @@ export class GroupLimits {
     const { coordinator, clockOffsetMs } = this.#reply
     const sinceMs = this.#reportedMs + clockOffsetMs
     const spentMs = [...this.#spentMs].map(([id, ms]) => [id, Math.floor(ms * 1_000) / 1_000] as const)
+
     const sockets: [string, number][] = []
-    for (const account of this.#withSockets)
+    for (const account of this.#withSockets) {
       if (account.sockets.size === 0) this.#withSockets.delete(account)
       else if (account.terms.sockets !== undefined) sockets.push([account.id, account.sockets.size])
+    }
+
     this.#spentMs.clear()
     this.#buckets.sweep(sentMs)
     this.#reportedMs = sentMs
+
     return {
       kind: 'usage',
       gateway: this.#gateway,
@@ -124,25 +155,30 @@ export class GroupLimits {
     }
   }
 
+  /** Applies the coordinator's reply to the local copies of the buckets and of the WebSocket counts. */
   receive({ coordinator, nowMs, sentMs, refillMs, sockets }: UsageReply): void {
-    // The reply was made after the report was sent and before now. Both conversions choose the lenient end.
+    // The reply was made at some time between `sentMs` and now. Both clock conversions below assume whichever
+    // of these two makes the limit more lenient.
     for (const [id, ms] of refillMs) this.#buckets.raise(id, sentMs + ms)
+
+    // Take nothing else from a reply that a newer one has overtaken.
     if (sentMs < this.#reply.sentMs) return
     this.#reply = { coordinator, sentMs, clockOffsetMs: nowMs - this.#clock.nowMs() }
     this.#sockets = new Map(sockets)
   }
 }
 
+/** The coordinator's record of one process that reports to it. */
 interface Reporter {
   readonly gateway: string
-  /** The buckets that have changed since the last reply to it. */
+  /** The accounts whose buckets have changed since the last reply to this process. */
   readonly unsent: Set<string>
   sentMs: number
   receivedMs: number
   sockets: Entries
 }
 
-/** The coordinator's side. */
+/** The coordinator's side of the protocol: it adds up the reports of all gateways. */
 export class GroupUsage {
   readonly #id: string
   readonly #clock: Clock
@@ -151,24 +187,34 @@ export class GroupUsage {
   /** For each account, its WebSockets by gateway. */
   readonly #sockets = new Map<string, Map<string, number>>()
 
-  /** @param id unique to this run of the process, like its clock */
+  /**
+   * @param id identifies this run of the process, because times from its clock mean nothing to another run
+   */
   constructor(id: string, clock: Clock) {
     this.#id = id
     this.#clock = clock
   }
 
-  /** Adds the report of the process `from`. Returns undefined for one that has already arrived by another route. */
+  /**
+   * Adds the report of the process `from`, and returns the reply. Returns undefined if this report or a newer
+   * one has already arrived by another route.
+   */
   receive(from: string, report: UsageReport): UsageReply | undefined {
     const nowMs = this.#clock.nowMs()
     const { sentMs, since } = report
     const reporter = this.#reporterOf(from, report.gateway, nowMs)
     if (sentMs <= reporter.sentMs) return undefined
-    Object.assign(reporter, { sentMs, receivedMs: nowMs })
+    reporter.sentMs = sentMs
+    reporter.receivedMs = nowMs
+
+    // Ignore the contents of a report that is too old, or whose age is unknown because the coordinator has
+    // changed.
     const ageMs = since?.coordinator === this.#id ? nowMs - since.ms : Infinity
     if (ageMs < SILENCE_MS) {
       this.#addSpending(report.spentMs, Math.max(0, ageMs - DELAY_MS), nowMs)
       this.#setSockets(reporter, report.sockets)
     }
+
     return {
       kind: 'usageReply',
       coordinator: this.#id,
@@ -183,6 +229,7 @@ export class GroupUsage {
   sweep(): void {
     const nowMs = this.#clock.nowMs()
     this.#buckets.sweep(nowMs)
+
     for (const [id, reporter] of this.#reporters) {
       if (nowMs < reporter.receivedMs + SILENCE_MS) continue
       this.#setSockets(reporter, [])
@@ -190,9 +237,11 @@ export class GroupUsage {
     }
   }
 
+  /** Returns the record of a process. A new process starts with all buckets unsent. */
   #reporterOf(id: string, gateway: string, nowMs: number): Reporter {
     const known = this.#reporters.get(id)
     if (known !== undefined) return known
+
     const reporter = { gateway, unsent: new Set<string>(), sentMs: -Infinity, receivedMs: nowMs, sockets: [] }
     for (const account of this.#buckets.ids())
       if (hasRoom(reporter.unsent, account, UNSENT_ADDRESSES_MAX)) reporter.unsent.add(account)
@@ -200,14 +249,20 @@ export class GroupUsage {
     return reporter
   }
 
+  /** Adds reported spending, less `lateMs`, to the buckets, and marks those that are not full as unsent. */
   #addSpending(spentMs: Entries, lateMs: number, nowMs: number): void {
     for (const [id, ms] of spentMs) {
-      if (ms <= lateMs || this.#buckets.add(id, ms - lateMs, nowMs) <= nowMs) continue
+      if (ms <= lateMs) continue
+
+      const fullAtMs = this.#buckets.add(id, ms - lateMs, nowMs)
+      if (fullAtMs <= nowMs) continue
+
       for (const { unsent } of this.#reporters.values())
         if (hasRoom(unsent, id, UNSENT_ADDRESSES_MAX)) unsent.add(id)
     }
   }
 
+  /** Returns as many of a process's unsent buckets as fit into one reply, and marks them as sent. */
   #takeUnsent({ unsent }: Reporter, nowMs: number): Entries {
     const all: [string, number][] = []
     for (const id of unsent) {
@@ -215,11 +270,13 @@ export class GroupUsage {
       if (refillMs > 0) all.push([id, refillMs])
       else unsent.delete(id)
     }
+
     const taken = largest(all, BUCKETS_BYTES_MAX)
     for (const [id] of taken) unsent.delete(id)
     return taken
   }
 
+  /** Replaces the WebSocket counts of a process, and updates the sums of its gateway. */
   #setSockets(reporter: Reporter, sockets: Entries): void {
     const add = (id: string, count: number): void => {
       const counts = this.#sockets.get(id) ?? new Map<string, number>()
@@ -229,12 +286,13 @@ export class GroupUsage {
       if (counts.size === 0) this.#sockets.delete(id)
       else this.#sockets.set(id, counts)
     }
+
     for (const [id, count] of sockets) add(id, count)
     for (const [id, count] of reporter.sockets) add(id, -count)
     reporter.sockets = sockets
   }
 
-  /** Leaves out the gateway's own WebSockets, which it counts exactly. */
+  /** Returns each account's WebSockets at all gateways but this one, which counts its own exactly. */
   #socketsBesides(gateway: string): Entries {
     const all: [string, number][] = []
     for (const [id, counts] of this.#sockets) {
@@ -266,11 +324,13 @@ class Buckets {
     return fullAtMs
   }
 
+  /** Moves the time at which a bucket is full to `fullAtMs`, unless it is already later. */
   raise(id: string, fullAtMs: number): void {
     if (fullAtMs > this.fullAtMs(id) && hasRoom(this.#fullAtMs, id, ADDRESSES_MAX))
       this.#fullAtMs.set(id, fullAtMs)
   }
 
+  /** Forgets the buckets that have been full for a while. It runs at most once in `SILENCE_MS`. */
   sweep(nowMs: number): void {
     if (nowMs < this.#sweptMs + SILENCE_MS) return
     this.#sweptMs = nowMs
@@ -284,7 +344,10 @@ function isAddress(id: string): boolean {
   return id.startsWith(ADDRESS_PREFIX)
 }
 
-/** Always admits a key, so that a flood of addresses cannot displace it. */
+/**
+ * Returns true if an account may be added to `ids`. The limit applies only to anonymous accounts, so that a flood
+ * of addresses cannot displace a key.
+ */
 function hasRoom(ids: ReadonlySet<string> | ReadonlyMap<string, number>, id: string, max: number): boolean {
   return ids.size < max || !isAddress(id) || ids.has(id)
 }
@@ -293,8 +356,13 @@ function hasRoom(ids: ReadonlySet<string> | ReadonlyMap<string, number>, id: str
 function largest(entries: Entries, bytesMax: number): Entries {
   const bytesOf = ([id]: Entries[number]): number => id.length + ENTRY_OVERHEAD_BYTES
   if (entries.reduce((sum, entry) => sum + bytesOf(entry), 0) <= bytesMax) return entries
+
+  const byPriority = entries.toSorted(
+    ([a, ofA], [b, ofB]) => Number(isAddress(a)) - Number(isAddress(b)) || ofB - ofA,
+  )
   let bytes = 0
-  return entries
-    .toSorted(([a, ofA], [b, ofB]) => Number(isAddress(a)) - Number(isAddress(b)) || ofB - ofA)
-    .filter((entry) => (bytes += bytesOf(entry)) <= bytesMax)
+  return byPriority.filter((entry) => {
+    bytes += bytesOf(entry)
+    return bytes <= bytesMax
+  })
 }

@@ -16,6 +16,7 @@ import { ruleNameOf } from '#ethereum/rpc/methods/effects.ts'
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
 
+/** Why a request is rejected, with its HTTP status, its JSON-RPC error, and the time after which a retry may pass. */
 export interface Rejection {
   readonly reason: 'key' | 'method' | 'origin' | 'rate' | 'sockets'
   readonly status: number
@@ -23,6 +24,7 @@ export interface Rejection {
   readonly waitMs?: number
 }
 
+/** The calls of a request, the units that it was charged, and its rejection if there is one. */
 export interface RequestCost {
   /** Undefined if the body was not parsed. */
   readonly body?: Body | undefined
@@ -39,6 +41,7 @@ export const NO_KEY: Rejection = {
     message: 'missing or invalid API key: send it as the path, in X-Api-Key, or as a bearer token',
   },
 }
+
 export const NO_SOCKET: Rejection = {
   reason: 'sockets',
   status: 429,
@@ -58,8 +61,8 @@ interface ChargeOptions extends RateContext {
 }
 
 /**
- * Parses a body, decides whether the account may send it, and charges the account. A rejected body pays only
- * for its size.
+ * Parses a body, decides whether the account may send it, and charges the account. A rejected body is charged
+ * only for its size.
  *
  * @param account undefined if the gateway uses no API keys
  */
@@ -68,30 +71,38 @@ export function charge(bytes: Uint8Array, account: Account | undefined, options:
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
   const calls = callsIn(items).map(withCanonicalName)
+
+  // Count one unit for each item, even an invalid one, and then add the rest of each valid call's cost.
   const ofBytes = unitsOfSize(bytes)
   let units = ofBytes + Math.max(1, items.length)
   for (const call of calls) {
     const { method } = call
-    const cost = costs.get(ruleNameOf(call)) ?? costs.get(method)
-    units += (cost ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
+    const listed = costs.get(ruleNameOf(call)) ?? costs.get(method)
+    const cost = listed ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)
+    units += cost - 1
   }
+
   const rejection =
     account && (forbidden(calls, account) ?? checkRateLimit(units, account, options) ?? rejected)
-  // Parsing is always charged. Otherwise large refused bodies would cost nothing.
+  // Charge a rejected body for its size, because parsing a large one would otherwise cost the caller nothing.
   if (rejection !== undefined) units = ofBytes
   account?.pay(units)
   return { body, calls, units, rejection }
 }
 
-/** Returns the part of a body's cost that even a rejected body pays. */
+/**
+ * Returns the part of a body's cost that depends on its size, which is charged even if the body is rejected.
+ */
 export function unitsOfSize({ length }: Uint8Array): number {
   return Math.floor(length / UNIT_BYTES)
 }
 
+/** Gives a call to subscribe or unsubscribe its usual method name, because geth accepts several spellings. */
 function withCanonicalName(call: Call): Call {
   return call.method.endsWith('subscribe') ? { ...call, method: ruleNameOf({ method: call.method }) } : call
 }
 
+/** Returns the rejection for the first call that the account's key does not allow, or undefined. */
 function forbidden(calls: readonly Call[], account: Account): Rejection | undefined {
   const method = calls.find((call) => !account.allows(ruleNameOf(call)))?.method.slice(0, 64)
   if (method === undefined) return undefined
@@ -108,8 +119,10 @@ export function checkOrigin(
   { origins }: Account,
   ofGateway: OriginList,
 ): Rejection | undefined {
-  if (origins === undefined ? origin === undefined || ofGateway.allows(origin) : origins.allows(origin))
-    return undefined
+  const isAllowed =
+    origins === undefined ? origin === undefined || ofGateway.allows(origin) : origins.allows(origin)
+  if (isAllowed) return undefined
+
   const message =
     origin === undefined
       ? 'this API key is restricted to certain origins, but the request has no Origin header'
@@ -117,6 +130,7 @@ export function checkOrigin(
   return { reason: 'origin', status: 403, error: { code: CODE.invalidRequest, message } }
 }
 
+/** Returns a rejection if the account's bucket, or that of its gateway group, has too few tokens for `units`. */
 export function checkRateLimit(
   units: number,
   account: Account,
@@ -126,6 +140,7 @@ export function checkRateLimit(
   return waitMs === 0 ? undefined : overRate(account, waitMs)
 }
 
+/** Builds the rejection for an account that is over its rate. */
 export function overRate(account: Account, waitMs: number): Rejection {
   const error = retryError('key_rate', `this API key is limited to ${account.terms.rate} units per second`)
   return { reason: 'rate', status: 429, waitMs, error }

@@ -7,12 +7,17 @@ import type { Usage } from './usage.ts'
 import { OriginList } from '#base/lib/origins.ts'
 import { grants, restricts } from '#ethereum/rpc/methods/effects.ts'
 
+/** The default size of a bucket, in seconds of its rate. */
 const BURST_SECONDS = 2
 
-/** Hex digits of the digest that tell a key from an earlier one of the same name. */
+/**
+ * How many hex digits of the digest go into an account's id, to distinguish a key from an earlier one of the
+ * same name.
+ */
 const DIGEST_DIGITS = 6
 const ADDRESS_CHARACTERS_MAX = 45
 
+/** The state of one API key, or of one address without a key, in this process. */
 export class Account {
   readonly name: string
   /** The caller's address, if it has no key. */
@@ -20,13 +25,14 @@ export class Account {
   readonly usage: Usage
   /** One callback for each open WebSocket of this account, which closes that socket. */
   readonly sockets = new Set<() => void>()
+
   #terms: ApiKey
   #id: string | undefined
   #origins: OriginList | undefined
   #units = Number.POSITIVE_INFINITY
   #filledMs = 0
 
-  /** @param usage shared by all callers without a key */
+  /** @param usage the counters to add to. All callers without a key share one set. */
   constructor(
     name: string,
     terms: ApiKey,
@@ -38,34 +44,45 @@ export class Account {
     this.usage = usage
   }
 
+  /** The limits and permissions of the key. */
   get terms(): KeyPolicy {
     return this.#terms
   }
 
   set terms(terms: ApiKey) {
     this.#terms = terms
-    this.#id = this.#origins = undefined
+    this.#id = undefined
+    this.#origins = undefined
   }
 
-  /** Identifies the account to other gateways, in ASCII. It includes the rate, in which shared costs are expressed. */
+  /**
+   * The ASCII id by which other gateways know the account. It includes the rate, because the costs that
+   * gateways exchange are relative to it.
+   */
   get id(): string {
     if (this.#id !== undefined) return this.#id
+
     const { rate = '', digest = '' } = this.#terms
     const address = this.address?.slice(0, ADDRESS_CHARACTERS_MAX).replace(/[^\w.:]/g, '?')
-    return (this.#id = `${this.name} ${rate} ${address ?? digest.slice(-DIGEST_DIGITS)}`)
+    this.#id = `${this.name} ${rate} ${address ?? digest.slice(-DIGEST_DIGITS)}`
+    return this.#id
   }
 
-  /** Undefined if the key has no origins of its own. */
+  /** The origins that may use the key, or undefined if the key has no list of its own. */
   get origins(): OriginList | undefined {
     const { origins } = this.#terms
-    return origins && (this.#origins ??= new OriginList(origins))
+    if (origins === undefined) return undefined
+
+    this.#origins ??= new OriginList(origins)
+    return this.#origins
   }
 
+  /** The size of the bucket, in units. */
   get burst(): number {
     return this.#terms.burst ?? BURST_SECONDS * (this.#terms.rate ?? Infinity)
   }
 
-  /** The tokens in the bucket as of its last refill. Negative for a debt. */
+  /** The tokens in the bucket as of its last refill. This is negative if the account has overspent. */
   get units(): number {
     return this.#units
   }
@@ -75,7 +92,7 @@ export class Account {
     this.#filledMs = nowMs
   }
 
-  /** @param name from `ruleNameOf` */
+  /** Returns true if the key may use a method or subscription, given its name from `ruleNameOf`. */
   allows(name: string): boolean {
     const { allow, deny } = this.terms
     const isAllowed = allow?.some((pattern) => grants(pattern, name)) ?? true
@@ -83,12 +100,13 @@ export class Account {
   }
 
   /**
-   * Refills the bucket and returns the time until `units` can be paid. A cost above the burst size needs a
-   * full bucket, and the excess becomes a debt.
+   * Refills the bucket, and returns the time until it has `units` tokens. A cost above the burst size needs
+   * only a full bucket, and then leaves it negative.
    */
   waitMs(units: number, nowMs: number): number {
     const { rate } = this.terms
     if (rate === undefined) return 0
+
     const { burst } = this
     this.#units = Math.min(burst, this.#units + ((nowMs - this.#filledMs) * rate) / 1_000)
     this.#filledMs = nowMs

@@ -104,8 +104,8 @@ export function declareUsageMetrics(meter: CollectingMeter, usages: () => Record
     { key: [], reason: ['method', 'origin', 'rate', 'sockets'] },
     () =>
       Object.entries(usages()).flatMap(([key, { rejections }]) =>
-        REASONS.flatMap((reason) =>
-          rejections[reason] === 0 ? [] : [[{ key, reason }, rejections[reason]] as const],
+        REASONS.filter((reason) => rejections[reason] !== 0).map(
+          (reason) => [{ key, reason }, rejections[reason]] as const,
         ),
       ),
   )
