@@ -14,7 +14,11 @@ const LONG_MS = 600_000
 export async function controlContract(t: TestContext, open: () => Control): Promise<void> {
   const one = open()
   const other = open()
-  t.after(() => [one, other].forEach((client) => client.close()))
+  t.after(() => {
+    one.close()
+    other.close()
+  })
+
   for (const [name, check] of Object.entries(CASES)) await t.test(name, () => check(one, other))
 }
 
@@ -29,6 +33,7 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       )
     }
   },
+
   async 'a completed write is visible to other clients at once, and an empty value is not a deletion'(
     one,
     other,
@@ -40,6 +45,7 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       }
     }
   },
+
   async 'list returns exactly the keys with the prefix, sorted, and a batch shares one revision'(one) {
     const revision = await done(one, ...['l/🐑', 'l/b', 'l', 'l0', 'l/'].map((key) => ({ key, value: key })))
     assert.deepEqual(
@@ -47,6 +53,7 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       ['l/', 'l/b', 'l/🐑'].map((key) => ({ key, value: key, revision })),
     )
   },
+
   async 'exactly one of many concurrent writes with the same guard succeeds'(one, other) {
     for (let round = 0; round < 2; round++) {
       const guards = [
@@ -57,10 +64,12 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       const all = await Promise.all(
         [one, other, one, other].map((client, i) => client.write(putsOf(i), guards)),
       )
+
       assert.deepEqual(all.map(({ kind }) => kind).sort(), ['conflict', 'conflict', 'conflict', 'done'])
       assert.equal((await one.list(`cas/${round}/`)).items.length, 1)
     }
   },
+
   async 'writes from one client take effect in call order'(one) {
     const revisions = await Promise.all(
       Array.from({ length: 80 }, (_, i) => done(one, { key: 'row', value: `${i}` })),
@@ -70,14 +79,17 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       [...new Set(revisions)].sort((a, b) => a - b),
     )
   },
+
   async "revoke deletes the lease's keys, except one that was rewritten without the lease"(one, other) {
     const { id: lease } = await one.grant(LONG_MS)
     await done(one, { key: 'held/a', value: '', lease }, { key: 'held/b', value: '', lease })
     await done(one, { key: 'held/b', value: 'free' })
+
     assert.equal(await other.renew(lease), true)
     await other.revoke(lease)
     await other.revoke(lease)
     assert.equal(await one.renew(lease), false)
+
     assert.deepEqual(
       await one.write([
         { key: 'held/c', value: '' },
@@ -90,8 +102,9 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       ['held/b'],
     )
   },
+
   async 'a lease expires unless renewed, and watch reports the deletion of its key'(one, other) {
-    // On a slow machine a short lease may end before the write.
+    // Retry with a longer TTL if the lease ends before the write, which can happen on a slow machine.
     for (let requestedMs = 200; ; requestedMs *= 2) {
       const { id: lease, ttlMs } = await one.grant(requestedMs)
       assert.ok(ttlMs >= requestedMs)
@@ -100,6 +113,7 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
         return assert.equal((await watched(other, 'brief', [written.revision, 1]))[0]?.value, null)
     }
   },
+
   async 'watch yields past and future changes under its prefix, once and in order'(one, other) {
     const before = await done(one, { key: 'w/a', value: '0' })
     const past = await done(
@@ -108,25 +122,28 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
       { key: 'w/a', value: null },
       { key: 'x', value: '' },
     )
+
     const watching = watched(other, 'w/', [before, 3])
     await done(one, { key: 'w/absent', value: null })
     const coming = await done(one, { key: 'w/b', value: '2' })
+
     assert.deepEqual(await watching, [
       { key: 'w/a', value: null, revision: past },
       { key: 'w/b', value: '1', revision: past },
       { key: 'w/b', value: '2', revision: coming },
     ])
   },
+
   async 'watch ends when its signal is aborted while waiting'(one) {
     const stop = new AbortController()
-    const next = one
-      .watch('quiet', (await one.list('quiet')).revision, stop.signal)
-      [Symbol.asyncIterator]()
-      .next()
+    const { revision } = await one.list('quiet')
+    const next = one.watch('quiet', revision, stop.signal)[Symbol.asyncIterator]().next()
+
     await one.get('quiet')
     stop.abort()
     assert.equal((await next).done, true)
   },
+
   async 'write accepts the maximum size and rejects invalid input'(one) {
     const put = { key: 'bad', value: '' }
     const many = (length: number): Put[] =>
@@ -134,35 +151,35 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
     const bad = [{ key: '' }, { key: '\ud800' }, { value: 'x'.repeat(65_536) }, { lease: 'x' }].map(
       (part) => [{ ...put, ...part }],
     )
+
     for (const puts of [...bad, [put, put], many(65)])
       await assert.rejects(one.write(puts), { code: 'control/invalid' })
     await assert.rejects(one.grant(0), { code: 'control/invalid' })
     await assert.rejects(one.get(''), { code: 'control/invalid' })
-    assert.equal(
-      (
-        await one.write(
-          many(64),
-          many(64).map(({ key }) => ({ key, revision: 0 })),
-        )
-      ).kind,
-      'done',
-    )
+
+    const guards = many(64).map(({ key }) => ({ key, revision: 0 }))
+    const largest = await one.write(many(64), guards)
+    assert.equal(largest.kind, 'done')
   },
 }
 
+/** Writes the puts, asserts that the write succeeded, and returns its revision. */
 async function done(control: Control, ...puts: Put[]): Promise<number> {
   const written = await control.write(puts)
   assert.ok(written.kind === 'done')
   return written.revision
 }
 
+/** Watches `prefix` after revision `after`, until at least `count` changes have arrived. */
 async function watched(
   control: Control,
   prefix: string,
   [after, count]: [number, number],
 ): Promise<Change[]> {
   const all: Change[] = []
-  for await (const changes of control.watch(prefix, after, new AbortController().signal))
-    if (all.push(...changes) >= count) break
+  for await (const changes of control.watch(prefix, after, new AbortController().signal)) {
+    all.push(...changes)
+    if (all.length >= count) break
+  }
   return all
 }

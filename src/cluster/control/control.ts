@@ -30,7 +30,10 @@ export interface Control {
    * @throws Fault control/too-old: list again, and watch from that revision
    */
   watch(prefix: string, after: number, signal: AbortSignal): AsyncIterable<readonly Change[]>
-  /** Returns false while old revisions pile up, so that regular writes would fill the store. Absent if they never do. */
+  /**
+   * Returns false while the backend accumulates old revisions, so that regular writes would fill it. A
+   * backend that never keeps old revisions omits this method.
+   */
   isCompacted?(): boolean
   close(): void
 }
@@ -91,5 +94,6 @@ export interface Lease {
 
 /** Compares by key. This is the order of a list, and of the changes within one revision. */
 export function byKey(a: { readonly key: string }, b: { readonly key: string }): number {
-  return a.key < b.key ? -1 : Number(a.key > b.key)
+  if (a.key < b.key) return -1
+  return a.key > b.key ? 1 : 0
 }

@@ -10,7 +10,10 @@ import type { HttpRequest, HttpResponse } from '#base/io/net/http.ts'
 import type { Random } from '#base/io/random.ts'
 import { isSameProof, NONCE_BYTES, proofOf, secretsIn } from './handshake-codec.ts'
 
-/** Outstanding authentication nonces. The oldest is dropped, and its operator is challenged again. */
+/**
+ * Limit on the nonces that were issued and not yet used. At the limit the oldest is dropped, and its operator
+ * is challenged again.
+ */
 export const NONCES_MAX = 4_096
 
 type Signed = Pick<HttpRequest, 'method' | 'target' | 'body'>
@@ -33,17 +36,24 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
     issued.add(nonce)
     return nonce
   }
+
   return (request) => {
     if (secret === undefined) return undefined
+
+    // Consume the nonce whether or not the MAC is right, so that each nonce allows one attempt.
     const [scheme, nonce = '', mac = ''] = (request.headers['authorization'] ?? '').split(' ')
-    const isProof = scheme === SCHEME && issued.delete(nonce)
+    const hasValidNonce = scheme === SCHEME && issued.delete(nonce)
     const proof = tryFromHex(mac)
-    if (isProof && proof && secretsIn(secret).some((one) => isSameProof(proof, macOf(nonce, one, request))))
-      return undefined
+    const isAuthentic =
+      hasValidNonce &&
+      proof &&
+      secretsIn(secret).some((one) => isSameProof(proof, macOf(nonce, one, request)))
+    if (isAuthentic) return undefined
+
     return {
       status: 401,
       headers: { 'content-type': 'text/plain', 'www-authenticate': `${SCHEME} ${issueNonce()}` },
-      body: isProof ? 'the secret is wrong' : 'authentication with the cluster secret is required',
+      body: hasValidNonce ? 'the secret is wrong' : 'authentication with the cluster secret is required',
     }
   }
 }

@@ -1,8 +1,8 @@
 /**
  * The connection manager, which dials every connection between Drover's processes (docs/internals/connections.md).
  *
- * It has one rule: after a few missed heartbeats, resolve the name and dial again. That second connection is a probe,
- * which tells a paused peer from a dead connection:
+ * After a few missed heartbeats, it resolves the name and dials again. That second connection is a probe,
+ * which distinguishes a paused peer from a dead connection:
  *
  * - The probe is accepted, but as silent as the connection: the peer's kernel runs and its process does not. The
  *   connection is kept, so that a stall delays its requests and does not fail them.
@@ -27,11 +27,16 @@ import { redial, type RedialDeps } from './redial.ts'
 import type { RoundTripView } from './round-trip.ts'
 
 /**
- * Time for one TCP handshake. The kernel would resend its SYN after 1, 3 and 7 s, so a new socket each second finds
- * a healed path sooner.
+ * Minimum timeout of one TCP handshake. The kernel would resend its SYN after 1, 3 and 7 s, so a new socket
+ * each second finds a healed path sooner.
  */
 const CONNECT_TIMEOUT_MS_MIN = 1_000
-/** TCP handshakes that must time out in a row before a peer is unreachable, because one may just lose a packet. */
+/** The timeout of a TCP handshake with a distant peer, in round trips. */
+const CONNECT_ROUND_TRIPS = 4
+/**
+ * TCP handshakes that must time out in a row before a peer is unreachable, because one may just lose a
+ * packet.
+ */
 const ATTEMPTS = { dial: 3, probe: 2 }
 
 /** An address, and what the caller presents there in the handshake. */
@@ -45,12 +50,15 @@ export interface DialDeps extends HandshakeDeps, HeartbeatDeps {
   readonly transport: Transport
 }
 
-/** Receives a new connection, and must set its handlers before it returns. It throws a Fault to reject the peer. */
+/**
+ * Receives a new connection, and must set its handlers before it returns. It throws a Fault to reject the
+ * peer.
+ */
 type Take<T> = (connection: PeerConnection, host: ServerInfo) => T
 
 /**
- * Opens one authenticated connection, and resolves to the result of `take`. If the connection dies silently, it is
- * lost with net/lost.
+ * Opens one authenticated connection, and resolves to the result of `take`. If the connection later dies
+ * silently, its `onLost` handler receives net/lost.
  *
  * @param signal ends the attempt, or closes the connection
  * @throws Fault net/unreachable, net/timeout, net/lost, handshake/*, and whatever `take` throws
@@ -62,10 +70,13 @@ export async function dial<T>(
 ): Promise<T> {
   try {
     const raw = await connect(target, { attempts: ATTEMPTS.dial, signal }, deps)
+
+    // An abort closes the raw connection during the handshake, and the supervised one afterwards.
     let close = (): void => raw.close()
     const onAbort = (): void => close()
     const release = (): void => signal?.removeEventListener('abort', onAbort)
     signal?.addEventListener('abort', onAbort)
+
     const take = (host: ServerInfo): T => {
       const connection = supervise(raw, { target, name: host.name }, { ...deps, onEnd: release })
       close = () => connection.close()
@@ -83,9 +94,12 @@ export async function dial<T>(
 }
 
 export interface KeepConnectedDeps extends DialDeps, RedialDeps {
-  /** The promise resolves when a new connection is needed, usually because this one is lost. */
+  /**
+   * Receives each new connection. Its promise resolves when another is needed, usually because this one was
+   * lost.
+   */
   readonly take: Take<Promise<unknown>>
-  /** Ends the redialling, but leaves an open connection to its owner. */
+  /** A signal that ends the redialling, but does not close an open connection. */
   readonly until?: AbortSignal
 }
 
@@ -100,8 +114,8 @@ export async function keepConnected(
   deps: KeepConnectedDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const over = deps.until === undefined ? signal : anySignal(signal, deps.until)
-  await redial(() => dial(targetOf(), deps, signal), deps, over)
+  const stopRedialling = deps.until === undefined ? signal : anySignal(signal, deps.until)
+  await redial(() => dial(targetOf(), deps, signal), deps, stopRedialling)
   deps.peers?.forget(peerAt(targetOf()))
 }
 
@@ -112,15 +126,21 @@ function supervise(
   deps: DialDeps & { readonly onEnd: () => void },
 ): PeerConnection {
   let probing: AbortController | undefined
+
   const investigate = async (connection: PeerConnection, giveUp: GiveUp): Promise<void> => {
-    const { signal } = (probing = new AbortController())
+    probing = new AbortController()
+    const { signal } = probing
     const reason = await probe(target, { roundTrip: connection.roundTrip, signal }, deps)
-    // A peer that has just resumed may respond to the probe first.
-    if (reason !== undefined && !signal.aborted)
+
+    if (reason !== undefined && !signal.aborted) {
+      // Wait one more timeout before giving up, because a peer that has just resumed may respond to the probe
+      // before it responds on the old connection.
       await new Promise<void>((resolve) => afterGrace(deps.clock, connection.roundTrip.timeoutMs(), resolve))
-    if (reason !== undefined && !signal.aborted && connection.isSilent()) giveUp(reason)
+      if (!signal.aborted && connection.isSilent()) giveUp(reason)
+    }
     probing = undefined
   }
+
   return startHeartbeats(
     raw,
     { ...peerAt(target), name },
@@ -140,8 +160,9 @@ function supervise(
 }
 
 /**
- * Sends a hello on a new connection, and hangs up, so the service never sees it. Resolves to the reason for giving
- * up the silent connection, or to undefined if the peer appears to be paused.
+ * Sends a hello on a new connection, and closes it before the handshake completes, so the service never sees
+ * it. Resolves to the reason for giving up the silent connection, or to undefined if the peer appears to be
+ * paused.
  */
 async function probe(
   target: Target,
@@ -153,13 +174,17 @@ async function probe(
     raw = await connect(target, { attempts: ATTEMPTS.probe, distanceMs: roundTrip.minMs(), signal }, deps)
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    return error.code === 'net/timeout' ? undefined : error // accepted, but silent in the TLS handshake
+    // net/timeout means that the peer accepted the connection but was silent in the TLS handshake, so it is
+    // paused.
+    return error.code === 'net/timeout' ? undefined : error
   }
+
   const { promise, resolve } = Promise.withResolvers<string | undefined>()
   const timer = deps.clock.after(HANDSHAKE_TIMEOUT_MS, () => resolve(undefined))
   raw.onLost(() => resolve('a new connection was closed at once'))
   raw.onMessage(() => resolve('a new connection gets a response'), 'borrowed', HANDSHAKE_BYTES_MAX)
   raw.send(createCallerHandshake(target, deps.random.bytes(NONCE_BYTES)).first as Uint8Array)
+
   const reason = await orAborted(promise, signal)
   timer.cancel()
   raw.close()
@@ -183,7 +208,8 @@ async function connect(
   { attempts, distanceMs = 0, signal }: ConnectOptions,
   { transport, clock }: DialDeps,
 ): Promise<Connection> {
-  const timeoutMs = Math.max(CONNECT_TIMEOUT_MS_MIN, Math.ceil(4 * distanceMs))
+  const timeoutMs = Math.max(CONNECT_TIMEOUT_MS_MIN, Math.ceil(CONNECT_ROUND_TRIPS * distanceMs))
+
   for (let attempt = 1; !signal?.aborted; attempt++) {
     const startedMs = clock.nowMs()
     try {
@@ -191,10 +217,12 @@ async function connect(
       if (!signal?.aborted) return connection
       connection.close()
     } catch (error) {
+      // A refusal has the same code as a timeout, so distinguish them by how long the attempt took.
       const hasTimedOut = faultCode(error) === 'net/unreachable' && clock.nowMs() - startedMs > timeoutMs / 2
       if (!hasTimedOut || attempt === attempts) throw error
     }
   }
+
   throw new Fault('net/lost', `the connection to ${address} is no longer needed`, { address })
 }
 

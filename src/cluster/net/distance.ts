@@ -1,12 +1,17 @@
 /**
- * Network distance, by measured round trip. Nobody configures zones: a peer is farther than another if even
- * its fastest recent round trip is clearly longer than the other's usual one. Jitter and a busy CPU lengthen
- * the usual round trips and hardly touch the fastest, so they can hide a distance but not invent one.
+ * Compares the network distance of peers by their measured round trips, so that no zones need to be
+ * configured. A peer is farther than another if even its fastest recent round trip is clearly longer than the
+ * other's smoothed one. Jitter and a busy CPU lengthen the smoothed round trip but hardly affect the fastest,
+ * so they can make a far peer seem near, but not a near peer seem far.
  */
 import type { RoundTripView } from './round-trip.ts'
 
-/** Peers that differ by less are equally near. That covers a LAN, and the availability zones of most regions. */
+/**
+ * The difference in round trip within which two peers count as equally near. It covers a LAN, and the
+ * availability zones of most regions.
+ */
 export const SAME_DISTANCE_MS = 5
+/** The relative tolerance, which applies in addition to `SAME_DISTANCE_MS`. */
 const SAME_DISTANCE_FACTOR = 1.25
 
 /** Returns the round trip without queueing, or 0 before it has been measured. */
@@ -20,7 +25,9 @@ export function nearLimitMs(roundTrip: RoundTripView | undefined): number {
   return SAME_DISTANCE_FACTOR * usualMs + SAME_DISTANCE_MS
 }
 
-/** Checks whether a peer is clearly farther away than another. It is not, if either has not been measured. */
+/**
+ * Checks whether a peer is clearly farther away than another. Returns false if either has not been measured.
+ */
 export function isFarther(peer: RoundTripView | undefined, other: RoundTripView | undefined): boolean {
   return distanceMs(peer) > nearLimitMs(other)
 }
@@ -37,6 +44,7 @@ export function splitByDistance<T>(
     farthestMs = Math.max(farthestMs, distanceMs(roundTripOf(peer)))
   }
   if (farthestMs <= limitMs) return [peers, []]
+
   const isNear = (peer: T): boolean => distanceMs(roundTripOf(peer)) <= limitMs
   return [peers.filter(isNear), peers.filter((peer) => !isNear(peer))]
 }

@@ -13,6 +13,7 @@ import { STATE_VERSIONS } from './versions.ts'
 import { dial, type DialDeps, type Target } from './dial.ts'
 import { afterNoProgress } from './heartbeat.ts'
 
+/** The first byte of a response. `NO_SOURCE` is a rejection with the code state-sync/no-source. */
 const RESULT = 0
 const REJECTION = 1
 const NO_SOURCE = 2
@@ -45,15 +46,19 @@ export async function openExchange(
     ended ??= new Fault(code, `${address} ${reason}`, { address })
     pending?.reject(ended)
   }
+
   const take = (opened: Connection): Connection => {
     opened.onMessage((response) => pending?.resolve(response))
     opened.onLost((cause) => end('net/lost', `is no longer connected${cause ? `: ${messageOf(cause)}` : ''}`))
     return opened
   }
+
   const call = { service: 'state', versions: STATE_VERSIONS, ...target } as const
   const connection = await dial(call, { ...deps, take }, signal)
+
   return async (request) => {
     if (ended !== undefined) throw ended
+
     pending = Promise.withResolvers()
     const timer = afterNoProgress(connection, { clock: deps.clock, delayMs: REQUEST_TIMEOUT_MS }, () => {
       end('net/timeout', 'did not respond in time')
@@ -61,6 +66,7 @@ export async function openExchange(
     })
     connection.send(request)
     const response = await pending.promise.finally(() => timer.cancel())
+
     if (response[0] === RESULT) return response.subarray(1)
     const message = `${address} rejected the request: ${decodeUtf8Lossy(response.subarray(1))}`
     if (response[0] === NO_SOURCE) throw new Fault('state-sync/no-source', message, { address })
@@ -76,6 +82,7 @@ export function serveExchange(connection: Connection, handler: Exchange): void {
   let isBusy = false
   const respond = async (request: Uint8Array): Promise<void> => {
     if (isBusy || connection.queuedBytes() > REQUEST_BYTES_MAX) return connection.close()
+
     isBusy = true
     try {
       const result = await handler(request)

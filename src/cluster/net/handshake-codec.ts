@@ -16,11 +16,11 @@ const NAME_BYTES_MAX = 255
 
 export interface Hello {
   readonly kind: 'hello'
-  /** `master`, `replica`, `gateway`, `operator` … */
+  /** The caller's role, such as `master`, `replica`, `gateway` or `operator`. */
   readonly role: string
-  /** For logs. */
+  /** The caller's name, for logs. */
   readonly name: string
-  /** Empty if the caller does not know its cluster yet. */
+  /** The caller's cluster, or an empty string if it does not know it yet. */
   readonly cluster: string
   readonly service: string
   readonly versions: Versions
@@ -31,7 +31,7 @@ export interface Welcome {
   readonly kind: 'welcome'
   readonly mac: Uint8Array
   readonly name: string
-  /** Empty if the server does not know its cluster yet. */
+  /** The server's cluster, or an empty string if it does not know it yet. */
   readonly cluster: string
   /** The first message of the service's own protocol. */
   readonly about: Uint8Array
@@ -111,6 +111,7 @@ function helloFrom(fields: Fields): Hello {
       `the caller uses handshake version ${theirs}, but the server supports ${rangeText(HANDSHAKE_VERSIONS)}: upgrade the older one`,
       { theirs, ours: HANDSHAKE_VERSIONS },
     )
+
   return {
     kind: 'hello',
     role: fields.name(),
@@ -141,8 +142,8 @@ export function proofOf(
 }
 
 /**
- * Splits a secret's text, which has one secret on each line during a rotation. A caller proves the first, and a server
- * accepts each.
+ * Splits a configured secret into its lines. During a rotation there are several: a caller proves the first,
+ * and a server accepts any of them.
  */
 export function secretsIn(text = ''): string[] {
   const secrets = text.split(/\s*\n\s*/).filter((line) => line !== '')
@@ -192,29 +193,37 @@ class Fields {
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
   }
+
+  /** Returns a copy of the next field, which is preceded by its length as a big-endian u16. */
   next(): Uint8Array {
     const high = this.#bytes[this.#at]
     const low = this.#bytes[this.#at + 1]
     if (high === undefined || low === undefined) throw malformed()
+
     const from = this.#at + 2
     this.#at = from + ((high << 8) | low)
     if (this.#at > this.#bytes.length) throw malformed()
     return this.#bytes.slice(from, this.#at)
   }
+
   exactly(length: number): Uint8Array {
     const field = this.next()
     if (field.length !== length) throw malformed()
     return field
   }
+
   number(): number {
     const [high = 0, low = 0] = this.exactly(2)
     return (high << 8) | low
   }
+
   name(): string {
     const field = this.next()
     if (field.length > NAME_BYTES_MAX) throw malformed()
     return decodePeerText(field)
   }
+
+  /** Checks that no bytes follow the last field. */
   end(): void {
     if (this.#at !== this.#bytes.length) throw malformed()
   }

@@ -52,7 +52,8 @@ function runHandshake(
   const near = createCallerHandshake(calling, nonce(1))
   const far = createServerHandshake(() => hosting, nonce(2))
   const messages: Uint8Array[] = []
-  let [host, caller]: [ServerInfo | undefined, Caller | undefined] = [undefined, undefined]
+  let host: ServerInfo | undefined
+  let caller: Caller | undefined
   for (let next = near.first; next !== undefined; ) {
     const message = tamper(next, messages.length)
     messages.push(message)

@@ -22,7 +22,10 @@ import {
 import type { PortKind } from '#base/io/net/ports.ts'
 import { isWithin, rangeText, type Versions } from './versions.ts'
 
-/** `dial-back` and `probe` are the two connections of a dial-back check (cluster/gossip/tasks/dial-back.ts). */
+/**
+ * The role that a caller presents in the handshake. `dial-back` and `probe` are the two connections of a
+ * dial-back check (cluster/gossip/tasks/dial-back.ts).
+ */
 export type Role =
   | 'master'
   | 'replica'
@@ -32,6 +35,7 @@ export type Role =
   | 'member'
   | 'dial-back'
   | 'probe'
+
 /**
  * The named endpoints that a caller can request in the handshake. These strings are part of the wire
  * protocol.
@@ -47,7 +51,10 @@ export type Role =
  */
 export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'gossip' | 'head-switch' | 'status'
 
-/** The kind of port at which a caller expects each service. Every internal port also serves `gossip` and `status`. */
+/**
+ * The kind of port at which a caller expects each service. Every internal port also serves `gossip` and
+ * `status`.
+ */
 export const PORT_OF = {
   feed: 'feed',
   trim: 'feed',
@@ -126,13 +133,17 @@ export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): 
     versions,
     nonce,
   })
+
   const transcript = [hello]
   let version: number | undefined
+
   return {
     first: hello,
     take(bytes) {
       const message = decodeHandshake(bytes)
       if (message.kind === 'rejected') throw rejectionFrom(message)
+
+      // The first response is the challenge. Prove the secret over the transcript so far.
       if (message.kind === 'challenge' && version === undefined) {
         if (!isWithin(message.version, versions)) throw malformed()
         version = message.version
@@ -140,13 +151,17 @@ export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): 
         transcript.push(bytes, proof)
         return { reply: proof }
       }
+
+      // The second response is the welcome, in which the server proves the secret.
       if (message.kind !== 'welcome' || version === undefined) throw malformed()
       if (!isSameProof(message.mac, proofOf('host', secret, [...transcript, signedFields(message)])))
         throw new Fault(
           'handshake/secret',
           'the server does not know the secret of this cluster: check the address, and set the same --secret on both ends',
         )
-      return { other: { name: message.name, cluster: known(message.cluster), version, about: message.about } }
+      return {
+        other: { name: message.name, cluster: clusterFrom(message.cluster), version, about: message.about },
+      }
     },
   }
 }
@@ -158,10 +173,13 @@ export type FindServer = (service: string) => ServerIdentity
 export function createServerHandshake(find: FindServer, nonce: Uint8Array): HandshakeMachine<Caller> {
   let started: (Offer & { readonly hello: Hello; readonly version: number }) | undefined
   const transcript: Uint8Array[] = []
+
   return {
     take(bytes) {
       const message = decodeHandshake(bytes)
       if (message.kind === 'rejected') throw rejectionFrom(message)
+
+      // The first message is the hello. Agree on a version, and challenge the caller.
       if (message.kind === 'hello' && started === undefined) {
         const { server, config } = offerOf(message.service, find)
         const version = newestCommon(message, config.versions, server.name)
@@ -170,10 +188,13 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
         transcript.push(bytes, challenge)
         return { reply: challenge }
       }
+
+      // The second message is the proof. Check it, and prove the same secret in the welcome.
       if (message.kind !== 'proof' || started === undefined) throw malformed()
       const { hello, version, server, config } = started
       const secret = checkProof(message.mac, transcript, config.secret)
       checkCluster(hello, server)
+
       const service = hello.service as ServiceName
       const welcome = {
         name: server.name,
@@ -184,7 +205,7 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
       const { role, name, cluster } = hello
       return {
         reply: encodeHandshake({ kind: 'welcome', mac, ...welcome }),
-        other: { role, name, cluster: known(cluster), service, version },
+        other: { role, name, cluster: clusterFrom(cluster), service, version },
       }
     },
   }
@@ -195,7 +216,8 @@ function signedFields({ name, cluster, about }: Omit<Welcome, 'kind' | 'mac'>): 
   return encodeHandshake({ kind: 'welcome', mac: new Uint8Array(), name, cluster, about })
 }
 
-function known(cluster: string): string | undefined {
+/** Decodes a message's cluster field, which is empty if the sender does not know its cluster yet. */
+function clusterFrom(cluster: string): string | undefined {
   return cluster === '' ? undefined : cluster
 }
 
@@ -204,10 +226,16 @@ interface Offer {
   readonly config: ServiceConfig
 }
 
+/**
+ * Finds the server and the configuration of a service.
+ *
+ * @throws Fault handshake/service, or whatever `find` throws
+ */
 function offerOf(service: string, find: FindServer): Offer {
   const server = find(service)
   const config = Object.hasOwn(server.services, service) ? server.services[service as ServiceName] : undefined
   if (config !== undefined) return { server, config }
+
   const offered = Object.keys(server.services).join(', ')
   const trimHint =
     service === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
@@ -218,6 +246,7 @@ function offerOf(service: string, find: FindServer): Offer {
   )
 }
 
+/** Returns the newest version of the service that both ends support. @throws Fault handshake/version */
 function newestCommon({ service, name, versions }: Hello, ours: Versions, ourName: string): number {
   const version = Math.min(versions.to, ours.to)
   if (version >= versions.from && version >= ours.from) return version
@@ -228,22 +257,30 @@ function newestCommon({ service, name, versions }: Hello, ours: Versions, ourNam
   )
 }
 
-/** Returns the secret that the caller has proven. */
+/** Returns the server's secret that the caller has proven. @throws Fault handshake/secret */
 function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: string | undefined): string {
   const proven = secretsIn(secret).find((one) => isSameProof(mac, proofOf('caller', one, transcript)))
   if (proven !== undefined) return proven
-  const hasNone = isSameProof(mac, proofOf('caller', undefined, transcript))
-  const reason = hasNone
-    ? 'no secret: the server requires one. Set the same secret on the caller'
-    : secret === undefined
-      ? 'the caller has a secret, but the server has none. Set the same secret on both ends'
-      : 'wrong secret: set the same secret on both ends'
+
+  const callerHasNone = isSameProof(mac, proofOf('caller', undefined, transcript))
+  const reason = describeSecretMismatch({ callerHasNone, serverHasNone: secret === undefined })
   throw new Fault(
     'handshake/secret',
     `${reason} (--secret, DROVER_SECRET or --secret-file; --trim-secret for trimming)`,
   )
 }
 
+function describeSecretMismatch({
+  callerHasNone,
+  serverHasNone,
+}: Record<'callerHasNone' | 'serverHasNone', boolean>): string {
+  if (callerHasNone) return 'no secret: the server requires one. Set the same secret on the caller'
+  if (serverHasNone)
+    return 'the caller has a secret, but the server has none. Set the same secret on both ends'
+  return 'wrong secret: set the same secret on both ends'
+}
+
+/** Throws handshake/cluster if both ends know their clusters, and they differ. */
 function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
   if (cluster === '' || server.cluster === undefined || cluster === server.cluster) return
   throw new Fault(
@@ -253,10 +290,13 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
   )
 }
 
-/** The rejection codes that are passed through. An unauthenticated peer could send any code. */
-const CODE = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
+/**
+ * The codes that a peer's rejection may keep. Others are replaced, because an unauthenticated peer could send
+ * any.
+ */
+const ACCEPTED_CODES = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 
 function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
-  const known: FaultCode = CODE.test(code) ? toFaultCode(code) : 'handshake/protocol'
+  const known: FaultCode = ACCEPTED_CODES.test(code) ? toFaultCode(code) : 'handshake/protocol'
   return new Fault(known, `rejected by peer: ${message}`, { stage: 'handshake' })
 }

@@ -59,6 +59,9 @@ export function acceptHandshake<T>(
   return runHandshake(connection, machine, deps)
 }
 
+/**
+ * Drives either side's state machine over a connection, until the handshake completes, fails or times out.
+ */
 function runHandshake<Other, T>(
   connection: Connection,
   machine: HandshakeMachine<Other>,
@@ -69,9 +72,14 @@ function runHandshake<Other, T>(
   }: { readonly clock: Clock; readonly port: PortKind; readonly take: (other: Other) => T },
 ): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
+  const isCaller = machine.first !== undefined
   let isDone = false
-  /** A server that has the caller's proof may be done, and would read a rejection as a message of its service. */
+  /**
+   * True once the caller has sent its proof. It then sends no rejection, because the server may already have
+   * completed the handshake, and would read the rejection as a message of its service.
+   */
   let hasSentProof = false
+
   const end = (): void => {
     isDone = true
     timer.cancel()
@@ -83,6 +91,7 @@ function runHandshake<Other, T>(
       connection.send(encodeHandshake({ kind: 'rejected', code: fault.code, message: fault.message }))
     connection.close()
   }
+
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS
   const timer = afterGrace(clock, timeMaxMs, () =>
     abort(new Fault('net/timeout', `the handshake with ${connection.peer} timed out after ${timeMaxMs} ms`)),
@@ -91,29 +100,38 @@ function runHandshake<Other, T>(
     end()
     reject(lostDuringHandshake(connection.peer, cause, port))
   })
+
   const onMessage = (bytes: Uint8Array): void => {
     if (isDone) return
     try {
       const { reply, other } = machine.take(bytes)
-      if (reply !== undefined) connection.send(reply)
-      hasSentProof ||= reply !== undefined && machine.first !== undefined
+      if (reply !== undefined) {
+        connection.send(reply)
+        if (isCaller) hasSentProof = true
+      }
       if (other === undefined) return
+
       end()
       resolve(take(other))
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       if (!isDone) return abort(error)
-      // `take` rejected the peer, which has already completed its handshake and would not read a rejection
-      // message.
+
+      // `take` has rejected the peer. Just close the connection, because the peer has already completed its
+      // handshake and would not read a rejection message.
       reject(error)
       connection.close()
     }
   }
+
   connection.onMessage(onMessage, undefined, HANDSHAKE_BYTES_MAX)
   if (machine.first !== undefined) connection.send(machine.first)
   return promise
 }
 
+/**
+ * Returns the Fault for a connection that was lost during the handshake, naming a misconfiguration if it can.
+ */
 function lostDuringHandshake(peer: string, cause: unknown, port: PortKind): Fault {
   if (cause instanceof Fault && (cause.code === 'handshake/tls' || cause.code === 'net/http-caller'))
     return cause
@@ -124,6 +142,7 @@ function lostDuringHandshake(peer: string, cause: unknown, port: PortKind): Faul
       { peer },
       { cause },
     )
+
   const reason = cause === undefined ? 'it was closed' : messageOf(cause)
   const message = `the connection to ${peer} was lost during the handshake: ${reason}. If this persists, check the address and both releases`
   return new Fault('net/lost', message, { peer }, { cause })

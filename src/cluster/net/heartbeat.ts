@@ -17,17 +17,30 @@ import type { PeerId, PeerTable } from './peers.ts'
 import { RoundTrip, type RoundTripView } from './round-trip.ts'
 
 export const HEARTBEAT_INTERVAL_MS = 500
-/** Intervals of pings while the round trip is steady. Otherwise there is one in each heartbeat interval. */
+/**
+ * Interval between pings while the round trip is steady. While it is not, a ping is sent in every heartbeat
+ * interval.
+ */
 const STEADY_PING_INTERVAL_MS = { inUse: 2_000, idle: 10_000 }
 /** A connection is in use if it carries this many messages in one direction and interval. */
 const IN_USE_MESSAGES_MIN = 5
-/** Silence after which a server drops a caller. It cannot tell a dead caller from a paused one, so it waits long. */
+/**
+ * Silence after which a server drops a caller. It is long, because a server cannot distinguish a dead caller
+ * from a paused one.
+ */
 export const CALLER_SILENCE_MS_MAX = 30_000
-/** A peer sends one ping per interval. The limit bounds the responses to a peer that does not read them. */
+/**
+ * Limit on the pings that a peer may send in one interval, where one is normal. It bounds the responses that
+ * queue up for a peer that does not read them.
+ */
 const PINGS_PER_INTERVAL_MAX = 64
-/** More bytes than the heartbeats of several minutes. */
+/**
+ * Received bytes that count as progress of a long message. Heartbeats alone would take several minutes to
+ * reach it.
+ */
 const PROGRESS_BYTES_MIN = 16 * 1024
 
+/** The first byte of every heartbeat. */
 const MARK = 0xff
 const PING = Uint8Array.of(MARK, 0)
 const PONG = Uint8Array.of(MARK, 1)
@@ -49,10 +62,14 @@ export interface HeartbeatDeps {
   readonly peers?: PeerTable | undefined
 }
 
+/** Closes a silent connection, whose `onLost` handler then receives net/lost with this reason. */
 export type GiveUp = (reason: string | Fault) => void
 
 interface HeartbeatEvents {
-  /** Called at each interval while the peer is silent. `giveUp` ends the connection, with the reason as its cause. */
+  /**
+   * Called at each interval while the peer is silent. `giveUp` ends the connection, with the reason as its
+   * cause.
+   */
   readonly onSilent: (connection: PeerConnection, giveUp: GiveUp) => void
   /** Called when something has arrived after an interval in which nothing did. */
   readonly onResumed?: () => void
@@ -81,8 +98,8 @@ export function acceptPeer(
 }
 
 /**
- * Times out a request to a peer that is alive but does not respond. The timer starts again while a long message is
- * arriving.
+ * Calls `callback` after `delayMs`, to time out a request to a peer that is alive but does not respond. The
+ * timer restarts as long as a long message is arriving.
  */
 export function afterNoProgress(
   connection: Connection,
@@ -95,6 +112,7 @@ export function afterNoProgress(
       if (progress() - before < PROGRESS_BYTES_MIN) callback()
       else timer = start(progress())
     })
+
   let timer = start(progress())
   return { cancel: () => timer.cancel() }
 }
@@ -104,24 +122,33 @@ export function isHeartbeat(message: Uint8Array): boolean {
   return message.length === 2 && message[0] === MARK
 }
 
-/** Starts the heartbeats on a connection that has just completed its handshake. Use only the returned connection. */
+/**
+ * Starts the heartbeats on a connection that has just completed its handshake. Use only the returned
+ * connection.
+ */
 export function startHeartbeats(
   raw: Connection,
   peer: PeerId,
   { clock, peers, onSilent, onResumed, onEnd }: HeartbeatDeps & HeartbeatEvents,
 ): PeerConnection {
-  const roundTrip = new RoundTrip()
+  // Silence. `received()` is a counter that grows with every byte or message that arrives.
   let messages = 0
   const received = (): number => messages + (raw.receivedBytes?.() ?? 0)
   let receivedAtTick = received()
   let silentIntervals = 0
-  let pings = 0
+
+  // Traffic: the time of the last send, and the messages and pings of the current interval.
   let sentMs = 0
+  const inInterval = { sent: 0, received: 0, pingsReceived: 0 }
+
+  // This end's pings, of which at most one is in flight.
+  const roundTrip = new RoundTrip()
   let pingTimer: Timer | undefined
   let pingSentMs: number | undefined
-  /** When the last ping was sent, from its response until the next one is scheduled. */
+  /** The send time of the last ping that got its pong. Cleared when the next ping is scheduled. */
   let answeredPingMs: number | undefined
-  const inInterval = { sent: 0, received: 0 }
+
+  // The end of the connection. `failure` is set only if this end gave up on a silent peer.
   let failure: Fault | undefined
   let lost: { readonly cause: unknown } | undefined
   let onLost: ((cause: unknown) => void) | undefined
@@ -132,26 +159,32 @@ export function startHeartbeats(
     inInterval.sent++
     raw.send(...parts)
   }
-  // Not on a tick, where the round trip would include the periodic work of both ends.
+
   const ping = (): void => {
     pingSentMs = clock.nowMs()
     send(PING)
   }
+
+  /** Schedules the next ping, if the last one has been answered and another is due. */
   const schedulePing = (): void => {
     if (answeredPingMs === undefined) return
+
     const ageMs = clock.nowMs() - answeredPingMs
     const isInUse = Math.max(inInterval.sent, inInterval.received) >= IN_USE_MESSAGES_MIN
-    if (
-      roundTrip.isSteady() &&
-      ageMs + HEARTBEAT_INTERVAL_MS < STEADY_PING_INTERVAL_MS[isInUse ? 'inUse' : 'idle']
-    )
-      return
+    const steadyIntervalMs = isInUse ? STEADY_PING_INTERVAL_MS.inUse : STEADY_PING_INTERVAL_MS.idle
+    if (roundTrip.isSteady() && ageMs + HEARTBEAT_INTERVAL_MS < steadyIntervalMs) return
+
+    // Use a separate timer, because on the shared tick the round trip would include both ends' periodic work.
     answeredPingMs = undefined
     pingTimer = clock.after(HEARTBEAT_INTERVAL_MS - (ageMs % HEARTBEAT_INTERVAL_MS), ping)
   }
+
+  /** Responds to a ping, or measures the round trip from a pong. */
   const takeHeartbeat = (kind: number | undefined): void => {
     if (kind === PING[1]) {
-      if (++pings > PINGS_PER_INTERVAL_MAX) throw new Fault('net/protocol', `${raw.peer} sent too many pings`)
+      inInterval.pingsReceived++
+      if (inInterval.pingsReceived > PINGS_PER_INTERVAL_MAX)
+        throw new Fault('net/protocol', `${raw.peer} sent too many pings`)
       send(PONG)
     } else if (kind === PONG[1] && pingSentMs !== undefined && !isEnded) {
       roundTrip.add(clock.nowMs() - pingSentMs)
@@ -160,23 +193,33 @@ export function startHeartbeats(
       schedulePing()
     }
   }
+
+  /** Ends an interval: counts silence, sends a keep-alive if needed, and reports a silent peer. */
   const tick = (): void => {
     timer = onTick(clock, HEARTBEAT_INTERVAL_MS, tick)
+
     const isQuiet = received() === receivedAtTick
     if (!isQuiet && silentIntervals > 0) onResumed?.()
     silentIntervals = isQuiet ? silentIntervals + 1 : 0
     receivedAtTick = received()
+
     schedulePing()
-    pings = inInterval.sent = inInterval.received = 0
+    inInterval.sent = 0
+    inInterval.received = 0
+    inInterval.pingsReceived = 0
+
     if (clock.nowMs() - sentMs >= HEARTBEAT_INTERVAL_MS / 2) send(KEEP_ALIVE)
     if (connection.isSilent()) onSilent(connection, giveUp)
   }
+
   const giveUp: GiveUp = (reason) => {
     const silence = `received nothing from ${peer.address} for ${connection.silentMs() / 1_000} s`
-    const [text, options] = typeof reason === 'string' ? [reason] : [reason.message, { cause: reason }]
+    const text = typeof reason === 'string' ? reason : reason.message
+    const options = typeof reason === 'string' ? undefined : { cause: reason }
     failure = new Fault('net/lost', `${silence}: ${text}`, { address: peer.address }, options)
     connection.close('dropQueued')
   }
+
   const end = (): void => {
     if (isEnded) return
     isEnded = true
@@ -203,6 +246,7 @@ export function startHeartbeats(
     },
     onLost(handler) {
       onLost = handler
+      // If the connection is already lost, report that asynchronously.
       if (lost !== undefined) void Promise.resolve(lost).then(({ cause }) => handler(cause))
     },
     close(how) {
@@ -210,6 +254,7 @@ export function startHeartbeats(
       raw.close(how)
     },
   }
+
   let timer = onTick(clock, HEARTBEAT_INTERVAL_MS, tick)
   const unlist = peers?.add(peer, connection)
   raw.onLost((cause) => {
@@ -217,6 +262,7 @@ export function startHeartbeats(
     lost = { cause: failure ?? cause }
     onLost?.(lost.cause)
   })
+
   ping()
   return connection
 }

@@ -13,9 +13,15 @@ import { acceptHandshake, type HandshakeDeps } from './handshake.ts'
 import { acceptPeer, type HeartbeatDeps, type PeerConnection } from './heartbeat.ts'
 import { type Caller, PORT_OF, type ServerIdentity, type ServiceName } from './handshake-machine.ts'
 
-/** Connections per listener that are still in their handshake; the oldest is closed on overflow. */
+/**
+ * Limit on the connections of one listener that are still in their handshake. At the limit, the oldest is
+ * closed.
+ */
 export const PENDING_HANDSHAKES_MAX = 256
-/** Rejected connections logged individually per minute; the rest are reported as a count. */
+/**
+ * Limit on the rejected connections that are logged individually per minute. The rest are reported as a
+ * count.
+ */
 export const REJECTIONS_LOGGED_MAX = 100
 
 /** Receives an authenticated connection. It must set the connection's handlers before it returns. */
@@ -24,7 +30,9 @@ type Take<Taken = Connection> = (connection: Taken, caller: Caller) => void
 export interface ServicePort extends Listener {
   /** The address at which other processes reach this port. */
   readonly address: string
-  /** Offers the server's services until the returned listener stops. Closing it also closes their connections. */
+  /**
+   * Offers the server's services until the returned listener stops. Closing it also closes their connections.
+   */
   serve(server: ServerIdentity, take: Take): Listener
 }
 
@@ -35,7 +43,10 @@ export interface PortSettings {
   readonly kind: PortKind
   /** The name of the process, for error messages. */
   readonly name: string
-  /** The services that the process will offer. Until it does, their callers are told to try again. */
+  /**
+   * The services that the process will offer. Until it does, their callers are rejected with net/unreachable,
+   * and retry.
+   */
   readonly services: readonly ServiceName[]
 }
 
@@ -44,7 +55,7 @@ export interface PortDeps extends HandshakeDeps {
   readonly logger: Logger
 }
 
-/** The process's port, or the address of a port that a service has to itself. */
+/** Where a service listens: on the process's shared port, or on a port of its own at this address. */
 export type ListenAt = ServicePort | string
 
 /**
@@ -59,9 +70,11 @@ export async function listenForServices(
 ): Promise<Listener> {
   const take: Take = (connection, caller) => deps.take(acceptPeer(connection, caller, deps), caller)
   if (typeof at !== 'string') return at.serve(server, take)
+
   const services = servicesOf(server)
   const kind = PORT_OF[services[0] as ServiceName]
   for (const service of services) requireSecretUnlessLocal(at, server.services[service]?.secret, kind)
+
   const port = await openPort({ listen: at, kind, name: server.name, services }, deps)
   port.serve(server, take)
   return port
@@ -78,15 +91,18 @@ interface Registration {
  * @throws Fault net/port-in-use, net/listen-failed, net/bad-address
  */
 export async function openPort(settings: PortSettings, deps: PortDeps): Promise<ServicePort> {
-  // One server offers all services of a kind, such as `link` and `state`.
+  // Servers are registered by port kind, because one server offers all services of a kind, such as `link` and
+  // `state`.
   const registered = new Map<PortKind | undefined, Registration>()
   const unauthenticated = new Set<Connection>()
   const logRejection = createRejectionLog(deps)
+
   const find = (service: string): Registration => {
     const found = registered.get(kindOf(service))
     if (found === undefined) throw notOffered(service, settings)
     return found
   }
+
   const authenticate = async (connection: Connection): Promise<void> => {
     unauthenticated.add(connection)
     try {
@@ -101,6 +117,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
       unauthenticated.delete(connection)
     }
   }
+
   const onConnection = (connection: Connection): void => {
     const [oldest] = unauthenticated
     if (oldest !== undefined && unauthenticated.size >= PENDING_HANDSHAKES_MAX) {
@@ -109,6 +126,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
     }
     void authenticate(connection)
   }
+
   const listener = await deps.transport.listen(settings.listen, onConnection, settings.kind)
   const address = settings.advertise?.(listener.address) ?? listener.address
   return {
@@ -122,6 +140,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
       const kind = kindOf(servicesOf(server)[0] as ServiceName)
       assert(!registered.has(kind), 'a port has one server of each kind')
       registered.set(kind, registration)
+
       const stopListening = async (): Promise<void> => {
         if (registered.get(kind) === registration) registered.delete(kind)
       }
@@ -140,8 +159,9 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
 }
 
 /**
- * Failed handshakes that are not logged. Every command probes its peers' ports with an HTTP request, a caller that checks
- * a silent connection hangs up after its hello, and callers retry a service that is not available.
+ * Codes of the failed handshakes that are routine, and therefore not logged. Every command probes its peers'
+ * ports with an HTTP request, a caller that probes a silent connection disconnects after its hello, and
+ * callers retry a service that is not available yet.
  */
 const ROUTINE_CODES: readonly FaultCode[] = ['net/http-caller', 'net/lost', 'net/unreachable']
 
@@ -153,25 +173,32 @@ function servicesOf({ services }: ServerIdentity): ServiceName[] {
   return (Object.keys(services) as ServiceName[]).filter((service) => services[service] !== undefined)
 }
 
-/** Keeps the connection in `open` until it is lost. */
+/** Adds the connection to `open`, and returns a wrapper that removes it again when it is lost. */
 function tracked(connection: Connection, open: Set<Connection>): Connection {
   const onLost: Connection['onLost'] = (handler) =>
     connection.onLost((cause) => {
       open.delete(connection)
       handler(cause)
     })
+
   open.add(connection)
+  // Set a handler now, in case the service never sets one.
   onLost(() => {})
   return { ...connection, onLost }
 }
 
-/** Explains why no server has registered a service: it is not up, or the caller has the wrong address. */
+/**
+ * Returns the Fault for a service that no server has registered: either it is not running at the moment, or
+ * the caller has the wrong address.
+ */
 function notOffered(service: string, { name, kind, services }: PortSettings): Fault {
   const wanted = kindOf(service)
+
   if (services.some((other) => PORT_OF[other] === wanted)) {
     const reason = kind === 'link' ? 'is stopping, or has not joined the feed yet' : 'is starting or stopping'
     return new Fault('net/unreachable', `the service "${service}" is not available: ${name} ${reason}`)
   }
+
   const message =
     wanted === undefined
       ? `${name} has no service "${service}": check the address and both releases`
@@ -183,13 +210,16 @@ function notOffered(service: string, { name, kind, services }: PortSettings): Fa
 function createRejectionLog({ clock, logger }: PortDeps): (peer: string, cause: unknown) => void {
   let minuteEndsMs = 0
   let rejected = 0
+
   return (peer, cause) => {
+    // The first line of a new minute reports how many rejections the previous one did not log.
     let suppressed: number | undefined
     if (clock.nowMs() >= minuteEndsMs) {
       if (rejected > REJECTIONS_LOGGED_MAX) suppressed = rejected - REJECTIONS_LOGGED_MAX
       rejected = 0
       minuteEndsMs = clock.nowMs() + 60_000
     }
+
     if (++rejected > REJECTIONS_LOGGED_MAX) return
     logger.warn('rejected incoming connection', {
       peer,
@@ -205,7 +235,7 @@ function createRejectionLog({ clock, logger }: PortDeps): (peer: string, cause: 
  * @throws Fault handshake/secret-required
  */
 export function requireSecretUnlessLocal(address: string, secret: string | undefined, kind: PortKind): void {
-  // The transport rejects an address of any other form with its own error.
+  // Skip an address without a port, which is either a Unix socket or is rejected by the transport.
   const hasPort = /:\d+$/.test(address)
   if (secret !== undefined || !hasPort || isLocal(address)) return
   throw new Fault(

@@ -6,7 +6,7 @@ import type { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { RoundTripView } from './round-trip.ts'
 
-/** Rows in the table; further peers are connected, but not listed. */
+/** Limit on the rows in the table. Further peers are connected, but not listed. */
 const ROWS_MAX = 1_024
 /** A peer without a connection is forgotten this long after the last attempt to reach it. */
 const FORGET_AFTER_MS = 30_000
@@ -24,7 +24,9 @@ export interface PeerId {
 }
 
 export interface PeerStatus extends PeerId {
-  /** `silent`: heartbeats are overdue, but the peer may only be paused. */
+  /**
+   * The state of the connection. `silent` means that heartbeats are overdue, but the peer may only be paused.
+   */
   readonly state: 'connected' | 'silent' | 'unreachable'
   /** When this state began, in wall-clock time. */
   readonly sinceMs: number
@@ -35,6 +37,7 @@ export interface PeerStatus extends PeerId {
   readonly lastErrorMs?: number | undefined
 }
 
+/** The order of the states, best first. */
 const RANK = { connected: 0, silent: 1, unreachable: 2 } satisfies Record<PeerStatus['state'], number>
 
 interface ListedConnection {
@@ -46,7 +49,10 @@ interface ListedConnection {
 interface Row {
   peer: PeerId
   readonly connections: Set<ListedConnection>
-  /** The state while there is no connection. A peer is not listed after an orderly close. */
+  /**
+   * True if the last attempt or connection failed. A peer that has no connection is listed only then, and not
+   * after an orderly close.
+   */
   isUnreachable: boolean
   sinceMs: number
   updatedMs: number
@@ -58,18 +64,21 @@ interface Row {
 export class PeerTable {
   readonly #clock: Clock
   readonly #rows = new Map<string, Row>()
+  /** The rows that other threads or workers have reported, by source. */
   readonly #included = new Map<string, { readonly rows: readonly PeerStatus[]; readonly atMs: number }>()
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  /** Returns all rows. If several threads have the same peer, the one with the best connection to it counts. */
+  /** Returns all rows. If several threads report the same peer, the row with the best state is used. */
   list(): PeerStatus[] {
     this.#expire()
     const own = [...this.#rows.values()].flatMap((row) => this.#statusOf(row) ?? [])
+    const included = [...this.#included.values()].flatMap(({ rows }) => rows)
+
     const merged = new Map<string, PeerStatus>()
-    for (const row of [own, ...[...this.#included.values()].map(({ rows }) => rows)].flat()) {
+    for (const row of [...own, ...included]) {
       const other = merged.get(keyOf(row))
       if (other === undefined || RANK[row.state] < RANK[other.state]) merged.set(keyOf(row), row)
     }
@@ -82,13 +91,17 @@ export class PeerTable {
     this.#included.set(source, { rows, atMs: this.#clock.nowMs() })
   }
 
-  /** Lists a connection, and returns the function that removes it. That takes a Fault if the peer has died. */
+  /**
+   * Lists a connection, and returns the function that removes it again. Pass that function a Fault if the
+   * peer has died, so that it is listed as unreachable.
+   */
   add(peer: PeerId, connection: ListedConnection): (failure?: Fault) => void {
     const row = this.#rowOf(peer)
     if (row.connections.size === 0) row.sinceMs = this.#clock.wallMs()
     row.connections.add(connection)
     row.peer = peer
     row.isUnreachable = false
+
     return (failure) => {
       row.connections.delete(connection)
       row.updatedMs = this.#clock.nowMs()
@@ -106,18 +119,25 @@ export class PeerTable {
     if (this.#rows.get(keyOf(peer))?.connections.size === 0) this.#rows.delete(keyOf(peer))
   }
 
+  /** Records a failure. A peer that has no connection left becomes unreachable, as of `agoMs` ago. */
   #fail(row: Row, { message }: Fault, agoMs: number): void {
     row.lastError = message
     row.lastErrorMs = this.#clock.wallMs()
     row.updatedMs = this.#clock.nowMs()
+
     if (row.connections.size > 0 || row.isUnreachable) return
     row.isUnreachable = true
     row.sinceMs = this.#clock.wallMs() - agoMs
   }
 
+  /**
+   * Returns a peer's row, creating it if necessary. If the table is full, a new row is returned without being
+   * listed.
+   */
   #rowOf(peer: PeerId): Row {
     const known = this.#rows.get(keyOf(peer))
     if (known !== undefined) return known
+
     const row: Row = {
       peer,
       connections: new Set(),
@@ -126,6 +146,7 @@ export class PeerTable {
       updatedMs: 0,
       lastError: undefined,
     }
+
     if (this.#rows.size >= ROWS_MAX) this.#expire()
     if (this.#rows.size < ROWS_MAX) this.#rows.set(keyOf(peer), row)
     return row
@@ -135,10 +156,12 @@ export class PeerTable {
     const beforeMs = this.#clock.nowMs() - FORGET_AFTER_MS
     for (const [key, row] of this.#rows)
       if (row.connections.size === 0 && row.updatedMs < beforeMs) this.#rows.delete(key)
+
     for (const [source, { atMs }] of this.#included)
       if (this.#clock.nowMs() - atMs > INCLUDED_MS_MAX) this.#included.delete(source)
   }
 
+  /** Returns the status of a row's least silent connection, or undefined if the row should not be listed. */
   #statusOf({
     peer,
     connections,
@@ -149,6 +172,7 @@ export class PeerTable {
   }: Row): PeerStatus | undefined {
     const [best] = [...connections].sort((a, b) => a.silentMs() - b.silentMs())
     const status = { ...peer, sinceMs, lastError, roundTripMs: best?.roundTrip.smoothedMs() }
+
     if (best === undefined)
       return isUnreachable ? { ...status, lastErrorMs, state: 'unreachable' } : undefined
     if (!best.isSilent()) return { ...status, state: 'connected' }

@@ -4,7 +4,10 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'
 
-/** Time from the start of one attempt to the next, so an attempt that timed out is repeated at once. */
+/**
+ * Backoff from the start of one attempt to the start of the next, so an attempt that timed out is repeated at
+ * once.
+ */
 const BACKOFF = { minMs: 25, maxMs: 1_000 }
 
 export interface RedialDeps {
@@ -14,7 +17,10 @@ export interface RedialDeps {
   readonly onFailure?: (fault: Fault, failingMs: number) => void
 }
 
-/** Calls `connect`, which runs as long as its connection, with exponential backoff and jitter until the signal is aborted. */
+/**
+ * Calls `connect` repeatedly, with exponential backoff and jitter, until the signal is aborted. `connect`
+ * should resolve when its connection has ended.
+ */
 export async function redial(
   connect: () => Promise<unknown>,
   { clock, random, onFailure }: RedialDeps,
@@ -22,6 +28,7 @@ export async function redial(
 ): Promise<void> {
   const backoff = new Backoff(BACKOFF)
   let failingSinceMs: number | undefined
+
   while (!signal.aborted) {
     const startedMs = clock.nowMs()
     try {
@@ -33,9 +40,12 @@ export async function redial(
       failingSinceMs ??= startedMs
       onFailure?.(error, clock.nowMs() - failingSinceMs)
     }
-    // A peer that disconnects right after each handshake is still backed off from.
+
+    // Reset the backoff only after a long attempt or connection, so that it still applies to a peer that
+    // disconnects right after each handshake.
     const elapsedMs = clock.nowMs() - startedMs
     if (elapsedMs > BACKOFF.maxMs) backoff.reset()
+
     // Jitter keeps the callers of a restarted process from all reconnecting at once.
     const delayMs = Math.max(BACKOFF.minMs, backoff.nextMs() - elapsedMs) * (1 - random.unit() / 2)
     await clock.sleep(delayMs, signal).catch(() => {}) // aborted: the loop ends

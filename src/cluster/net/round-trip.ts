@@ -5,12 +5,17 @@
 
 /** The timeout before the first sample (RFC 6298 §2.1). */
 const INITIAL_TIMEOUT_MS = 1_000
-/** Leaves room for one retransmission, which Linux sends after 200 ms at the earliest. */
+/**
+ * Minimum margin of the timeout above the smoothed round trip. It allows for one retransmission, which Linux
+ * sends after 200 ms at the earliest.
+ */
 const MARGIN_MS_MIN = 200
 const TIMEOUT_MS_MAX = 5_000
-/** Samples from which the minimum is taken. */
+/** Number of recent samples from which the minimum is taken. */
 const WINDOW = 16
-/** A delay of this size is far within the margin of the timeout. */
+/**
+ * Excess over the minimum up to which a round trip counts as steady. It is far below the timeout's margin.
+ */
 const JITTER_MS_MAX = MARGIN_MS_MIN / 10
 
 /** The read-only methods of {@link RoundTrip}. */
@@ -29,8 +34,11 @@ export class RoundTrip {
    */
   add(measuredMs: number): void {
     const sampleMs = Math.min(measuredMs, 2 * this.timeoutMs())
-    if (this.#recentMs.push(sampleMs) > WINDOW) this.#recentMs.shift()
+    this.#recentMs.push(sampleMs)
+    if (this.#recentMs.length > WINDOW) this.#recentMs.shift()
     this.#minMs = Math.min(...this.#recentMs)
+
+    // Update the smoothed round trip and its variation with the gains of RFC 6298 §2.2 and §2.3.
     if (this.#smoothedMs === undefined) {
       this.#smoothedMs = sampleMs
       this.#variationMs = sampleMs / 2
@@ -50,7 +58,10 @@ export class RoundTrip {
     return this.#minMs
   }
 
-  /** Returns true if the window is full, and further samples like the last one would hardly change the estimate. */
+  /**
+   * Returns true if the window is full, and further samples like the last one would hardly change the
+   * estimate.
+   */
   isSteady(): boolean {
     const lastMs = this.#recentMs[WINDOW - 1] ?? Infinity
     return Math.max(lastMs, this.#smoothedMs ?? 0) - (this.#minMs ?? 0) < JITTER_MS_MAX

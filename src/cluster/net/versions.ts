@@ -10,7 +10,9 @@ export interface Versions {
   readonly to: number
 }
 
-/** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
+/**
+ * The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source.
+ */
 const NEWEST = {
   handshake: 1,
   link: 9,
@@ -33,7 +35,10 @@ export const HANDSHAKE_VERSIONS: Versions = {
   from: Math.max(1, NEWEST.handshake - 2),
   to: NEWEST.handshake,
 }
-/** Only release 0.2.0 and older builds speak versions 1 to 8. */
+/**
+ * The supported link versions. They begin at 9, because only release 0.2.0 and older builds use versions 1 to
+ * 8.
+ */
 export const LINK_VERSIONS: Versions = { from: Math.max(9, NEWEST.link - 1), to: NEWEST.link }
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
@@ -42,11 +47,14 @@ export const HEAD_SWITCH_VERSIONS = newestTwo('headSwitch')
 export const STATUS_VERSIONS = newestTwo('status')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /**
- * Records stay on a feed for years, so every release reads all versions since the first release's. Only development
- * builds wrote version 1.
+ * The versions of feed records that this release reads. Records stay on a feed for years, so every release
+ * reads all versions since the first release's. Only development builds wrote version 1.
  */
 export const RECORD_VERSIONS_READ: Versions = { from: 2, to: NEWEST.feedRecord }
-/** A master writes the version that its feed has (docs/operations/upgrade.md). */
+/**
+ * The versions of feed records that this release can write. A master writes the version that its feed has
+ * (docs/operations/upgrade.md).
+ */
 export const RECORD_VERSIONS_WRITTEN: Versions = {
   from: Math.max(RECORD_VERSIONS_READ.from, NEWEST.feedRecord - 1),
   to: NEWEST.feedRecord,

@@ -24,10 +24,15 @@ export interface KeyPolicy {
   readonly rate?: number | undefined
   /** Burst size in cost units. Defaults to twice the rate. */
   readonly burst?: number | undefined
-  /** Method names. A trailing `*` matches any suffix. */
+  /**
+   * The methods that the key may call (`allow`) and may not call (`deny`). A trailing `*` matches any suffix.
+   */
   readonly allow?: readonly string[] | undefined
   readonly deny?: readonly string[] | undefined
-  /** Methods and tracers of the node, in addition to the gateway's lists of the same names. */
+  /**
+   * Methods and tracers that are added to the gateway's `--forward-methods` and `--deny-methods` for this
+   * key.
+   */
   readonly forwardMethods?: readonly string[] | undefined
   readonly denyMethods?: readonly string[] | undefined
   /** Maximum number of open WebSockets, across the gateway group. */
@@ -35,7 +40,9 @@ export interface KeyPolicy {
   /** Maximum number of calls in a batch, and of blocks in a log or trace query. */
   readonly batchCalls?: number | undefined
   readonly rangeBlocks?: number | undefined
-  /** Patterns of the only origins that may use the key (`base/lib/origins.ts`). They replace `--cors-origins`. */
+  /**
+   * Patterns of the only origins that may use the key (`base/lib/origins.ts`). They replace `--cors-origins`.
+   */
   readonly origins?: readonly string[] | undefined
   /** Where the transactions of `eth_sendRawTransaction` go. */
   readonly lane?: 'public' | 'private' | undefined
@@ -77,13 +84,15 @@ const policyShape = v.strictObject(policyFields)
 const keyShape = v.strictObject({ ...policyFields, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
 
 /**
- * Validates the name and the fields of an API key. Unknown fields are errors, because they may be limits.
+ * Validates the name and the fields of an API key. An unknown field is an error, because it may be a limit
+ * that this release would not enforce.
  *
  * @returns a description of the problem, or undefined if the key is valid.
  */
 export function validateApiKey(name: string, key: unknown): string | undefined {
-  const ofName = findProblem(nameShape, name)
-  if (ofName !== undefined) return `the name of an API key${ofName}`
+  const nameProblem = findProblem(nameShape, name)
+  if (nameProblem !== undefined) return `the name of an API key${nameProblem}`
+
   if (Array.isArray(key)) return `the API key ${name} must be an object` // valibot takes [] for an object
   const problem = findProblem(name === ANONYMOUS ? policyShape : keyShape, key)
   return problem && `the API key ${name}${problem}`
@@ -106,7 +115,7 @@ export async function addApiKey(control: Control, name: string, key: ApiKey): Pr
  */
 export async function changeApiKey(control: Control, name: string, changed: KeyPolicy): Promise<void> {
   const old = await rowOf(control, name)
-  if (!(await put(control, name, { key: { ...parsed(old.value), ...changed }, old })))
+  if (!(await put(control, name, { key: { ...tryParseKey(old.value), ...changed }, old })))
     throw new Fault(
       'control/conflict',
       `API key "${name}" was changed concurrently by another operator: try again`,
@@ -146,26 +155,32 @@ export async function watchApiKeys(
     message: 'cannot read API keys from control store, using last known keys',
     resolved: 'API keys are readable again',
   })
+
   const read = async (): Promise<number> => {
     const { items, revision } = await control.list(KEYS)
     onKeys(parseKeys(items, (error) => log.error('skipping invalid API key', { error })))
     failureLog.resolved()
     return revision
   }
-  for (; !signal.aborted; await clock.sleep(RETRY_MS, signal))
+
+  while (!signal.aborted) {
     try {
+      // Read the whole table again after each change.
       for await (const _changes of control.watch(KEYS, await read(), signal)) await read()
     } catch (error) {
       if (signal.aborted || faultCode(error) === undefined) throw error
       failureLog.report({ error: messageOf(error) })
     }
+
+    await clock.sleep(RETRY_MS, signal)
+  }
 }
 
 function parseKeys(items: readonly Item[], onInvalid: (reason: string) => void): ApiKeys {
   const keys = new Map<string, ApiKey>()
   for (const { key, value } of items) {
     const name = key.slice(KEYS.length)
-    const row = parsed(value)
+    const row = tryParseKey(value)
     const problem = validateApiKey(name, row)
     if (problem === undefined) keys.set(name, row as ApiKey)
     else onInvalid(problem)
@@ -173,7 +188,7 @@ function parseKeys(items: readonly Item[], onInvalid: (reason: string) => void):
   return keys
 }
 
-function parsed(value: string): ApiKey | undefined {
+function tryParseKey(value: string): ApiKey | undefined {
   try {
     return JSON.parse(value)
   } catch {
@@ -187,24 +202,31 @@ async function rowOf(control: Control, name: string): Promise<Item> {
   return row
 }
 
+/**
+ * Validates and stores an API key, provided that its row is still `old`, or is absent if there is no `old`.
+ * Returns false if the row has changed.
+ */
 async function put(control: Control, name: string, row: { key: ApiKey; old?: Item }): Promise<boolean> {
   const problem = validateApiKey(name, row.key)
   if (problem !== undefined) throw new Fault('control/invalid', problem)
+
   const key = KEYS + name
   const value = JSON.stringify(row.key)
   if (value.length > (row.old?.value.length ?? 0)) await checkCapacity(control, { key, value })
+
   const { kind } = await control.write([{ key, value }], [{ key, revision: row.old?.revision ?? 0 }])
   return kind === 'done'
 }
 
 /**
- * Checks that the table can hold `row`. Gateways read it as one list, so beyond the list limits no update
- * would reach them.
+ * Throws if the table would be too large with `row`. Gateways read the table as one list, so they would
+ * receive no more updates if it exceeded the limits of a list.
  */
 async function checkCapacity(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
   const { controlListMax, controlListBytesMax, controlApiKeysPercent } = controlLimits
   const rows = [...(await control.list(KEYS)).items.filter(({ key }) => key !== row.key), row]
   const size = rows.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
+
   const share = Math.max(rows.length / controlListMax.value, size / controlListBytesMax.value)
   if (share > controlApiKeysPercent.value / 100)
     throw new Fault(

@@ -13,16 +13,25 @@ import type { Random } from '#base/io/random.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { MemberSpec, Topology } from './requests.ts'
 
+/** Interval between attempts to create or join the store. */
 const RETRY_MS = 250
+/** Interval at which a member that needs no membership change checks again. */
 const RECHECK_MS = 5_000
+/** Interval between attempts to join, once they have failed for `QUIET_MS`. */
 const SLOW_RETRY_MS = 1_000
-/** Gateways start in any order, so a shorter wait is not logged. */
+/**
+ * How long a gateway waits for the others before it logs the problem, because gateways start in any order.
+ */
 const QUIET_MS = 2_000
+/** Number of voters, provided that at least this many gateways are listed. */
 const VOTERS = 3
-/** Nine digits make it unlikely that a gateway ever draws an id that the store has seen. */
+/**
+ * Member ids are random nine-digit numbers, so a gateway is unlikely to draw one that has been used before.
+ */
 const ID_MIN = 100_000_000
-const IDS = 900_000_000
+const ID_COUNT = 900_000_000
 
+/** A gateway that embeds a member of the control store. */
 export interface Candidate {
   /** This gateway's advertised address. */
   readonly address: string
@@ -52,20 +61,23 @@ export async function identifyMember(
   signal: AbortSignal,
 ): Promise<{ readonly id: number; readonly initialMembers: readonly MemberAddress[] }> {
   if (storedId !== undefined) return { id: storedId, initialMembers: [] }
+
   const id = drawMemberId(deps.random)
   if (!(await shouldCreateStore(candidate, deps, signal))) return { id, initialMembers: [] }
+
   deps.log.info('creating the control store', { gateways: candidate.listed })
   return { id, initialMembers: [{ id, address: candidate.address }] }
 }
 
 /** Draws the id of a new member. */
 export function drawMemberId(random: Random): number {
-  return ID_MIN + Math.floor(random.unit() * IDS)
+  return ID_MIN + Math.floor(random.unit() * ID_COUNT)
 }
 
 /**
- * Returns whether a member may discard its files: the others have a leader and a responsive majority, and thus every
- * committed entry. A standalone member can rejoin only in the place of a member with its address, so there must be one.
+ * Returns whether this member may discard its files and rejoin. That is safe if the other members have a
+ * leader and a responsive majority, because they then have every committed entry. A standalone member can
+ * rejoin only by replacing a member with the same address, so the store must list such a member.
  */
 export async function canRejoin(
   { address, listed, isStandalone }: Candidate & { readonly isStandalone: boolean },
@@ -77,16 +89,20 @@ export async function canRejoin(
       deps,
     )
     if (isStandalone && !topology.members.some((member) => member.address === address)) return false
+
     const voters = topology.members.filter(({ as }) => as === 'voter')
-    return (
-      2 * voters.filter((voter) => voter.isResponsive && voter.address !== address).length > voters.length
-    )
+    const responsiveOthers = voters.filter((voter) => voter.isResponsive && voter.address !== address)
+    return 2 * responsiveOthers.length > voters.length
   } catch (error) {
     if (error instanceof Fault) return false
     throw error
   }
 }
 
+/**
+ * Returns true if this gateway has the lowest listed address, and no other gateway belongs to a store. Waits
+ * until one of the others reports a store, or all of them have responded.
+ */
 async function shouldCreateStore(
   { address, listed }: Candidate,
   deps: BootstrapDeps,
@@ -94,12 +110,15 @@ async function shouldCreateStore(
 ): Promise<boolean> {
   const { clock, log } = deps
   if (!listed.includes(address) || listed.some((other) => other < address)) return false
+
   const others = listed.filter((other) => other !== address)
   const waiting = createProblemLog(log, {
     message: 'waiting for the other gateways: the control store is created once all of them have started',
     resolved: 'the other gateways have responded',
   })
-  for (const sinceMs = clock.nowMs(); ; await clock.sleep(RETRY_MS, signal)) {
+  const sinceMs = clock.nowMs()
+
+  for (;;) {
     const responses = await askAll(others, deps)
     const exists = responses.some((response) => !(response instanceof Fault) && response.store !== undefined)
     const errors = responses.filter((response) => response instanceof Fault)
@@ -107,11 +126,13 @@ async function shouldCreateStore(
       waiting.resolved()
       return !exists
     }
+
     if (clock.nowMs() - sinceMs > QUIET_MS)
       waiting.report({
         gateways: others.filter((_, i) => responses[i] instanceof Fault),
         error: errors[0]?.message,
       })
+    await clock.sleep(RETRY_MS, signal)
   }
 }
 
@@ -132,11 +153,15 @@ export async function maintainMembership(
     message: 'cannot join the control store yet',
     resolved: 'joined the control store',
   })
+
   let hasSettled = false
   let sinceMs = clock.nowMs()
-  const pauseMs = (): number =>
-    hasSettled ? RECHECK_MS : clock.nowMs() - sinceMs > QUIET_MS ? SLOW_RETRY_MS : RETRY_MS
-  for (; ; await clock.sleep(pauseMs(), signal)) {
+  const pauseMs = (): number => {
+    if (hasSettled) return RECHECK_MS
+    return clock.nowMs() - sinceMs > QUIET_MS ? SLOW_RETRY_MS : RETRY_MS
+  }
+
+  for (;;) {
     try {
       const { address, topology } = await findLeader([...new Set([...self.listed, self.address])], deps)
       const assignments = plan(self, topology)
@@ -145,53 +170,76 @@ export async function maintainMembership(
         hasSettled = false
         await ask(address, { kind: 'changeMembers', assignments })
       }
+
       failing.resolved()
       hasSettled = true
       onSettled()
     } catch (error) {
       if (!(error instanceof Fault) || signal.aborted) throw error
-      // The member itself reports a store that loses its leader later.
+      // Log failures only while joining. If the store loses its leader later, the running member reports
+      // that.
       if (!hasSettled && clock.nowMs() - sinceMs > QUIET_MS) failing.report({ error: error.message })
     }
+
+    await clock.sleep(pauseMs(), signal)
   }
 }
 
 /**
- * Returns the change that a member asks of the leader. The first three listed gateways vote, or only the first of fewer,
- * because a second voter would add a point of failure. A voter stays as long as it is listed or responds.
+ * Returns the membership change that this member should request from the leader, which is empty if it needs
+ * none.
+ *
+ * The first three listed gateways vote. If fewer are listed, only the first votes, because a second voter
+ * would add a point of failure. A voter keeps its vote as long as it is listed or responsive.
  */
 function planChange(
   { id, address, listed }: Candidate & { readonly id: number },
   { members }: Topology,
 ): MemberSpec[] {
+  // If this member has moved, update its address first.
   const own = members.find((member) => member.id === id)
   if (own !== undefined && own.address !== address) return [{ id, as: own.as, address }]
-  const voters = members.filter((member) => member.as === 'voter')
+
+  // A member is gone if this one has taken over its address, or if it is neither listed nor responsive.
   const isGone = (member: (typeof members)[number]): boolean =>
     member.id !== id &&
     (member.address === address || (!listed.includes(member.address) && member.isResponsive === false))
-  // A gateway returns with a new id if it has lost its disk, or was restarted before the leader could reach it.
-  const former = members.filter((member) => member.id !== id && member.address === address)
+  const voters = members.filter((member) => member.as === 'voter')
   const remaining = voters.filter((voter) => !isGone(voter))
+
+  // Fill the vacancies with the first listed gateways that do not vote yet.
   const vacancies = (listed.length < VOTERS ? 1 : VOTERS) - remaining.length
   const successors = listed
     .filter((other) => !remaining.some((voter) => voter.address === other))
     .slice(0, Math.max(0, vacancies))
   if (own?.as === 'voter' || !successors.includes(address)) return []
+
+  // Remove this gateway's former ids. A gateway returns with a new id if it has lost its disk, or was
+  // restarted before the leader could reach it. If no former id is a voter, also remove one voter that is
+  // gone.
+  const former = members.filter((member) => member.id !== id && member.address === address)
   const gone = former.some(({ as }) => as === 'voter') ? [] : voters.filter(isGone).slice(0, 1)
   const removals = [...former, ...gone].map((member) => ({ id: member.id, as: 'removed' }) as const)
   return [{ id, as: 'voter', address }, ...removals]
 }
 
-/** Returns the change with which a member takes the place of those that had its address before. */
+/**
+ * Returns the change with which a member replaces the members that had its address before, if there are any.
+ */
 export function planReplacement({ id, address }: MemberAddress, { members }: Topology): MemberSpec[] {
   const former = members.filter((member) => member.id !== id && member.address === address)
   if (former.length === 0) return []
+
   const as = former.some((member) => member.as === 'voter') ? 'voter' : 'learner'
   return [{ id, as, address }, ...former.map((member) => ({ id: member.id, as: 'removed' }) as const)]
 }
 
-/** Returns the address at which the leader responded, which is newer than the one in the store if it has moved. */
+/**
+ * Finds the leader by querying the listed addresses. Returns its topology and the address at which it
+ * responded, which is newer than its address in the store if it has moved.
+ *
+ * @throws Fault control/no-leader, or the error of a request to the leader
+ */
 async function findLeader(
   listed: readonly string[],
   deps: BootstrapDeps,
@@ -199,19 +247,23 @@ async function findLeader(
   const responses = await askAll(listed, deps)
   const reports = listed.flatMap((address, i) => {
     const topology = responses[i]
-    return topology === undefined || topology instanceof Fault || topology.leader === 0
-      ? []
-      : { address, topology }
+    if (topology === undefined || topology instanceof Fault || topology.leader === 0) return []
+    return [{ address, topology }]
   })
+
+  // Use the report with the highest term, and prefer the leader's own.
   const [newest] = reports.toSorted(
     (a, b) => b.topology.term - a.topology.term || Number(isLeader(b)) - Number(isLeader(a)),
   )
   if (newest !== undefined && isLeader(newest)) return newest
+
+  // The report is a follower's, so query the leader that it names.
   const address = newest?.topology.members.find(({ id }) => id === newest.topology.leader)?.address
   if (address !== undefined) {
     const found = { address, topology: await deps.ask(address, { kind: 'members' }) }
     if (isLeader(found)) return found
   }
+
   const silent = listed.filter((_, i) => responses[i] instanceof Fault)
   throw new Fault(
     'control/no-leader',
@@ -223,6 +275,7 @@ function isLeader({ topology }: { readonly topology: Topology }): boolean {
   return topology.leader === topology.id
 }
 
+/** Requests the topology from each address in parallel. A failed request yields its Fault. */
 function askAll(addresses: readonly string[], { ask }: BootstrapDeps): Promise<(Topology | Fault)[]> {
   const keepFault = (error: unknown): Fault => {
     if (error instanceof Fault) return error

@@ -38,11 +38,14 @@ export function openControlClient(
 ): ControlClient {
   const discovery = new MemberDiscovery(options.addresses, options.call, deps)
   const inSession = createSession(options, engineOf(discovery), deps)
+
+  // The highest revision that this client has seen. Reads carry it, so that they never return an older state.
   let atLeast = 0
   const trackRevision = <T extends object>(response: T): T => {
     if ('revision' in response) atLeast = Math.max(atLeast, response.revision as number)
     return response
   }
+
   const run = async (command: Command) => trackRevision(throwIfFull(await inSession(command)))
   const call = async <R extends ControlRequest>(
     target: Target,
@@ -56,28 +59,33 @@ export function openControlClient(
   }
   const poll = (target: Target, prefix: string, after: number) =>
     call(target, { kind: 'changes', prefix, after }, LONG_POLL_MS)
+
   return {
     get: async (key, read = 'linearizable') =>
       (await call(targetOf(read), { kind: 'get', key, read, atLeast })).item ?? undefined,
     list: (prefix, read = 'linearizable') => call(targetOf(read), { kind: 'list', prefix, read, atLeast }),
     write: (puts, guards = []) => run({ kind: 'write', puts, guards }),
     grant: async (ttlMs) => ({ id: String(idOf(await run({ kind: 'grant', ttlMs }))), ttlMs }),
-    // A renewal is safe to run twice, so it bypasses the session, where it would queue behind writes that an
-    // overloaded leader rejects.
+    // Send renewals outside the session, where they would queue behind writes that an overloaded leader
+    // rejects. A renewal needs no session, because it is safe to run twice.
     async renew(lease) {
       const [outcome] = await call('leader', { kind: 'run', commands: [{ kind: 'renew', lease }] })
       return trackRevision(outcome as Outcome).kind === 'done'
     },
-    revoke: async (lease) => void (await run({ kind: 'revoke', lease })),
+    async revoke(lease) {
+      await run({ kind: 'revoke', lease })
+    },
     async *watch(prefix, from, signal) {
       for (let after = from; !signal.aborted; ) {
         const polling = poll('follower', prefix, after).catch((error: unknown) => {
-          // A follower that has just started or installed a snapshot has a shorter history than the others.
+          // Fall back to the leader, because a follower that has just started or installed a snapshot has a
+          // shorter history than the other members.
           if (faultCode(error) !== 'control/too-old' || signal.aborted) throw error
           return poll('leader', prefix, after)
         })
         const page = await awaitPoll(polling, signal)
         if (page === undefined) continue
+
         after = page.revision
         if (page.changes.length > 0) yield page.changes
       }
@@ -87,6 +95,7 @@ export function openControlClient(
   }
 }
 
+/** Implements a session's requests on the built-in store, by sending them to the leader. */
 function engineOf(discovery: MemberDiscovery): SessionEngine {
   return {
     batchMax: BATCH_WRITES_MAX,

@@ -20,6 +20,7 @@ import type { ResponseMap, ErrorReply, ControlRequest } from './requests.ts'
 /** Minimum delay before a lost connection is redialled, however many messages are addressed to it. */
 const REDIAL_MS = 25
 
+/** What a client presents in the handshake: its role, name, cluster and secret. */
 export type ControlCredentials = Omit<ServiceRequest, 'service' | 'versions'>
 
 export interface ConnectionPoolDeps extends DialDeps {
@@ -31,12 +32,12 @@ export interface ConnectionPoolDeps extends DialDeps {
 /** Sends requests to single members, without discovery or retries. */
 export class ConnectionPool {
   readonly #connections = new Map<string, MemberConnection>()
-  readonly #call: () => ControlCredentials
+  readonly #credentials: () => ControlCredentials
   readonly #deps: ConnectionPoolDeps
   #isClosed = false
 
-  constructor(call: () => ControlCredentials, deps: ConnectionPoolDeps) {
-    this.#call = call
+  constructor(credentials: () => ControlCredentials, deps: ConnectionPoolDeps) {
+    this.#credentials = credentials
     this.#deps = deps
   }
 
@@ -78,29 +79,34 @@ export class ConnectionPool {
   #connectionTo(address: string): MemberConnection {
     const known = this.#connections.get(address)
     if (known !== undefined && !known.canRedial()) return known
-    // The addresses of former members are never dialled again.
+
+    // Drop all ended connections, because the entries of former members would otherwise never be replaced.
     for (const [other, ended] of this.#connections) if (ended.canRedial()) this.#connections.delete(other)
-    const connection = new MemberConnection(address, this.#call(), this.#deps)
+
+    const connection = new MemberConnection(address, this.#credentials(), this.#deps)
     this.#connections.set(address, connection)
     return connection
   }
 }
 
+/** One connection to a member, from the start of dialling until it ends. The pool then replaces it. */
 class MemberConnection {
   readonly #address: string
   readonly #deps: ConnectionPoolDeps
+  /** For each open request id, the function that settles it with a response or a Fault. */
   readonly #pending = new Map<number, (response: unknown) => void>()
   readonly #closing = new AbortController()
+
   #connection: PeerConnection | undefined
   /** Frames queued until the handshake completes. */
   #queued: { frames: Uint8Array[]; bytes: number } | undefined = { frames: [], bytes: 0 }
   #ended: { readonly fault: Fault; readonly atMs: number } | undefined
   #lastId = ONE_WAY_ID
 
-  constructor(address: string, call: ControlCredentials, deps: ConnectionPoolDeps) {
+  constructor(address: string, credentials: ControlCredentials, deps: ConnectionPoolDeps) {
     this.#address = address
     this.#deps = deps
-    void this.#connect(call).catch((error: unknown) => {
+    void this.#connect(credentials).catch((error: unknown) => {
       if (!(error instanceof Fault)) throw error
       this.end(error)
     })
@@ -118,8 +124,11 @@ class MemberConnection {
     if (this.#ended !== undefined) throw this.#ended.fault
     if (this.#pending.size >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', `too many pending requests to ${this.#address}`)
+
+    // Ids wrap around within 32 bits and skip 0, which marks one-way frames.
     this.#lastId = (this.#lastId % 0xffff_ffff) + 1
     const id = this.#lastId
+
     return new Promise((resolve, reject) => {
       const timer = this.#deps.clock.after(timeoutMs, () => {
         const fault = new Fault(
@@ -134,16 +143,20 @@ class MemberConnection {
         if (response instanceof Fault) reject(response)
         else resolve(response)
       })
+
       this.send({ id, content: request })
     })
   }
 
   send(message: ControlFrame): void {
     if (this.#ended !== undefined) return
-    if ((this.#queued?.bytes ?? this.#connection?.queuedBytes() ?? 0) > QUEUED_BYTES_MAX)
+
+    const queuedBytes = this.#queued?.bytes ?? this.#connection?.queuedBytes() ?? 0
+    if (queuedBytes > QUEUED_BYTES_MAX)
       return this.end(
         new Fault('net/lost', `send queue to ${this.#address} is full: the peer is not reading`),
       )
+
     const frame = encodeControlFrame(message)
     if (this.#queued === undefined) return this.#connection?.send(frame)
     this.#queued.frames.push(frame)
@@ -156,27 +169,32 @@ class MemberConnection {
 
   end(fault: Fault): void {
     if (this.#ended !== undefined) return
+
     this.#ended = { fault, atMs: this.#deps.clock.nowMs() }
     this.#queued = undefined
     this.#closing.abort()
+
     for (const settle of this.#pending.values()) settle(fault)
     this.#deps.onLost?.(this.#address, fault)
   }
 
-  #connect(call: ControlCredentials): Promise<void> {
+  #connect(credentials: ControlCredentials): Promise<void> {
     const address = this.#address
     const take = (connection: PeerConnection, host: ServerInfo): void => {
       this.#connection = connection
       this.#deps.onHandshake?.(address, host)
+
       connection.onMessage((bytes) => this.#onMessage(bytes), 'borrowed')
       connection.onLost((cause) => {
         const reason = cause === undefined ? 'the member closed it' : messageOf(cause)
         this.end(new Fault('net/lost', `lost connection to ${address}: ${reason}`, {}, { cause }))
       })
+
       for (const frame of this.#queued?.frames ?? []) connection.send(frame)
       this.#queued = undefined
     }
-    const target = { ...call, address, service: 'control', versions: CONTROL_VERSIONS } as const
+
+    const target = { ...credentials, address, service: 'control', versions: CONTROL_VERSIONS } as const
     return dial(target, { ...this.#deps, take }, this.#closing.signal)
   }
 
@@ -184,6 +202,8 @@ class MemberConnection {
     const { id, content } = decodeControlFrame(bytes)
     const error = (content as Partial<ErrorReply> | null)?.error
     const fault = error && new Fault(toFaultCode(error.code), error.message, { leader: error.leader })
+
+    // An error that belongs to no request means that the member has rejected the whole connection.
     if (id === ONE_WAY_ID && fault !== undefined) this.end(fault)
     else this.#pending.get(id)?.(fault ?? content)
   }

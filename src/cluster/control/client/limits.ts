@@ -64,11 +64,13 @@ export const controlLimits = {
   },
 } as const satisfies LimitTable
 
-/** Writes that a client batches into one request. */
+/** Maximum number of writes that a client batches into one request. */
 export const BATCH_WRITES_MAX = 64
-/** Queued writes per client, and its open requests per member; more fail with `control/busy`. */
+/**
+ * Limit on a client's queued writes, and on its open requests to each member. More fail with `control/busy`.
+ */
 export const CALLS_IN_FLIGHT_MAX = 4_096
-/** Send queue of one connection; the connection is closed when it overflows. */
+/** Maximum size of one connection's send queue. The connection is closed when the queue overflows. */
 export const QUEUED_BYTES_MAX = 8 * 1024 * 1024
 /** How long a member holds a watch request open before the client polls again. */
 export const LONG_POLL_MS = 2_000

@@ -28,6 +28,7 @@ import {
 } from '#base/lib/schema.ts'
 import { BATCH_WRITES_MAX, controlLimits } from './limits.ts'
 
+/** A change to the store. `open` creates a session, and `grant` a lease. */
 export type Command =
   | { readonly kind: 'write'; readonly puts: readonly Put[]; readonly guards?: readonly Guard[] }
   | { readonly kind: 'grant'; readonly ttlMs: number }
@@ -41,8 +42,8 @@ export interface RunRequest {
   readonly kind: 'run'
   readonly commands: readonly Command[]
   /**
-   * Each sequence number runs once, and never after a higher one. A retry returns the original outcomes (Raft
-   * thesis §6.3).
+   * The client's session, and this request's sequence number in it. Each number runs once, and never after a
+   * higher one. A retry returns the original outcomes (Raft thesis §6.3).
    */
   readonly session?: { readonly id: number; readonly number: number }
 }
@@ -53,6 +54,7 @@ export interface ReadOptions {
   readonly atLeast?: number
 }
 
+/** The role and address that a member has, or should have after a membership change. */
 export interface MemberSpec {
   readonly id: number
   readonly as: 'voter' | 'learner' | 'removed'
@@ -111,6 +113,7 @@ export function errorReply(code: FaultCode, message: string, leader?: string): E
 const KEY_MAX = controlLimits.controlKeyMax.value
 const VALUE_MAX = controlLimits.controlValueMax.value
 const PUTS_MAX = controlLimits.controlPutsMax.value
+
 const key = boundedString(1, KEY_MAX)
 const prefix = boundedString(0, KEY_MAX)
 const valueText = boundedString(0, VALUE_MAX)
@@ -120,7 +123,11 @@ const readMode = v.union(
   'must be linearizable, lease, follower, any or {"staleMs":N}',
 )
 const reading = { read: v.optional(readMode), atLeast: v.optional(integer()) }
-/** All objects are strict: a misspelt guard must not turn into an unguarded write. */
+
+/**
+ * The schema of a put. Like all schemas here it rejects unknown fields, so that a misspelt guard cannot cause
+ * an unguarded write.
+ */
 const put = v.strictObject({ key, value: v.nullable(valueText), lease: v.optional(lease) })
 const commandFields = strictVariants<Command['kind']>({
   write: {
@@ -132,6 +139,7 @@ const commandFields = strictVariants<Command['kind']>({
   renew: { lease },
   revoke: { lease },
 })
+
 const commandShape: Schema<Command> = v.pipe(
   commandFields as Schema<Command>,
   v.check(
@@ -139,6 +147,7 @@ const commandShape: Schema<Command> = v.pipe(
     ({ input }) => validateWrite(input) ?? '',
   ),
 )
+
 const requestShape = strictVariants<ControlRequest['kind']>({
   get: { key, ...reading },
   list: { prefix, ...reading },
@@ -159,12 +168,17 @@ const requestShape = strictVariants<ControlRequest['kind']>({
   chunk: { name: key, offset: integer() },
 })
 
+/**
+ * Checks the rules that span several fields of a write. Returns the problem, or undefined if there is none.
+ */
 function validateWrite(command: Command): string | undefined {
   if (command.kind !== 'write') return undefined
   const { puts } = command
+
   if (puts.length > 1 && new Set(puts.map((each) => each.key)).size < puts.length) return 'puts one key twice'
   if (puts.some((each) => each.value === null && each.lease !== undefined))
     return 'deletes a key with a lease'
+
   return commandSize(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
 }
 
@@ -178,8 +192,10 @@ export function commandSize(command: Command): number {
 /** Validates a request. @throws Fault control/invalid */
 export const checkRequest = (request: unknown): ControlRequest =>
   checked(request, requestShape) as ControlRequest
+
 /** Validates a command. @throws Fault control/invalid */
 export const checkCommand = (command: unknown): Command => checked(command, commandShape)
+
 /** Validates a single put and wraps it in a write command. @throws Fault control/invalid */
 export const checkPut = (fields: unknown): Command =>
   checkCommand({ kind: 'write', puts: [checked(fields, put)] })

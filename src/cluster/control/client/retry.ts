@@ -40,6 +40,7 @@ export async function retry<T>(
 ): Promise<T> {
   const startMs = clock.nowMs()
   let cause: unknown = 'earlier writes used up the timeout'
+
   for (let elapsedMs = 0; elapsedMs < timeoutMs; elapsedMs = clock.nowMs() - startMs) {
     try {
       return await attempt(Math.min(attemptMs + elapsedMs / 2, timeoutMs - elapsedMs))
@@ -47,8 +48,10 @@ export async function retry<T>(
       if (!isTransient(error)) throw error
       cause = error
     }
+
     await clock.sleep(Math.min(PAUSE_MIN_MS + elapsedMs / 8, BACKOFF_MAX_MS) * (1 - random.unit() / 2))
   }
+
   throw new Fault(
     'control/unavailable',
     `control store request timed out: ${messageOf(cause)}`,
@@ -63,12 +66,14 @@ export async function retry<T>(
  */
 export function awaitPoll<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   const { promise, resolve, reject } = Promise.withResolvers<T | undefined>()
-  const leave = (): void => resolve(undefined)
-  signal.addEventListener('abort', leave)
-  work.then(resolve, (error: unknown) =>
-    faultCode(error) === 'control/unavailable' ? leave() : reject(error),
-  )
-  return promise.finally(() => signal.removeEventListener('abort', leave))
+  const giveUp = (): void => resolve(undefined)
+
+  signal.addEventListener('abort', giveUp)
+  work.then(resolve, (error: unknown) => {
+    if (faultCode(error) === 'control/unavailable') giveUp()
+    else reject(error)
+  })
+  return promise.finally(() => signal.removeEventListener('abort', giveUp))
 }
 
 export function isTransient(error: unknown): boolean {

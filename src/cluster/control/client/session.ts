@@ -11,7 +11,9 @@ import { type RetryTimeouts, retry, type RetryDeps } from './retry.ts'
 
 /** The backend's side of a session. Each call is a single attempt, without retries. */
 export interface SessionEngine {
+  /** Maximum number of commands in one request. */
   readonly batchMax: number
+  /** Creates a session and returns its id. */
   open(timeoutMs: number): Promise<number>
   /** Runs a batch of commands. @throws Fault control/session if the store has dropped the session */
   run(run: Required<RunRequest>, timeoutMs: number): Promise<readonly Outcome[]>
@@ -23,11 +25,12 @@ interface PendingCommand extends PromiseWithResolvers<Outcome> {
 }
 
 /**
- * A session that was idle for longer is replaced, because the store may have dropped it. If the client
+ * Idle time after which a session is replaced, because the store may have dropped it. If the client
  * discovered that only on a retry, it could not determine whether the write had run.
  */
 const IDLE_MAX_MS = 60_000
 
+/** Returns a function that runs a command at most once, in call order, and resolves to its outcome. */
 export function createSession(
   timeouts: RetryTimeouts,
   engine: SessionEngine,
@@ -42,14 +45,15 @@ export function createSession(
     checkCommand(command)
     if (queue.length >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', 'too many pending writes in this client')
-    const one = {
+
+    const pending = {
       ...Promise.withResolvers<Outcome>(),
       command,
       deadlineMs: clock.nowMs() + timeouts.timeoutMs,
     }
-    queue.push(one)
+    queue.push(pending)
     if (!isSending) void sendAll()
-    return one.promise
+    return pending.promise
   }
 
   async function sendAll(): Promise<void> {
@@ -61,34 +65,42 @@ export function createSession(
           batch.map(({ command }) => command),
           (batch.at(-1) as PendingCommand).deadlineMs,
         )
-        for (const [i, one] of batch.entries()) one.resolve(outcomes[i] as Outcome)
+        for (const [i, pending] of batch.entries()) pending.resolve(outcomes[i] as Outcome)
       } catch (error) {
-        for (const one of batch) one.reject(error)
+        for (const pending of batch) pending.reject(error)
       }
     }
     isSending = false
   }
 
+  /** Sends one batch under the next sequence number, and retries it until the deadline. */
   function send(commands: readonly Command[], deadlineMs: number): Promise<readonly Outcome[]> {
     if (session !== undefined && clock.nowMs() - session.usedMs > IDLE_MAX_MS) session = undefined
     if (session !== undefined) session.number++
+
+    // True once an attempt has failed with an unknown outcome.
     let mayHaveRun = false
     return retry({ ...timeouts, timeoutMs: deadlineMs - clock.nowMs() }, deps, async (timeoutMs) => {
       session ??= { id: await engine.open(timeoutMs), number: 1, usedMs: 0 }
       session.usedMs = clock.nowMs()
+
       try {
         return await engine.run(
           { kind: 'run', commands, session: { id: session.id, number: session.number } },
           timeoutMs,
         )
       } catch (cause) {
-        // etcd checks its quota before it looks at the session.
+        // Report an unknown outcome if an earlier attempt may have run, because etcd checks its quota before
+        // it looks up the session's cached outcome.
         if (mayHaveRun && faultCode(cause) === 'control/full')
           throw new Fault('control/unavailable', 'the store became full during a write', {}, { cause })
+
         if (faultCode(cause) !== 'control/session') {
           mayHaveRun = true
           throw cause
         }
+
+        // The store has dropped the session. Retry in a new one, unless an earlier attempt may have run.
         session = undefined
         if (!mayHaveRun) throw new Fault('control/busy', 'the session has ended', {}, { cause })
         throw new Fault(
@@ -102,13 +114,14 @@ export function createSession(
   }
 }
 
+/** Returns how many commands from the front of the queue fit into one request. */
 function batchLength(queue: readonly PendingCommand[], batchMax: number): number {
   let characters = 0
-  const over = queue.findIndex(({ command }, i) => {
+  const firstExcluded = queue.findIndex(({ command }, i) => {
     characters += commandSize(command)
     return i === batchMax || characters > controlLimits.controlValueMax.value
   })
-  return over < 0 ? queue.length : over
+  return firstExcluded < 0 ? queue.length : firstExcluded
 }
 
 /** Returns the outcome unless the store was full. @throws Fault control/full */

@@ -5,12 +5,14 @@
 import { assert } from '#base/lib/assert.ts'
 import type { Entry } from '#cluster/control/raft/messages.ts'
 
+/** Splits entries into copies with empty data, and one line of data for each. */
 export function withoutData(entries: readonly Entry[]): { entries: Entry[]; lines: string[] } {
   const lines = entries.map(({ data }) => data)
   assert(!lines.some((line) => line.includes('\n')), 'entry data must not contain a newline')
   return { entries: entries.map((entry) => ({ ...entry, data: '' })), lines }
 }
 
+/** Reverses `withoutData`. */
 export function withData(entries: readonly Entry[], lines: readonly string[]): Entry[] {
   assert(entries.length === lines.length, 'each entry must have one data line')
   return entries.map((entry, i) => ({ ...entry, data: lines[i] as string }))

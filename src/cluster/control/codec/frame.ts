@@ -14,6 +14,7 @@ const CHUNK_HEAD_BYTES = 5
 export interface ControlFrame {
   readonly id: number
   readonly content: unknown
+  /** The data of the Raft entries in `content` (`entries.ts`). */
   readonly lines?: readonly string[]
 }
 
@@ -34,6 +35,7 @@ export function decodeControlFrame(bytes: Uint8Array): ControlFrame {
       const id = new DataView(bytes.buffer, bytes.byteOffset, bytes.length).getUint32(1, true)
       return { id, content: new Uint8Array(bytes.subarray(CHUNK_HEAD_BYTES)) }
     }
+
     const lines = fromUtf8(bytes).split('\n')
     const [id, content] = JSON.parse(lines.shift() ?? '') as [number, unknown]
     if (!Number.isInteger(id)) throw new TypeError('message has no id')

@@ -19,10 +19,12 @@ export interface SnapshotFile {
   readonly bytes: number
 }
 
+/** Describes a snapshot of the control store, and lists its files. */
 export interface Manifest {
+  /** The last entry that the snapshot covers, and the membership at that entry. */
   readonly mark: SnapshotMetadata
   readonly revision: number
-  /** Includes removed members, so that no id is ever reused. */
+  /** The address of every member, including removed ones, so that no id is ever reused. */
   readonly addresses: readonly MemberAddress[]
   /**
    * One full file, then increments, in restore order. The order never depends on names or directory listings.
@@ -54,6 +56,7 @@ const time = v.pipe(v.number(), v.finite('must be finite'))
 const idFields = { index: count, term: count }
 const entryId = v.strictObject(idFields)
 const ids = v.array(integer(1))
+
 const mark = v.strictObject({
   ...idFields,
   membership: v.strictObject({ voters: ids, outgoing: ids, learners: ids, leavesByItself: flag }),
@@ -67,6 +70,7 @@ const entry = v.strictObject({
   data: v.literal(''),
   change: v.optional(change),
 })
+
 const voteFields = { last: entryId, isTransfer: flag }
 const voteReplyFields = { isGranted: flag, last: entryId, committed: entryId }
 const body = strictVariants<Body['kind']>({
@@ -84,12 +88,14 @@ const body = strictVariants<Body['kind']>({
   readIndex: { id: count },
   readIndexReply: { id: count, index: count },
 })
+
 const manifest = v.strictObject({
   mark,
   revision: count,
   addresses: v.array(v.strictObject({ id: integer(1), address: addressShape })),
   files: v.array(v.strictObject({ name: matching('the name of a snapshot', SNAPSHOT_NAME), bytes: count })),
 })
+
 const peerMessageShape = v.strictObject({
   message: v.strictObject({ from: integer(1), to: integer(1), term: count, body }),
   address: v.optional(addressShape),
@@ -99,6 +105,7 @@ const peerMessageShape = v.strictObject({
 export function encodePeerMessage(peerMessage: PeerMessage): ControlFrame {
   const { body } = peerMessage.message
   if (body.kind !== 'append') return { id: ONE_WAY_ID, content: peerMessage }
+
   const { entries, lines } = withoutData(body.entries)
   return { id: ONE_WAY_ID, content: withBody(peerMessage, { ...body, entries }), lines }
 }
@@ -115,11 +122,13 @@ export function decodePeerMessage(
 ): PeerMessage {
   const problem = findProblem(peerMessageShape, content)
   if (problem !== undefined) throw malformed(problem)
+
   const peerMessage = content as PeerMessage
   const { from, body } = peerMessage.message
   if (from !== sender) throw malformed(' has a sender that does not match the handshake')
   if ((body.kind === 'snapshot') !== (peerMessage.manifest !== undefined))
     throw malformed(' must carry a manifest if and only if it is a snapshot')
+
   if (body.kind !== 'append') return peerMessage
   const hasGap = body.entries.some(({ index }, i) => index !== body.previous.index + 1 + i)
   if (hasGap || lines.length !== body.entries.length) throw malformed(' lacks an entry or its data')

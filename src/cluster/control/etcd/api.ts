@@ -39,19 +39,22 @@ const DEADLINE = 4
 const INTERNAL = 13
 const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
-/** A call takes a round trip to the member, and another from there to a quorum. */
+/**
+ * The minimum timeout of a call, as a multiple of the member's round-trip timeout. A call takes one round
+ * trip to the member, and another from there to a quorum.
+ */
 const CALL_TIMEOUTS = 2
 
 export interface EtcdDeps {
   readonly gateway: EtcdGateway
   readonly clock: Clock
-  /** Receives a row for each member. */
+  /** If set, each etcd member is listed in this table. */
   readonly peers?: PeerTable | undefined
 }
 
 type Request = Parameters<EtcdGateway['post']>[1]
 
-/** Any etcd member accepts any call, so this client sticks to one member until it fails. */
+/** Sends calls to etcd. Any member accepts any call, so this client uses one member until it fails. */
 export class EtcdApi {
   readonly #members: EtcdMembers
   readonly #deps: EtcdDeps
@@ -61,7 +64,8 @@ export class EtcdApi {
     deps: EtcdDeps,
   ) {
     this.#deps = deps
-    // The member responds by itself, provided that it has a leader.
+
+    // Probe with a serializable read, which the member serves locally, but rejects if it has no leader.
     const probe = {
       path: 'kv/range',
       body: { key: toEtcd(`${namespace}/`), serializable: true },
@@ -89,6 +93,7 @@ export class EtcdApi {
     const { roundTrip } = member
     const neededMs = roundTrip.smoothedMs() === undefined ? 0 : CALL_TIMEOUTS * roundTrip.timeoutMs()
     const needsLeader = !('serializable' in body && body.serializable)
+
     try {
       return await this.#callAt(member, { path, body, needsLeader }, Math.max(timeoutMs, neededMs))
     } catch (error) {
@@ -112,6 +117,7 @@ export class EtcdApi {
   async #callAt(member: EtcdMember, request: Request, timeoutMs: number): Promise<EtcdResponse | undefined> {
     const stop = new AbortController()
     const timer = afterGrace(this.#deps.clock, timeoutMs, () => stop.abort())
+
     try {
       const responses: (EtcdResponse | undefined)[] = []
       for await (const response of this.#post(member, request, stop)) responses.push(response)
@@ -137,25 +143,31 @@ export class EtcdApi {
   }
 }
 
-/** Unwraps a response document. Streams wrap responses in `result` and errors in `error`. */
+/**
+ * Unwraps a response document, or throws its error as a Fault. Streams wrap responses in `result` and errors
+ * in `error`. Returns undefined if the call refers to a lease that has ended, or to a compacted revision.
+ */
 function parseResponse(document: unknown, address: string): EtcdResponse | undefined {
   const wrapped = (document ?? {}) as { result?: object; error?: object }
   const response: EtcdResponse & { code?: number; message?: string } =
     wrapped.result ?? wrapped.error ?? wrapped
   if (response.header !== undefined) return response
+
   const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = response
   if (code === NOT_FOUND && message.includes('lease')) return undefined
   if (code === OUT_OF_RANGE && message.includes('compacted')) return undefined
+
   const description = `etcd at ${address} returned an error: ${message}`
   if (message.includes('space exceeded')) throw new Fault('control/full', description)
-  throw TRANSIENT_CODES.includes(code)
-    ? new Fault('control/no-leader', description)
-    : new Fault('control/etcd', description)
+  if (TRANSIENT_CODES.includes(code)) throw new Fault('control/no-leader', description)
+  throw new Fault('control/etcd', description)
 }
 
+/** Returns a string with one character for each UTF-8 byte of `text`, as `btoa` requires. */
 const latin1 = (text: string): string =>
   /^[ -~]*$/.test(text) ? text : Array.from(utf8(text), (byte) => String.fromCharCode(byte)).join('')
 
+/** Encodes a key or value as base64. */
 export function toEtcd(text: string): string {
   return btoa(latin1(text))
 }

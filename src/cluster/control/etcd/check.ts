@@ -7,32 +7,46 @@ const TIMEOUT_MS = 3_000
 
 export type EtcdMemberCheck = { readonly address: string } & (
   | {
-      /** Addresses of one cluster must agree on `clusterId`, and those of different members differ in `memberId`. */
+      /**
+       * Addresses of one cluster must agree on `clusterId`, and those of different members differ in
+       * `memberId`.
+       */
       readonly clusterId: string | undefined
       readonly memberId: string | undefined
       /** The duration of a linearizable read, which includes the member's round trip to a quorum. */
       readonly readMs: number
-      /** Undefined while it has too few revisions to tell, because etcd does not report its settings. */
+      /**
+       * Whether etcd discards old revisions. It does not report its settings, so this is undefined until it
+       * has enough revisions to test.
+       */
       readonly isCompacted?: boolean | undefined
     }
   | { readonly error: string }
 )
 
-/** Makes a linearizable read at each address. Failures are part of the result. The caller must close the gateway. */
+/**
+ * Makes a linearizable read at each address. Failures are part of the result. The caller must close the
+ * gateway.
+ */
 export function checkEtcd(
   { addresses, namespace }: { readonly addresses: readonly string[]; readonly namespace: string },
   deps: Omit<EtcdDeps, 'peers'>,
   revisionsMax = REVISIONS_MAX,
 ): Promise<readonly EtcdMemberCheck[]> {
+  // All checks share the gateway, so closing one check's client must leave it open.
   const gateway = { post: deps.gateway.post.bind(deps.gateway), close() {} }
   const key = toEtcd(`${namespace}/`)
+
   return Promise.all(
     addresses.map(async (address) => {
       const api = new EtcdApi({ addresses: [address], namespace }, { ...deps, gateway })
       const startMs = deps.clock.nowMs()
+
       try {
         const { header } = (await api.call('kv/range', { key }, TIMEOUT_MS)) ?? {}
         const readMs = deps.clock.nowMs() - startMs
+
+        // A read at an old revision returns undefined if etcd has compacted that revision.
         const revision = Number(header?.revision) - revisionsMax / 2
         const isCompacted =
           revision > 0 ? !(await api.call('kv/range', { key, revision }, TIMEOUT_MS)) : undefined

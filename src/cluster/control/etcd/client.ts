@@ -38,65 +38,80 @@ export function openEtcdControl(
     value: fromEtcd(pair.value),
     revision: Number(pair.mod_revision),
   })
-  const isCompactedAt = trackCompaction(prefixes.keys, { ...deps, api })
+  const isCompactedAt = trackCompaction(prefixes.keys, { api, clock: deps.clock, log: deps.log })
+
+  // The highest revision that this client has seen.
   let atLeast = 0
-  const trackRevision = (revision: number | string = 0): number =>
-    (atLeast = Math.max(atLeast, Number(revision)))
+  const trackRevision = (revision: number | string = 0): void => {
+    atLeast = Math.max(atLeast, Number(revision))
+  }
+
   const range = async (keys: object, read: ReadConsistency): Promise<Listing> => {
     const needed = atLeast
     const response = await call('kv/range', { ...keys, serializable: read === 'any' })
     const revision = Number(response?.header?.revision)
+
+    // Repeat the read through the leader if this member is behind a revision that the client has seen.
     if (read === 'any' && revision < needed) return range(keys, 'linearizable')
+
     trackRevision(revision)
     return { revision, items: (response?.kvs ?? []).map(itemOf).sort(byKey) }
   }
+
   return {
     async get(key, read = 'linearizable') {
       checkRequest({ kind: 'get', key, read })
       return (await range({ key: toEtcd(prefixes.keys + key) }, read)).items[0]
     },
+
     async list(prefix, read = 'linearizable') {
       checkRequest({ kind: 'list', prefix, read })
       const listing = await range(
         { ...rangeOf(prefixes.keys + prefix), limit: controlLimits.controlListMax.value + 1 },
         read,
       )
+
       const tooLong = checkListSize(listing.items)
       if (tooLong !== undefined) throw new Fault('control/too-many', tooLong.error.message)
       return listing
     },
+
     async write(puts, guards = []) {
       const written = throwIfFull(await inSession({ kind: 'write', puts, guards }))
       if (written.kind === 'done') trackRevision(written.revision)
       return written
     },
+
     async grant(ttlMs) {
       checkCommand({ kind: 'grant', ttlMs })
       return retry(options, deps, (timeoutMs) => grantOnce(api, deps.random, { ttlMs, timeoutMs }))
     },
+
     async renew(lease) {
       checkCommand({ kind: 'renew', lease })
       return retry(options, deps, async (timeoutMs) => {
-        // A renewal bypasses etcd's log. A linearizable read first ensures that no deposed leader serves it.
+        // Make a linearizable read first, so that no deposed leader serves the renewal, which bypasses etcd's
+        // log.
         await api.call('kv/range', { key: toEtcd(prefixes.keys) }, timeoutMs)
         return Number((await api.call('lease/keepalive', { ID: lease }, timeoutMs))?.TTL) > 0
       })
     },
+
     async revoke(lease) {
       checkCommand({ kind: 'revoke', lease })
       trackRevision((await call('lease/revoke', { ID: lease }))?.header?.revision)
     },
+
     async *watch(prefix, after, signal) {
       checkRequest({ kind: 'changes', prefix, after })
-      for await (const events of watchEtcd(
-        { prefix: prefixes.keys + prefix, after },
-        { api, clock: deps.clock },
-        signal,
-      )) {
+
+      const watched = { prefix: prefixes.keys + prefix, after }
+      for await (const events of watchEtcd(watched, { api, clock: deps.clock }, signal)) {
         trackRevision(events.at(-1)?.kv.mod_revision)
         yield events.map(({ type, kv }) => (type === 'DELETE' ? { ...itemOf(kv), value: null } : itemOf(kv)))
       }
     },
+
     isCompacted: () => isCompactedAt(atLeast),
     close: () => api.close(),
   }

@@ -7,7 +7,10 @@ import type { Logger } from '#base/io/logger.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { type EtcdApi, toEtcd } from './api.ts'
 
-/** About 100 MB of head records. */
+/**
+ * The most revisions that etcd may keep while it counts as compacted. They take about 100 MB if each is a
+ * gateway group's record of its served head.
+ */
 export const REVISIONS_MAX = 40_000
 const PROBE_INTERVAL_MS = 60_000
 const PROBE_TIMEOUT_MS = 5_000
@@ -15,17 +18,20 @@ export const COMPACTION_REMEDY =
   'start it with --auto-compaction-mode=revision --auto-compaction-retention=10000'
 
 /**
- * Returns a function that takes the current revision, and tells whether etcd is known to keep fewer than `revisionsMax`.
- * It reads `key` at an old revision in the background.
+ * Returns a function that takes the current revision, and returns whether etcd is known to keep fewer than
+ * `revisionsMax` revisions. To find out, the function periodically reads `key` at an old revision in the
+ * background.
  */
 export function trackCompaction(
   key: string,
-  { api, clock, log }: { readonly api: EtcdApi; readonly clock: Clock; readonly log?: Logger },
+  { api, clock, log }: { readonly api: EtcdApi; readonly clock: Clock; readonly log?: Logger | undefined },
   revisionsMax = REVISIONS_MAX,
 ): (current: number) => boolean {
+  // The newest revision that is known to be compacted.
   let compacted = 0
   let dueMs = -Infinity
   let hasWarned = false
+
   const probe = async (revision: number): Promise<void> => {
     dueMs = clock.nowMs() + PROBE_INTERVAL_MS
     try {
@@ -39,6 +45,7 @@ export function trackCompaction(
       if (!(error instanceof Fault)) throw error // other calls report an etcd that is down
     }
   }
+
   return (current) => {
     const old = current - revisionsMax / 2
     if (old > compacted && clock.nowMs() >= dueMs) void probe(old)

@@ -10,10 +10,16 @@ import { RoundTrip } from '#cluster/net/round-trip.ts'
 
 const PROBE_INTERVAL_MS = 1_000
 const PROBE_TIMEOUT_MS_MIN = 1_500
-/** A probe may have to connect first, which takes up to three round trips. */
+/**
+ * A probe's timeout, as a multiple of the member's round-trip timeout. A probe may have to connect first,
+ * which takes up to three more round trips.
+ */
 const PROBE_TIMEOUTS = 4
 
-/** Best first. A `suspect` member has failed a request or has no leader, which is normal during an election. */
+/**
+ * The health states of a member, best first. A `suspect` member has failed a request or has no leader, which
+ * is normal during an election.
+ */
 const HEALTHS = ['up', 'suspect', 'down'] as const
 
 export interface EtcdMember {
@@ -22,7 +28,9 @@ export interface EtcdMember {
   /** The requests in flight, which are aborted when the member goes down. */
   readonly requests: Set<AbortController>
   health: (typeof HEALTHS)[number]
-  /** Set while the member is connected in the table of peers. */
+  /**
+   * Removes the member's connection from the table of peers. Undefined while it is not listed as connected.
+   */
   unlist?: (() => void) | undefined
   nextProbe?: Timer
 }
@@ -65,14 +73,18 @@ export class EtcdMembers {
     return this.#current
   }
 
-  /** Notes that a request has failed, and moves on if the member is still in use. */
+  /**
+   * Records that a request has failed. If the member is the one in use, switches to the healthiest member.
+   */
   failed(member: EtcdMember): void {
     if (member.health === 'up') member.health = 'suspect'
     if (member !== this.#current) return
+
+    // Among equally healthy members, take the next one in round-robin order.
     const after = this.#members.indexOf(member) + 1
-    const inTurn = [...this.#members.slice(after), ...this.#members.slice(0, after)]
+    const rotated = [...this.#members.slice(after), ...this.#members.slice(0, after)]
     const rank = ({ health }: EtcdMember): number => HEALTHS.indexOf(health)
-    this.#current = inTurn.reduce((best, next) => (rank(next) < rank(best) ? next : best))
+    this.#current = rotated.reduce((best, next) => (rank(next) < rank(best) ? next : best))
     this.#failovers++
   }
 
@@ -85,15 +97,15 @@ export class EtcdMembers {
     }
   }
 
+  /** Probes a member, updates its health and its row in the table of peers, and schedules the next probe. */
   async #probe(member: EtcdMember): Promise<void> {
     const { clock, peers, probe } = this.#deps
     const { address, roundTrip } = member
     const peer: PeerId = { direction: 'outbound', service: 'etcd', role: 'control', name: undefined, address }
+
     const startMs = clock.nowMs()
-    const failure = await probe(
-      member,
-      Math.max(PROBE_TIMEOUT_MS_MIN, PROBE_TIMEOUTS * roundTrip.timeoutMs()),
-    ).then(
+    const timeoutMs = Math.max(PROBE_TIMEOUT_MS_MIN, PROBE_TIMEOUTS * roundTrip.timeoutMs())
+    const failure = await probe(member, timeoutMs).then(
       () => undefined,
       (error: unknown) => {
         if (error instanceof Fault) return error
@@ -102,15 +114,18 @@ export class EtcdMembers {
     )
     if (this.#state === 'closed') return
     member.nextProbe = clock.after(PROBE_INTERVAL_MS, () => void this.#probe(member))
+
     if (failure === undefined) {
       roundTrip.add(clock.nowMs() - startMs)
       member.health = 'up'
       member.unlist ??= peers?.add(peer, { roundTrip, isSilent: () => false, silentMs: () => 0 })
       return
     }
+
     member.unlist?.()
     member.unlist = undefined
     peers?.fail(peer, failure)
+
     member.health = faultCode(failure)?.startsWith('net/') ? 'down' : 'suspect'
     this.failed(member)
     if (member.health === 'down') for (const request of member.requests) request.abort()

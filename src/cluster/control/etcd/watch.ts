@@ -9,6 +9,7 @@ import { anySignal } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type EtcdResponse, type EtcdApi, rangeOf, toEtcd } from './api.ts'
 
+/** Interval and timeout of the reads that check whether a watch is still alive. */
 const PROBE_MS = LONG_POLL_MS / 2
 
 interface WatchDeps {
@@ -27,12 +28,15 @@ export async function* watchEtcd(
   signal: AbortSignal,
 ): AsyncGenerator<NonNullable<EtcdResponse['events']>> {
   while (!signal.aborted) {
+    // Run a probe alongside the stream. The stream is aborted when the probe ends, or the caller's signal
+    // aborts.
     const stop = new AbortController()
     const open = anySignal(signal, stop.signal)
     const request = new AbortController()
     open.addEventListener('abort', () => request.abort())
     const broken = { value: false }
     const probing = probe(prefix, deps, { open, broken, seen: () => after }).finally(() => stop.abort())
+
     try {
       const create_request = { ...rangeOf(prefix), start_revision: String(after + 1), progress_notify: true }
       for await (const response of deps.api.stream('watch', { create_request }, request)) {
@@ -44,6 +48,7 @@ export async function* watchEtcd(
         if (response === undefined || response.canceled)
           throw new Fault('control/etcd', "etcd cancelled the watch: check this client's permissions")
         if (response.created) continue
+
         // A response without events is a progress notification: nothing changed up to its revision.
         after = Math.max(after, Number(response.events?.at(-1)?.kv.mod_revision ?? response.header?.revision))
         if (response.events !== undefined) yield response.events
@@ -53,6 +58,8 @@ export async function* watchEtcd(
       if (faultCode(error) === 'net/response-too-large')
         throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
       if (!isTransient(error)) throw error
+
+      // Wait for the probe to finish before reconnecting. It delays the retry, and detects a restored etcd.
       broken.value = true
       if ((await probing) === 'revisionRegressed')
         throw new Fault(
@@ -66,9 +73,11 @@ export async function* watchEtcd(
 }
 
 /**
- * Detects a dead watch. A partitioned or paused member keeps its streams open and silent, and so does an etcd
- * that was given a future revision. Resolves when a read fails, or returns a revision older than the watch
- * has seen.
+ * Detects a dead watch by reading periodically. A partitioned or paused member keeps its streams open and
+ * silent, and so does an etcd that was given a future revision.
+ *
+ * Resolves to `revisionRegressed` if etcd is behind `seen()`, the watch's revision. Resolves to `ended` if a
+ * read fails, the client switches members, `open` is aborted, or the watch has set `broken`.
  */
 async function probe(
   prefix: string,
@@ -79,7 +88,8 @@ async function probe(
   try {
     do {
       await clock.sleep(PROBE_MS, open)
-      // The stream may bring newer revisions during the read.
+
+      // Take the watch's revision before the read, because the stream may deliver newer ones meanwhile.
       const needed = seen()
       const response = await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
       if (Number(response?.header?.revision) < needed) return 'revisionRegressed'

@@ -31,6 +31,9 @@ export async function grantOnce(
   return { id, ttlMs: Number(granted?.TTL) * 1_000 }
 }
 
+/**
+ * Implements a session's requests on etcd. A session's id is that of the lease to which its key is attached.
+ */
 export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random }: RetryDeps): SessionEngine {
   let renewedMs = 0
   const sessionEntry = (id: number, value: string) => ({
@@ -38,37 +41,53 @@ export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random 
     value: toEtcd(value),
     lease: String(id),
   })
+
   return {
-    // One transaction cannot write a key twice.
+    // Send one write at a time, because a batch may write a key twice, which an etcd transaction cannot.
     batchMax: 1,
+
     async open(timeoutMs) {
       renewedMs = clock.nowMs()
       const id = Number((await grantOnce(api, random, { ttlMs: SESSION_TTL_MS, timeoutMs })).id)
       await api.call('kv/txn', { success: [{ request_put: sessionEntry(id, padded(0)) }] }, timeoutMs)
       return id
     },
+
     async run({ session: { id, number }, commands: [command] }, timeoutMs) {
       assert(command?.kind === 'write', 'only writes need a session on etcd')
+
+      // Renew the session's lease when a quarter of its TTL has passed.
       if (clock.nowMs() - renewedMs > SESSION_TTL_MS / 4) {
         await api.call('lease/keepalive', { ID: String(id) }, timeoutMs)
         renewedMs = clock.nowMs()
       }
-      const { key, value } = sessionEntry(id, padded(number))
-      const remember = (kind: Outcome['kind']) => ({
+
+      // The inner transaction applies the write if its guards hold, and stores the outcome in the session's
+      // key.
+      const storeOutcome = (kind: Outcome['kind']) => ({
         request_put: sessionEntry(id, `${padded(number)} ${kind}`),
       })
       const { compare, success } = transactionOf(command, prefixes.keys)
       const write = {
-        request_txn: { compare, success: [...success, remember('done')], failure: [remember('conflict')] },
+        request_txn: {
+          compare,
+          success: [...success, storeOutcome('done')],
+          failure: [storeOutcome('conflict')],
+        },
       }
-      const recall = { request_range: { key } }
+
+      // The outer transaction runs it only if the sequence number is new, and always reads the session's key.
+      const { key, value } = sessionEntry(id, padded(number))
+      const readSession = { request_range: { key } }
       const isNew = [{ key, target: 'VALUE', result: 'LESS', value }]
       const response = await api.call(
         'kv/txn',
-        { compare: isNew, success: [write, recall], failure: [recall] },
+        { compare: isNew, success: [write, readSession], failure: [readSession] },
         timeoutMs,
       )
       if (response === undefined) return [{ kind: 'noLease' }]
+
+      // The session's key now has the outcome, whether this attempt ran the write or an earlier one did.
       const pair = response.responses?.at(-1)?.response_range?.kvs?.[0]
       const [last, kind] = fromEtcd(pair?.value).split(' ')
       if (last !== padded(number)) throw new Fault('control/session', 'the session has ended')
@@ -77,6 +96,7 @@ export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random 
   }
 }
 
+/** Translates a write's guards and puts into the comparisons and operations of an etcd transaction. */
 function transactionOf({ puts, guards = [] }: Command & { kind: 'write' }, prefix: string) {
   return {
     compare: guards.map(({ key, revision }) => ({

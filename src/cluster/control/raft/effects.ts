@@ -6,22 +6,28 @@ import type { Entry, EntryId, HardState, Message, SnapshotMetadata } from './mes
 import type { Raft, ReadPoint } from './state.ts'
 
 export interface Effects {
-  /** 1. May be sent immediately: a leader writes to disk in parallel with its followers (thesis §10.2.1). */
+  /**
+   * 1. Messages that may be sent immediately: a leader writes to disk in parallel with its followers (thesis
+   * §10.2.1).
+   */
   readonly send: readonly Message[]
   /** 2. A snapshot that replaces the state machine and the whole log, after all earlier writes. */
   readonly install: SnapshotMetadata | undefined
-  /** 3. Stored atomically with `hardState`. An entry replaces the one at its index and all later ones. */
+  /**
+   * 3. Entries to store atomically with `hardState`. An entry replaces the one at its index and all later
+   * ones.
+   */
   readonly entries: readonly Entry[]
-  /** Undefined if it has not changed. */
+  /** The term, vote and commit index to store, or undefined if they have not changed. */
   readonly hardState: HardState | undefined
   /** False if only the commit index has changed, which can wait for the next write. */
   readonly mustSync: boolean
   /**
-   * 4. Sent once this write and all earlier ones are durable. The driver passes messages addressed to this
-   *   member back to `step`.
+   * 4. Messages to send once this write and all earlier ones are durable. The driver passes those addressed
+   * to this member back to `step`.
    */
   readonly afterSync: readonly Message[]
-  /** 5. The driver then passes this event to `step`. */
+  /** 5. The event that the driver then passes to `step`, to report that the write is durable. */
   readonly receipt: StoredEvent | undefined
   /**
    * 6. Committed entries. The driver applies them and reports `applied`. With `background` storage it need
@@ -32,6 +38,9 @@ export interface Effects {
   readonly reads: readonly ReadPoint[]
 }
 
+/**
+ * Reports that the entries up to `last` and the snapshot `installed`, as handed out in `term`, are durable.
+ */
 export interface StoredEvent {
   readonly kind: 'stored'
   readonly term: number
@@ -50,27 +59,34 @@ export function takeEffects(raft: Raft): Effects | undefined {
   const entries = log.between(log.storing, log.lastIndex)
   const applicable = options.storage === 'inline' ? log.commit : Math.min(log.commit, log.stored)
   const apply = raft.isInstalling ? [] : log.between(log.applying, applicable, options.applyBytesMax)
-  const hasVoted = term !== raft.hardState.term || vote !== raft.hardState.vote
-  const hardState =
-    hasVoted || log.commit !== raft.hardState.commit ? { term, vote, commit: log.commit } : undefined
+
+  const hasTermOrVoteChanged = term !== raft.hardState.term || vote !== raft.hardState.vote
+  const hasHardStateChanged = hasTermOrVoteChanged || log.commit !== raft.hardState.commit
+  const hardState = hasHardStateChanged ? { term, vote, commit: log.commit } : undefined
   const usesDisk = hardState !== undefined || entries.length + afterSync.length > 0
   if (!usesDisk && send.length + apply.length + reads.length === 0) return undefined
 
+  // Request a receipt if any entry or snapshot is not yet known to be durable.
   const last = log.stored < log.lastIndex ? log.idAt(log.lastIndex) : undefined
-  const receipt: StoredEvent | undefined =
-    usesDisk && (last ?? install) !== undefined
-      ? { kind: 'stored', term, last, installed: install }
-      : undefined
+  const needsReceipt = usesDisk && (last !== undefined || install !== undefined)
+  const receipt: StoredEvent | undefined = needsReceipt
+    ? { kind: 'stored', term, last, installed: install }
+    : undefined
+
+  // Mark the effects as handed out.
   log.storing = log.lastIndex
   log.applying += apply.length
   raft.hardState = hardState ?? raft.hardState
   raft.out = { send: [], afterSync: [], reads: [], install: undefined }
-  const mustSync = hasVoted || entries.length > 0
+
+  const mustSync = hasTermOrVoteChanged || entries.length > 0
   return { send, install, entries, hardState, mustSync, afterSync, receipt, apply, reads }
 }
 
+/** Records that the driver has made entries or a snapshot durable. */
 export function onStored(raft: Raft, { term, last, installed }: StoredEvent): void {
   if (installed?.index === raft.snapshot.index) raft.isInstalling = false
+
   // Ignore events from an older term: the entry may have been replaced and restored since, with those writes
   // still in flight.
   if (last === undefined || term !== raft.term || !raft.log.has(last)) return

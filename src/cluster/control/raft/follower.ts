@@ -17,6 +17,7 @@ export function onLeaderMessage(
   if (raft.role.kind !== 'follower') become(raft, { kind: 'follower' })
   raft.leader = leader
   raft.elapsedTicks = 0
+
   if (body.kind === 'append') send(raft, leader, onAppend(raft, body))
   else if (body.kind === 'heartbeat') send(raft, leader, onHeartbeat(raft, body))
   else send(raft, leader, onSnapshot(raft, body))
@@ -26,8 +27,11 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
   if (previous.index < log.commit) return { kind: 'appended', index: log.commit }
   if (!log.has(previous))
     return { kind: 'mismatch', index: previous.index, hint: log.lastPossibleMatch(previous) }
-  // A delayed append must not truncate entries from a newer one.
+
+  // Skip the entries that the log already has, because a delayed append must not truncate those of a newer
+  // one.
   for (const entry of entries) if (!log.has(entry)) log.put(entry)
+
   const index = previous.index + entries.length
   log.commitTo(Math.min(commit, index))
   return { kind: 'appended', index }
@@ -40,13 +44,17 @@ function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heart
 }
 
 function onSnapshot(raft: Raft, { mark }: BodyOf<'snapshot'>): Body {
-  // Keep the entries after a matching one, because the leader may have counted them.
+  // If the log already has the snapshot's last entry, commit up to it instead of installing the snapshot. The
+  // later entries must stay, because the leader may have counted them towards a quorum.
   if (raft.log.has(mark)) raft.log.commitTo(mark.index)
+
   if (mark.index > raft.log.commit) {
     raft.log = new Log(mark, [])
     raft.membership = mark.membership
-    raft.snapshot = raft.out.install = mark
+    raft.snapshot = mark
+    raft.out.install = mark
     raft.isInstalling = true
   }
+
   return { kind: 'appended', index: raft.log.commit }
 }

@@ -6,23 +6,29 @@ import { become, type Raft, send } from './state.ts'
 
 type VoteRequest = BodyOf<'vote' | 'preVote'>
 
+/** Starts an election if this member may become the leader. After a timeout, it begins with a pre-vote. */
 export function campaign(raft: Raft, cause: 'timeout' | 'transfer'): void {
   const { log, options } = raft
   if (raft.role.kind === 'leader' || raft.isInstalling) return
   if (memberRoleOf(raft.membership, options.id) !== 'voter') return
-  // Quorums of a membership that is two changes old may not overlap those of the newest one.
+
+  // Do not campaign while a committed membership change is unapplied. This member's membership could then be
+  // two changes old, and its quorums might not overlap those of the newest one.
   if (log.between(log.applied, log.commit).some(({ change }) => change !== undefined)) return
+
   requestVotes(raft, cause === 'timeout' && options.hasPreVote ? 'preVote' : 'vote', cause)
 }
 
 function requestVotes(raft: Raft, kind: VoteRequest['kind'], cause: 'timeout' | 'transfer'): void {
   const { log, options, membership } = raft
   const term = raft.term + 1
-  if (kind === 'preVote') become(raft, { kind: 'preCandidate', votes: new Map() })
-  else {
+  if (kind === 'preVote') {
+    become(raft, { kind: 'preCandidate', votes: new Map() })
+  } else {
     become(raft, { kind: 'candidate', votes: new Map() }, term)
     raft.vote = options.id
   }
+
   const request = { kind, last: log.idAt(log.lastIndex), isTransfer: cause === 'transfer' }
   for (const id of membersOf({ ...membership, learners: [] })) {
     if (id === options.id) reply(raft, id, request, term)
@@ -41,11 +47,15 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Vote
   }
   if (!request.isTransfer && isInLeaderLease(raft, term)) return
   if (request.kind === 'vote' && term > raft.term) become(raft, { kind: 'follower' }, term)
-  const isFree =
+
+  // Grant at most one vote in a term, and only to a candidate whose log is at least as up to date as this
+  // one.
+  const canVote =
     term > raft.term || raft.vote === from || (raft.vote === NO_MEMBER && raft.leader === NO_MEMBER)
   const own = raft.log.idAt(raft.log.lastIndex)
   const isUpToDate = (request.last.term - own.term || request.last.index - own.index) >= 0
-  if (!isFree || !isUpToDate) return reply(raft, from, request, undefined)
+  if (!canVote || !isUpToDate) return reply(raft, from, request, undefined)
+
   reply(raft, from, request, term)
   if (request.kind === 'preVote') return
   raft.vote = from
@@ -69,11 +79,19 @@ function isInLeaderLease(
   )
 }
 
+/**
+ * Replies to a vote or pre-vote request. It grants the vote in `grantedTerm`, or rejects it if that is
+ * undefined.
+ */
 function reply(raft: Raft, to: MemberId, { kind, last }: VoteRequest, grantedTerm: number | undefined): void {
   const committed = raft.log.idAt(raft.log.commit)
   send(raft, to, { kind: `${kind}Reply`, isGranted: grantedTerm !== undefined, last, committed }, grantedTerm)
 }
 
+/**
+ * Counts a vote or pre-vote. A won pre-vote starts the election, and a won election makes this member the
+ * leader.
+ */
 export function onVoteReply(
   raft: Raft,
   { from, term }: Message,
@@ -81,16 +99,22 @@ export function onVoteReply(
 ): void {
   const { role, log } = raft
   if (role.kind !== 'candidate' && role.kind !== 'preCandidate') return
+
+  // Ignore replies that belong to another phase or an earlier pre-vote.
   const isPreVote = role.kind === 'preCandidate'
   if (isPreVote !== (body.kind === 'preVoteReply')) return
   if (isPreVote && body.isGranted && term !== raft.term + 1) return
-  // Requests are sent before the sync, so this reply may be for a previous incarnation that campaigned in the
-  // same term with entries that it then lost.
+
+  // Ignore a reply to a request whose last entry this log lacks. Requests are sent before the sync, so this
+  // member may have campaigned in the same term before a restart, with entries that it then lost.
   if (!log.has(body.last)) return
+
   role.votes.set(from, body.isGranted)
   const outcome = tally(raft.membership, role.votes)
   if (outcome === 'lost') become(raft, { kind: 'follower' })
-  // The candidate's own vote proves that its term is durable.
+
+  // Wait for the candidate's own vote even if it has a majority, because that vote proves that its term is
+  // durable.
   if (outcome !== 'won' || !role.votes.has(raft.options.id)) return
   if (isPreVote) requestVotes(raft, 'vote', 'timeout')
   else becomeLeader(raft)
@@ -105,6 +129,7 @@ export function learnFromRejection(raft: Raft, { committed }: BodyOf<'voteReply'
   const { log } = raft
   if (raft.leader !== NO_MEMBER || !log.has(committed)) return
   if (log.between(log.commit, committed.index).every(({ change }) => change === undefined)) return
+
   log.commitTo(committed.index)
   become(raft, { kind: 'follower' })
 }

@@ -15,10 +15,13 @@ export function bytesOf(entries: readonly Pick<Entry, 'data'>[]): number {
 export class Log {
   #base: EntryId
   #entries: Entry[]
+
   /** The last index handed to the driver for storing, and the last one that it has stored. */
   storing: number
   stored: number
+
   commit: number
+
   /** The last index handed to the driver for applying, and the last one that it has applied. */
   applying: number
   applied: number
@@ -26,11 +29,15 @@ export class Log {
   constructor({ index, term }: EntryId, stored: readonly Entry[]) {
     this.#base = { index, term }
     this.#entries = [...stored]
-    this.storing = this.stored = this.lastIndex
-    this.commit = this.applying = this.applied = index
+
+    this.storing = this.lastIndex
+    this.stored = this.lastIndex
+    this.commit = index
+    this.applying = index
+    this.applied = index
   }
 
-  /** Index of the entry before the first one. Its term is still known. */
+  /** Index of the last compacted entry, which precedes the first one in the log. Its term is still known. */
   get baseIndex(): number {
     return this.#base.index
   }
@@ -57,7 +64,8 @@ export class Log {
    */
   between(after: number, last: number, bytesMax = Number.POSITIVE_INFINITY): Entry[] {
     const taken: Entry[] = []
-    for (let index = after, bytes = 0; index < last; index++) {
+    let bytes = 0
+    for (let index = after; index < last; index++) {
       const entry = this.#entries[index - this.#base.index]
       assert(entry !== undefined, 'index must be within the log')
       bytes += ENTRY_BYTES + entry.data.length
@@ -81,6 +89,7 @@ export class Log {
   put(entry: Entry): void {
     assert(entry.index > this.commit, 'a committed entry must not be replaced')
     assert(entry.index <= this.lastIndex + 1, 'an entry must not leave a gap in the log')
+
     this.#entries.length = entry.index - this.#base.index - 1
     this.storing = Math.min(this.storing, this.lastIndex)
     this.stored = Math.min(this.stored, this.lastIndex)
@@ -92,9 +101,11 @@ export class Log {
     this.commit = Math.max(this.commit, index)
   }
 
+  /** Compacts the log by discarding the entries up to and including `index`. */
   dropUpTo(index: number): void {
     if (index <= this.#base.index) return
     assert(index <= this.applied, 'only applied entries may be compacted')
+
     const base = this.idAt(index)
     this.#entries = this.#entries.slice(index - this.#base.index)
     this.#base = base

@@ -28,7 +28,10 @@ export interface RoleAssignment {
 }
 
 export interface MembershipChange {
-  /** `through` enters joint consensus and leaves it automatically. `enter` must be followed by a `leave`. */
+  /**
+   * `direct` changes at most one voter, without joint consensus. `through` enters joint consensus and leaves
+   * it automatically. `enter` must be followed by a `leave`.
+   */
   readonly transition: 'direct' | 'through' | 'enter' | 'leave'
   /** If a member is listed more than once, its last assignment wins. */
   readonly assignments: readonly RoleAssignment[]
@@ -45,16 +48,19 @@ export function applyMembershipChange(
   if (transition === 'leave') return isJoint ? { ...before, outgoing: [], leavesByItself: false } : 'notJoint'
   if (isJoint) return 'joint'
   if (transition !== 'direct' && before.voters.length === 0) return 'noOldVoter'
+
   const allIds = ascending([...membersOf(before), ...assignments.map(({ id }) => id)])
   const roleAfter = (id: MemberId) =>
     assignments.findLast((assignment) => assignment.id === id)?.as ?? memberRoleOf(before, id)
   const voters = allIds.filter((id) => roleAfter(id) === 'voter')
   const learners = allIds.filter((id) => roleAfter(id) === 'learner')
   if (voters.length === 0) return 'noVoter'
+
   if (transition !== 'direct')
     return { voters, learners, outgoing: before.voters, leavesByItself: transition === 'through' }
-  const moved = allIds.filter((id) => voters.includes(id) !== before.voters.includes(id))
-  return moved.length > 1 ? 'severalVoters' : { ...before, voters, learners }
+
+  const changedVoters = allIds.filter((id) => voters.includes(id) !== before.voters.includes(id))
+  return changedVoters.length > 1 ? 'severalVoters' : { ...before, voters, learners }
 }
 
 /** Returns the ids of all voters, outgoing voters and learners, in ascending order and without duplicates. */
@@ -82,11 +88,12 @@ export function tally(
   { voters, outgoing }: Voters,
   votes: ReadonlyMap<MemberId, boolean>,
 ): 'won' | 'lost' | 'open' {
-  const wins = (silent: boolean): boolean =>
-    [voters, outgoing].every((half) => {
-      const vote = countVotes(new Set(half), new Map(half.map((id) => [id, votes.get(id) ?? silent])))
-      return half.length === 0 || (vote.kind === 'decided' && vote.claim)
+  const wins = (assumedVote: boolean): boolean =>
+    [voters, outgoing].every((group) => {
+      const vote = countVotes(new Set(group), new Map(group.map((id) => [id, votes.get(id) ?? assumedVote])))
+      return group.length === 0 || (vote.kind === 'decided' && vote.claim)
     })
+
   if (wins(false)) return 'won'
   return wins(true) ? 'open' : 'lost'
 }

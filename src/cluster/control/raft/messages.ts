@@ -10,7 +10,7 @@ export interface EntryId {
 }
 
 export interface Entry extends EntryId {
-  /** Opaque to Raft. Empty in a leader's first entry. */
+  /** The payload, which is opaque to Raft. It is empty in a leader's first entry. */
   readonly data: string
   readonly change?: MembershipChange
 }
@@ -20,6 +20,7 @@ export interface SnapshotMetadata extends EntryId {
   readonly membership: Membership
 }
 
+/** The state that a member persists besides its log. */
 export interface HardState {
   readonly term: number
   readonly vote: MemberId

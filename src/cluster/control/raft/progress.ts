@@ -5,28 +5,34 @@ export type Flow =
   | { readonly kind: 'probing' }
   /** Appends are pipelined without waiting for their responses. */
   | { readonly kind: 'streaming'; inFlight: { readonly last: number; readonly bytes: number }[] }
+  /** A snapshot up to `index` has been offered, and no appends are sent meanwhile. */
   | { readonly kind: 'snapshot'; readonly index: number }
 
 export interface Progress {
-  /** The member has stored the leader's log up to here. */
+  /** The index up to which the member has stored the leader's log. */
   match: number
+  /** The index of the next entry to send. */
   next: number
   flow: Flow
   /** If set, no append is sent until the member responds to an append or a heartbeat. */
   isPaused: boolean
   /** True if the member has responded since the last quorum check. */
   isActive: boolean
+  /** The commit index that the member was last sent. */
   sentCommit: number
-  /** This field and the next come from the member's latest heartbeat reply. */
+  /** The latest heartbeat round that the member has acknowledged. */
   round: number
+  /** The time on the leader's clock before which the member will not elect another leader. */
   leaseUntilMs: number
 }
 
+/** Limits on the unacknowledged appends to one member. */
 export interface Window {
   readonly inFlightAppendsMax: number
   readonly inFlightBytesMax: number
 }
 
+/** Returns the progress of a member whose log is unknown, and which will be probed at index `next`. */
 export function unknownProgress(next: number): Progress {
   return {
     match: 0,
@@ -53,6 +59,7 @@ export function progressForMembers(
   return new Map(members.map((id) => [id, known.get(id) ?? newProgress()]))
 }
 
+/** Switches a member to another flow, which resumes sending at index `next`. */
 export function restartFlow(progress: Progress, flow: Flow, next = progress.match + 1): void {
   progress.flow = flow
   progress.next = next

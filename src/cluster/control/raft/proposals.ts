@@ -27,15 +27,19 @@ export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 
   if (leader.kind !== 'leader' || leader.successor !== NO_MEMBER || !leader.progress.has(options.id))
     return 'notLeader'
   if (leader.uncommittedBytes >= options.uncommittedBytesMax) return 'full'
+
   const { change } = proposal
   const isAccepted =
     change === undefined ||
     options.changesCheckedBy === 'driver' ||
+    // A change must be valid, and may start only after the previous one has been applied.
     (leader.changeIndex <= log.applied && typeof applyMembershipChange(raft.membership, change) !== 'string')
+
   extendLog(raft, leader, isAccepted ? proposal : { data: '' })
   return log.lastIndex
 }
 
+/** Records that the driver has applied the entries up to `index`, and enacts their membership changes. */
 export function onApplied(raft: Raft, index: number): void {
   for (const entry of raft.log.between(raft.log.applied, index)) {
     raft.log.applied = entry.index
@@ -43,9 +47,11 @@ export function onApplied(raft: Raft, index: number): void {
       raft.role.uncommittedBytes -= bytesOf([entry])
     if (entry.change !== undefined) changeMembership(raft, entry.change)
   }
+
   leaveJointIfDue(raft)
 }
 
+/** Proposes to leave an automatic joint consensus, if this member leads and has applied its last change. */
 export function leaveJointIfDue(raft: Raft): void {
   const { role, membership, log } = raft
   if (role.kind === 'leader' && membership.leavesByItself && role.changeIndex <= log.applied)
@@ -56,12 +62,17 @@ function changeMembership(raft: Raft, change: MembershipChange): void {
   const membership = applyMembershipChange(raft.membership, change)
   if (typeof membership === 'string') return
   raft.membership = membership
+
   const { role: leader, options } = raft
   if (leader.kind !== 'leader') return
   leader.progress = progressForMembers(leader.progress, membersOf(membership), raft.log.lastIndex)
   if (memberRoleOf(membership, leader.successor) !== 'voter') leader.successor = NO_MEMBER
+
   if (memberRoleOf(membership, options.id) === 'voter') {
+    // The new quorum may already have stored further entries, and new members need to be probed.
     advanceCommit(raft, leader)
     for (const [id, progress] of leader.progress) fillWindow(raft, id, progress)
-  } else if (options.removedLeader === 'stepsDown') become(raft, { kind: 'follower' })
+  } else if (options.removedLeader === 'stepsDown') {
+    become(raft, { kind: 'follower' })
+  }
 }

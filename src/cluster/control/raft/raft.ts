@@ -17,17 +17,20 @@ import { onFollowerReply, transfer } from './replication.ts'
 import { become, type Leader, type Raft, send } from './state.ts'
 
 export type RaftEvent =
-  /** `chance` is uniform in [0, 1). */
+  /** One tick of the logical clock. `chance` is uniform in [0, 1), and randomizes the election timeout. */
   | { readonly kind: 'tick'; readonly chance: number }
   | { readonly kind: 'received'; readonly message: Message }
   | StoredEvent
   | { readonly kind: 'applied'; readonly index: number }
-  /** `id` must be unique, even across restarts of this member. */
+  /** Starts a linearizable read. `id` must be unique, even across restarts of this member. */
   | { readonly kind: 'read'; readonly id: number }
-  /** The driver has a durable snapshot. */
+  /** The driver has made a durable snapshot, so the log may be compacted up to `dropUpTo`. */
   | { readonly kind: 'snapshotted'; readonly mark: SnapshotMetadata; readonly dropUpTo: number }
   | { readonly kind: 'transfer' | 'unreachable' | 'snapshotFailed'; readonly member: MemberId }
-  /** For a driver that has detected the leader's failure by other means. Neither event violates a lease. */
+  /**
+   * Events for a driver that has detected the leader's failure by other means. Both are ignored if they could
+   * violate a lease.
+   */
   | { readonly kind: 'campaign' | 'forgetLeader' }
 
 /**
@@ -41,7 +44,8 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
     case 'tick':
       raft.elapsedTicks++
       raft.leaseTicks = Math.max(0, raft.leaseTicks - 1)
-      return role.kind === 'leader' ? tickLeader(raft, role, nowMs) : tickElection(raft, event.chance)
+      if (role.kind === 'leader') return tickLeader(raft, role, nowMs)
+      return tickElection(raft, event.chance)
     case 'received':
       return receive(raft, event.message, nowMs)
     case 'stored':
@@ -62,8 +66,8 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
     case 'unreachable':
     case 'snapshotFailed': {
       const progress = role.kind === 'leader' ? role.progress.get(event.member) : undefined
-      const broken = event.kind === 'unreachable' ? 'streaming' : 'snapshot'
-      if (progress?.flow.kind === broken) restartFlow(progress, { kind: 'probing' })
+      const failedFlow = event.kind === 'unreachable' ? 'streaming' : 'snapshot'
+      if (progress?.flow.kind === failedFlow) restartFlow(progress, { kind: 'probing' })
       return
     }
     case 'campaign':
@@ -77,16 +81,21 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
 function tickElection(raft: Raft, chance: number): void {
   raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
   if (raft.elapsedTicks < raft.timeoutTicks) return
-  // A non-voter never campaigns, so it would otherwise report a dead leader forever.
+
+  // Forget the leader here, because a non-voter never campaigns, and would otherwise report a dead leader
+  // forever.
   if (raft.options.checksQuorum) raft.leader = NO_MEMBER
   campaign(raft, 'timeout')
 }
 
 function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
   const { options } = raft
+
+  // Once per election timeout, abort an unfinished leadership transfer and check the quorum.
   if (raft.elapsedTicks >= options.electionTicks) {
     raft.elapsedTicks = 0
     leader.successor = NO_MEMBER
+
     if (options.checksQuorum) {
       // Thesis §6.2: a partitioned leader steps down, so that its clients move on.
       const activeQuorum = reachedByQuorum(raft.membership, (id) =>
@@ -95,8 +104,10 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
       if (activeQuorum === 0) return become(raft, { kind: 'follower' })
       for (const [id, progress] of leader.progress) progress.isActive = id === options.id
     }
+
     leaveJointIfDue(raft)
   }
+
   if (++leader.ticksSinceHeartbeat >= options.heartbeatTicks)
     sendHeartbeats(raft, leader, { sentMs: nowMs, cause: 'tick' })
 }
@@ -104,10 +115,15 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
 function receive(raft: Raft, message: Message, nowMs: number): void {
   const { from, term, body } = message
   if (body.kind === 'vote' || body.kind === 'preVote') return onVoteRequest(raft, message, body)
+
+  // Learn from a rejected vote whatever its term, because the rejecting member's term may be stale.
   if ('isGranted' in body && !body.isGranted) learnFromRejection(raft, body)
   if (term < raft.term) return replyWithNewerTerm(raft, message)
+
+  // Adopt a higher term, except from a granted pre-vote, which carries a term that has not started yet.
   const isPreVoteTerm = body.kind === 'preVoteReply' && body.isGranted
   if (term > raft.term && !isPreVoteTerm) become(raft, { kind: 'follower' }, term)
+
   switch (body.kind) {
     case 'voteReply':
     case 'preVoteReply':
@@ -131,8 +147,8 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
 }
 
 /**
- * Sends the current term to a stale leader. If vote requests do not propagate terms, a member with a higher
- * term needs this reply to rejoin.
+ * Sends the current term to a stale leader, which makes it step down. With PreVote or CheckQuorum, vote
+ * requests do not propagate terms, so a member with a higher term could not rejoin without this reply.
  */
 function replyWithNewerTerm(raft: Raft, { from, body }: Message): void {
   const isFromLeader = body.kind === 'append' || body.kind === 'heartbeat'

@@ -9,6 +9,7 @@ import { type MemberId, reachedByQuorum } from './membership.ts'
 import type { BodyOf } from './messages.ts'
 import { type Leader, type Raft, send } from './state.ts'
 
+/** Starts a new heartbeat round, and sends its heartbeat to every other member. */
 export function sendHeartbeats(
   raft: Raft,
   leader: Leader,
@@ -16,9 +17,10 @@ export function sendHeartbeats(
 ): void {
   const round = ++leader.round
   if (cause === 'tick') leader.ticksSinceHeartbeat = 0
+
   for (const [id, progress] of leader.progress) {
     if (id === raft.options.id) continue
-    // Above `match` the member may still hold entries of another leader.
+    // Cap the commit index at `match`, because the member may still hold another leader's entries above it.
     progress.sentCommit = Math.min(progress.match, raft.log.commit)
     send(raft, id, { kind: 'heartbeat', commit: progress.sentCommit, round, sentMs, cause })
   }
@@ -32,19 +34,25 @@ export function beginRead(
 ): void {
   const { role: leader } = raft
   if (leader.kind !== 'leader' || leader.reads.length >= raft.options.waitingReadsMax) return
+
   sendHeartbeats(raft, leader, { sentMs: nowMs, cause: 'read' })
   leader.reads.push({ ...read, round: leader.round })
   releaseReads(raft, leader)
 }
 
+/**
+ * Confirms the waiting reads whose heartbeat round a quorum has acknowledged, at the current commit index.
+ */
 export function releaseReads(raft: Raft, leader: Leader): void {
   if (leader.reads.length === 0 || !hasCommittedInTerm(raft)) return
+
   const confirmed = confirmedByQuorum(raft, leader, 'round')
   const index = raft.log.commit
   for (const { from, id } of leader.reads.filter(({ round }) => round <= confirmed)) {
     if (from === raft.options.id) raft.out.reads.push({ id, index })
     else send(raft, from, { kind: 'readIndexReply', id, index })
   }
+
   leader.reads = leader.reads.filter(({ round }) => round > confirmed)
 }
 
@@ -64,6 +72,7 @@ function hasCommittedInTerm({ log, term }: Raft): boolean {
   return log.termAt(log.commit) === term
 }
 
+/** Returns the highest round or lease end that a quorum has acknowledged. The leader itself always counts. */
 function confirmedByQuorum(raft: Raft, leader: Leader, field: 'round' | 'leaseUntilMs'): number {
   return reachedByQuorum(raft.membership, (id) =>
     id === raft.options.id ? Number.POSITIVE_INFINITY : (leader.progress.get(id)?.[field] ?? 0),

@@ -26,6 +26,7 @@ export interface RaftOptions extends Window {
    * write is in progress.
    */
   readonly storage: 'inline' | 'background'
+  /** What a leader does when a membership change takes its vote. */
   readonly removedLeader: 'stepsDown' | 'stays'
   /** Which side ensures that only one membership change is in progress. */
   readonly changesCheckedBy: 'machine' | 'driver'
@@ -39,10 +40,16 @@ export interface Leader {
   changeIndex: number
   uncommittedBytes: number
   ticksSinceHeartbeat: number
+  /** The number of the latest heartbeat round. */
   round: number
+  /** Reads that wait for a quorum to acknowledge their heartbeat round. */
   reads: { readonly from: MemberId; readonly id: number; readonly round: number }[]
+  /** The target of a leadership transfer, or `NO_MEMBER` if none is in progress. */
   successor: MemberId
-  /** A `timeoutNow` may arrive at any later time, so it ends lease reads for the rest of the term. */
+  /**
+   * True once a `timeoutNow` has been sent. It may arrive at any later time and start an election, so the
+   * leader serves no lease reads for the rest of the term.
+   */
   hasSentTimeoutNow: boolean
 }
 
@@ -51,7 +58,7 @@ export type Role =
   | { readonly kind: 'preCandidate' | 'candidate'; readonly votes: Map<MemberId, boolean> }
   | Leader
 
-/** The read `id` may be served from a state that has applied `index`. */
+/** A confirmed read: the read `id` may be served from a state that has applied `index`. */
 export interface ReadPoint {
   readonly id: number
   readonly index: number
@@ -63,19 +70,23 @@ export interface Raft {
   vote: MemberId
   leader: MemberId
   role: Role
+
   log: Log
-  /** As of the last applied entry. */
+  /** The membership as of the last applied entry. */
   membership: Membership
   snapshot: SnapshotMetadata
   /** True from the arrival of a leader's snapshot until the driver has stored it. */
   isInstalling: boolean
+
   elapsedTicks: number
   /** Randomized election timeout, drawn at the first tick in each role. */
   timeoutTicks: number | undefined
   /** Number of remaining ticks during which a leader's lease may depend on this member. */
   leaseTicks: number
+
   /** The hard state last handed to the driver. */
   hardState: HardState
+  /** The output that has accumulated since the last `takeEffects`. */
   out: { send: Message[]; afterSync: Message[]; reads: ReadPoint[]; install: SnapshotMetadata | undefined }
 }
 
@@ -93,6 +104,7 @@ export interface PersistedState {
 export function createRaft(options: RaftOptions, { hardState, snapshot, entries }: PersistedState): Raft {
   const log = new Log(snapshot, entries)
   log.commitTo(hardState.commit)
+
   return {
     options,
     term: hardState.term,
@@ -105,13 +117,15 @@ export function createRaft(options: RaftOptions, { hardState, snapshot, entries 
     isInstalling: false,
     elapsedTicks: 0,
     timeoutTicks: undefined,
-    // The previous incarnation may have acknowledged a heartbeat a moment ago.
+    // Honour a possible lease after a restart, because this member may have acknowledged a heartbeat a moment
+    // ago.
     leaseTicks: hardState.term > 0 ? options.electionTicks : 0,
     hardState: { ...hardState, commit: log.commit },
     out: { send: [], afterSync: [], reads: [], install: undefined },
   }
 }
 
+/** Switches to a role, optionally in a higher term, and restarts the election timer. */
 export function become(raft: Raft, role: Role, term = raft.term): void {
   if (term > raft.term) raft.vote = NO_MEMBER
   raft.term = term
@@ -127,6 +141,8 @@ export function become(raft: Raft, role: Role, term = raft.term): void {
  */
 const AFTER_SYNC: ReadonlySet<Body['kind']> = new Set(['voteReply', 'preVoteReply', 'appended', 'mismatch'])
 
+/** Queues a message for the driver to send. */
 export function send(raft: Raft, to: MemberId, body: Body, term = raft.term): void {
-  raft.out[AFTER_SYNC.has(body.kind) ? 'afterSync' : 'send'].push({ from: raft.options.id, to, term, body })
+  const queue = AFTER_SYNC.has(body.kind) ? raft.out.afterSync : raft.out.send
+  queue.push({ from: raft.options.id, to, term, body })
 }

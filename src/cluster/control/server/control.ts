@@ -58,6 +58,7 @@ export async function startControlMember(
     },
     deps,
   )
+
   const close = async (): Promise<void> => {
     await resign(driver.member)
     try {
@@ -66,6 +67,7 @@ export async function startControlMember(
       await dataDir.journal.log.close()
     }
   }
+
   try {
     await dataDir.snapshots.restore(driver.member.store)
     const listener = await startListener(driver, transport)
@@ -79,10 +81,14 @@ export async function startControlMember(
   }
 }
 
+/**
+ * If this member leads, transfers leadership to a ready voter, and waits up to one election timeout for it.
+ */
 async function resign(member: Member): Promise<void> {
   const { raft, clock, settings, scope } = member
   const successor = successorOf(member)
   if (successor === undefined || scope.signal.aborted) return
+
   transferLeadership(member, successor)
   for (let tick = 0; tick < settings.electionTicks && raft.leader !== successor; tick++)
     await clock.sleep(settings.electionMs / settings.electionTicks)

@@ -15,7 +15,8 @@ export const controlMemberLimits = {
     over: 'leases, lease reads and the age of stale reads may be wrong',
   },
   controlElectionTimeoutMs: {
-    // A heartbeat may be retransmitted once. etcd's 1,000 ms would leave gateways too little time for a takeover.
+    // Long enough for TCP to retransmit a heartbeat once. etcd's 1,000 ms would leave gateways too little
+    // time for a takeover.
     value: 500,
     unit: 'ms',
     what: "time without a message from the control store's leader, or four round trips if that is longer",
@@ -35,7 +36,10 @@ export const controlMemberLimits = {
   },
 } as const satisfies LimitTable
 
-/** Bounds pending writes, uncommitted entries, and the entries in flight to one member. */
+/**
+ * Size limit of each of three queues: pending writes, uncommitted entries, and the entries in flight to one
+ * member.
+ */
 export const UNCOMMITTED_BYTES_MAX = 1024 * 1024
-/** Reads waiting for the leader, and open watches; more fail with `control/busy`. */
+/** Limit on the reads that wait for the leader, and on open watches. More fail with `control/busy`. */
 export const PENDING_READS_MAX = 4_096

@@ -17,11 +17,13 @@ export function createControlMetrics(member: Member, meter: ScrapableMeter): Ren
   const size = meter.gauge('drover_control_size_bytes', 'Control store size, by component.', {
     component: ['keys', 'live', 'journal', 'snapshot'],
   })
+
   return () => {
     const { raft, store, dataDir } = member
     leader.set(raft.leader)
     term.set(raft.term)
     applied.set(raft.log.applied)
+
     size.set(store.bytes, { component: 'keys' })
     size.set(totalBytes(store.tables), { component: 'live' })
     size.set(totalBytes(dataDir.journal.log.segments()), { component: 'journal' })

@@ -2,7 +2,10 @@
 import { vhostOptions } from '#base/io/net/ports.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 
-/** An embedded member draws its id, and finds the other members through `--control`. */
+/**
+ * Options of a member that is embedded in a gateway. It draws a random id, and finds the other members
+ * through `--control`.
+ */
 export const embeddedMemberOptions = {
   controlDataPath: {
     flag: 'control-datadir',
@@ -38,6 +41,7 @@ export const embeddedMemberOptions = {
   ...vhostOptions,
 } as const satisfies OptionTable
 
+/** Options of a standalone member, whose id and initial peers the operator chooses. */
 export const memberOptions = {
   controlId: {
     flag: 'control-id',

@@ -7,9 +7,12 @@ import type { RaftOptions } from '#cluster/control/raft/state.ts'
 import type { MemberAddress } from '#cluster/control/codec/raft-messages.ts'
 import { controlMemberLimits, PENDING_READS_MAX, UNCOMMITTED_BYTES_MAX } from './limits.ts'
 
-/** Client sessions. The least recently used one expires, and its client opens a new one. */
+/**
+ * Limit on client sessions. At the limit, the least recently used one is evicted, and its client opens a new
+ * one.
+ */
 const SESSIONS_MAX = 1_024
-/** Unacknowledged AppendEntries messages per follower. */
+/** Limit on the unacknowledged AppendEntries messages to one follower. */
 const APPENDS_IN_FLIGHT_MAX = 64
 /** Size at which requests are split into another entry, and entries into another message. */
 const ENTRY_BYTES_MAX = 256 * 1024
@@ -17,7 +20,10 @@ const ENTRY_BYTES_MAX = 256 * 1024
 export interface MemberSettings extends Readonly<typeof defaultSettings> {
   readonly id: number
   readonly listen: ListenAt
-  /** Used only on first start. A member that is not listed waits until a leader adds it. */
+  /**
+   * The members that create the store, used only on the first start. A member that is not listed waits until
+   * a leader adds it.
+   */
   readonly initialMembers: readonly MemberAddress[]
   readonly secret: string | undefined
 }
@@ -27,7 +33,7 @@ export const defaultSettings = {
   electionTicks: 15,
   heartbeatTicks: 3,
   sizeBytesMax: controlMemberLimits.controlSizeBytesMax.value,
-  // A snapshot then writes at most four times as much as the log that it replaces.
+  // At a quarter of the size limit, a snapshot writes at most four times as much as the log that it replaces.
   snapshotAfterBytes: controlMemberLimits.controlSizeBytesMax.value / 4,
   segmentBytesMax: 2 * 1024 * 1024,
   chunkBytes: 64 * 1024,
@@ -55,7 +61,7 @@ export function raftOptionsOf({
     heartbeatTicks,
     hasPreVote: true,
     checksQuorum: true,
-    // The first tick may come right after the heartbeat.
+    // Subtract one tick, because a follower's first tick may come right after the heartbeat.
     leaseMs: (electionMs - electionMs / electionTicks) / DRIFT,
     appendBytesMax: entryBytesMax,
     applyBytesMax: entryBytesMax,

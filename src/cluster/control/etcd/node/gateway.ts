@@ -23,7 +23,10 @@ export function createEtcdGateway(
 ): EtcdGateway {
   const pool = { keepAlive: true, maxSockets: SOCKETS_MAX, ...lookupOptions(resolver) }
   const agents = new Map<string, PlainAgent>()
-  const [open, scheme] = tls === undefined ? [plainRequest, 'http'] : [secureRequest, 'https']
+
+  const open = tls === undefined ? plainRequest : secureRequest
+  const scheme = tls === undefined ? 'http' : 'https'
+
   return {
     async *post(address, { path, body, needsLeader }, signal) {
       const agent =
@@ -31,6 +34,7 @@ export function createEtcdGateway(
         (tls === undefined ? new PlainAgent(pool) : new SecureAgent({ ...pool, ...tls }))
       agents.set(address, agent)
       const headers = needsLeader ? REQUIRE_LEADER : {}
+
       try {
         const response = await new Promise<IncomingMessage>((resolve, reject) => {
           open(`${scheme}://${address}/v3/${path}`, { method: 'POST', agent, headers, signal }, resolve)
@@ -40,8 +44,11 @@ export function createEtcdGateway(
         yield* documentsOf(response.setEncoding('utf8'))
       } catch (cause) {
         if (cause instanceof Fault) throw cause
-        // The idle connections may be dead as well, and a new one resolves the name again.
+
+        // Close the idle connections too, because they may also be dead, and a new connection resolves the
+        // name again.
         for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy()
+
         const reason = signal.aborted ? 'request timed out' : networkReason(cause)
         throw new Fault(
           'net/unreachable',
@@ -51,10 +58,13 @@ export function createEtcdGateway(
         )
       }
     },
-    close: () => agents.forEach((agent) => agent.destroy()),
+    close() {
+      for (const agent of agents.values()) agent.destroy()
+    },
   }
 }
 
+/** Parses a stream of newline-delimited JSON. */
 async function* documentsOf(pieces: AsyncIterable<string>): AsyncGenerator<unknown> {
   let partialLine = ''
   for await (const piece of pieces) {
@@ -62,10 +72,12 @@ async function* documentsOf(pieces: AsyncIterable<string>): AsyncGenerator<unkno
     partialLine += first
     if (partialLine.length > DOCUMENT_BYTES_MAX)
       throw new Fault('net/response-too-large', `etcd response exceeds ${DOCUMENT_BYTES_MAX} bytes`)
+
     for (const next of others) {
       yield JSON.parse(partialLine)
       partialLine = next
     }
   }
+
   if (partialLine !== '') yield JSON.parse(partialLine)
 }

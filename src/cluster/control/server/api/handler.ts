@@ -15,16 +15,18 @@ import type { Store } from '#cluster/control/server/store/store.ts'
 import { transferLeadership, changeMembers, topologyOf } from './membership.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 
-/** A partitioned member rejects its watchers after this time. */
+/**
+ * The consistency of a watch's polls. A member that has been partitioned for longer than `staleMs` rejects
+ * them, so that its watchers move to another member.
+ */
 const WATCH_READ = { read: { staleMs: LONG_POLL_MS / 2 } }
 
-export function handleRequest(
-  { member, reads, writes, watches, persistence }: Driver,
-  request: ControlRequest,
-  respond: Responder,
-): void {
-  const { scope, dataDir } = member
+/** Serves one validated request, and calls `respond` exactly once, synchronously or later. */
+export function handleRequest(driver: Driver, request: ControlRequest, respond: Responder): void {
+  const { member, reads, writes, watches } = driver
+  const { scope } = member
   if (scope.signal.aborted) return respond(errorReply('control/no-leader', 'this member is stopping'))
+
   switch (request.kind) {
     case 'get':
       return reads.whenReadable(
@@ -48,30 +50,45 @@ export function handleRequest(
       return writes.submit(request, respond)
     case 'members':
       return respond(topologyOf(member))
-    // Confirm leadership first: a deposed leader must not report a change as complete.
+    // Confirm leadership with a linearizable read before these two, because a deposed leader must not report
+    // a change as complete.
     case 'changeMembers':
       return reads.whenReadable({}, () => respond(changeMembers(member, request.assignments)), respond)
     case 'transfer':
       return reads.whenReadable({}, () => respond(transferLeadership(member, request.to)), respond)
     case 'snapshot':
-      return scope.spawn('take a snapshot for an operator', async () => {
-        const snapshotting = persistence.snapshot()
-        if (snapshotting === undefined)
-          return respond(errorReply('control/busy', 'another snapshot is being written'))
-        await snapshotting
-        const { mark, files } = dataDir.snapshots.manifest
-        respond({ index: mark.index, files })
-      })
+      return scope.spawn('take a snapshot for an operator', () => takeSnapshot(driver, respond))
     case 'chunk':
-      return scope.spawn('read a snapshot', async () => {
-        const chunk = await dataDir.snapshots.chunk(request.name, request.offset).catch((error: unknown) => {
-          if (faultCode(error) !== 'control/damaged') throw error
-          member.log.error('rewriting a damaged snapshot', { error: messageOf(error) })
-          persistence.repair()
-        })
-        respond(chunk ?? errorReply('control/too-old', 'the snapshot is no longer available'))
-      })
+      return scope.spawn('read a snapshot', () => serveChunk(driver, request, respond))
   }
+}
+
+/** Writes a snapshot, and responds with its index and files. */
+async function takeSnapshot({ member, persistence }: Driver, respond: Responder): Promise<void> {
+  const snapshotting = persistence.snapshot()
+  if (snapshotting === undefined)
+    return respond(errorReply('control/busy', 'another snapshot is being written'))
+
+  await snapshotting
+  const { mark, files } = member.dataDir.snapshots.manifest
+  respond({ index: mark.index, files })
+}
+
+/**
+ * Responds with one chunk of a snapshot file. If the file is damaged, starts a repair and responds with an
+ * error.
+ */
+async function serveChunk(
+  { member, persistence }: Driver,
+  { name, offset }: ControlRequest & { readonly kind: 'chunk' },
+  respond: Responder,
+): Promise<void> {
+  const chunk = await member.dataDir.snapshots.chunk(name, offset).catch((error: unknown) => {
+    if (faultCode(error) !== 'control/damaged') throw error
+    member.log.error('rewriting a damaged snapshot', { error: messageOf(error) })
+    persistence.repair()
+  })
+  respond(chunk ?? errorReply('control/too-old', 'the snapshot is no longer available'))
 }
 
 function listOf(store: Store, prefix: string): Reply {

@@ -27,12 +27,19 @@ import type { RenderMetrics } from '#base/io/meter.ts'
 import { metricsResponse } from '#base/telemetry/metrics/endpoints.ts'
 import { handleRequest } from './handler.ts'
 
+/** The paths that name a `ControlRequest`. */
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
+/** The paths that name a single command, which is wrapped in a `run` request. */
 const COMMANDS = ['set', 'delete', 'write', 'grant', 'renew', 'revoke', 'open']
+/** Memory that each open request is assumed to take, in addition to its body. */
 const REQUEST_BYTES = 2 * 1024
-/** Memory of open HTTP requests and their responses; more fail with `control/busy`. */
+/** Size above which a response counts against the memory budget. */
+const LARGE_RESPONSE_BYTES = 4 * REQUEST_BYTES
+/** Memory budget of open HTTP requests and their responses. Further requests fail with `control/busy`. */
 const HELD_BYTES_MAX = 2 * 1024 * 1024
+/** Timeout of a write that is forwarded to the leader, in election timeouts. */
 const FORWARD_ELECTIONS_MAX = 20
+
 const JSON_TYPE = { 'content-type': 'application/json' }
 const OUTCOME_STATUS = { done: 200, conflict: 409, noLease: 409, full: 507 } satisfies Record<
   Outcome['kind'],
@@ -50,7 +57,10 @@ const ERROR_STATUS: Partial<Record<FaultCode, number>> = {
 export interface HttpDeps {
   /** Bearer token that every POST must carry. */
   readonly token: string | undefined
-  /** Called with the size of each authorized request, whose buffers will become garbage. */
+  /**
+   * Called with the body size of each authorized request, so that the process can schedule the garbage
+   * collection of its buffers.
+   */
   readonly onRequestBytes: (bytes: number) => void
   readonly metrics: RenderMetrics
 }
@@ -65,10 +75,14 @@ export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpG
   const expected = deps.token === undefined ? undefined : keccak256(utf8(`Bearer ${deps.token}`))
   const busy = errorResponse(BUSY)
   let heldBytes = 0
+
   const enter = (head: HttpHead): HttpResponse<string> | undefined => {
     const { authorization = '' } = head.headers
     const bytes = bytesOf(head)
-    if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
+
+    // Always admit a GET without a body, which is a health check or a scrape of the metrics.
+    const hasBody = bytes > REQUEST_BYTES
+    if (head.method !== 'GET' || hasBody) {
       if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
         return errorResponse(
           errorReply(
@@ -76,43 +90,67 @@ export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpG
             'send "Authorization: Bearer TOKEN" with the token in --control-token-file',
           ),
         )
+
       deps.onRequestBytes(bytes - REQUEST_BYTES)
       if (heldBytes > effectiveLimit(driver.member, HELD_BYTES_MAX)) return busy
     }
+
     heldBytes += bytes
     return undefined
   }
+
   /**
-   * Counts a large response against the memory budget until the client has read it. Responses to writes are
-   * never that large.
+   * Counts a large response against the memory budget until the caller has read it, or replaces it with
+   * `busy` if the budget is far exceeded. Responses to writes are never that large.
    */
-  const held = (response: HttpResponse<string>): HttpResponse => {
+  const chargeToBudget = (response: HttpResponse<string>): HttpResponse => {
     const { length } = response.body
-    if (length <= 4 * REQUEST_BYTES) return response
+    if (length <= LARGE_RESPONSE_BYTES) return response
     if (heldBytes > 2 * HELD_BYTES_MAX) return busy
+
     heldBytes += length
-    return { ...response, taken: () => (heldBytes -= length) }
+    return {
+      ...response,
+      taken() {
+        heldBytes -= length
+      },
+    }
   }
+
   return {
-    gate: { enter, left: (head) => (heldBytes -= bytesOf(head)) },
+    gate: {
+      enter,
+      left(head) {
+        heldBytes -= bytesOf(head)
+      },
+    },
+
     handle(request) {
       if (request.method !== 'POST') return handleGet(request.target, driver, deps)
+
+      // Return a synchronous response directly, and create a promise only if the response comes later.
       let response: HttpResponse | undefined
-      let respond = (result: HttpResponse): unknown => (response = result)
-      handlePost(driver, request, (result) => respond(held(result)))
-      return response ?? new Promise((resolve) => (respond = resolve))
+      let respond = (result: HttpResponse): void => {
+        response = result
+      }
+      handlePost(driver, request, (result) => respond(chargeToBudget(result)))
+      if (response !== undefined) return response
+
+      return new Promise((resolve) => {
+        respond = resolve
+      })
     },
   }
 }
 
+/**
+ * Returns the memory that a request counts against the budget. A body of unknown length counts as the
+ * largest.
+ */
 function bytesOf({ headers }: HttpHead): number {
   const bodyMax = controlLimits.controlRequestBytesMax.value
-  return (
-    REQUEST_BYTES +
-    (headers['transfer-encoding'] === undefined
-      ? Math.min(Number(headers['content-length'] ?? 0), bodyMax)
-      : bodyMax)
-  )
+  if (headers['transfer-encoding'] !== undefined) return REQUEST_BYTES + bodyMax
+  return REQUEST_BYTES + Math.min(Number(headers['content-length'] ?? 0), bodyMax)
 }
 
 function handleGet(
@@ -127,6 +165,9 @@ function handleGet(
   return json(404, errorReply('control/invalid', usage()))
 }
 
+/**
+ * Serves a POST locally, unless it is a write and another member is the leader: then it forwards the write.
+ */
 function handlePost(
   driver: Driver,
   { target, body }: HttpRequest,
@@ -140,10 +181,12 @@ function handlePost(
     if (!(error instanceof Fault)) throw error
     return respond(errorResponse(errorReply(error.code, error.message)))
   }
+
   const onReply: Responder = (reply) => respond(responseOf(name, reply))
   const { raft, settings } = driver.member
   const leader = raft.role.kind === 'leader' ? undefined : driver.peers.addressOf(raft.leader)
   if (request.kind !== 'run' || leader === undefined) return handleRequest(driver, request, onReply)
+
   driver.peers.pool
     .request(leader, request, FORWARD_ELECTIONS_MAX * settings.electionMs)
     .then(onReply, ({ code, message }: Fault) => onReply(errorReply(code, message)))
@@ -157,10 +200,12 @@ function fieldsOf(body: Uint8Array): Record<string, unknown> {
   }
 }
 
+/** Builds and validates the request for the path `/kind`. @throws Fault control/invalid */
 function requestOf(kind: string, fields: Record<string, unknown>): ControlRequest {
   if (typeof fields !== 'object' || Array.isArray(fields)) throw new Fault('control/invalid', usage())
   if (REQUESTS.includes(kind)) return checkRequest(Object.assign(fields, { kind }))
   if (!COMMANDS.includes(kind)) throw new Fault('control/invalid', usage())
+
   if (kind === 'delete') fields['value'] = null
   const command = kind === 'set' || kind === 'delete' ? checkPut(fields) : checkCommand({ ...fields, kind })
   return { kind: 'run', commands: [command] }
@@ -169,14 +214,18 @@ function requestOf(kind: string, fields: Record<string, unknown>): ControlReques
 function responseOf(name: string, reply: Reply): HttpResponse<string> {
   if ('error' in reply) return errorResponse(reply)
   if (!COMMANDS.includes(name)) return json(200, reply)
+
   const [outcome] = reply as readonly [Outcome]
   if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
-  // Fast path for the response to every write. `JSON.stringify` would take a microsecond.
+
+  // Build the response to a successful write by hand, because this path is hot and `JSON.stringify` would
+  // take a microsecond.
   if (outcome.kind === 'done' && outcome.id === undefined)
     return { status: 200, headers: JSON_TYPE, body: `{"kind":"done","revision":${outcome.revision}}\n` }
   return json(OUTCOME_STATUS[outcome.kind], outcome)
 }
 
+/** Converts an error to a response. An error without a status of its own is transient, and gets 503. */
 function errorResponse(reply: ErrorReply): HttpResponse<string> {
   const status = ERROR_STATUS[reply.error.code]
   return status === undefined

@@ -14,11 +14,15 @@ import { decodePeerMessage } from '#cluster/control/codec/raft-messages.ts'
 import { CONTROL_VERSIONS } from '#cluster/net/versions.ts'
 import { handleRequest } from './handler.ts'
 
-/** Large responses that clients have not read yet; above it the largest backlog is disconnected. */
+/**
+ * Limit on the responses that all callers together have not read yet. Above it, the caller with the largest
+ * backlog is disconnected.
+ */
 const UNREAD_BYTES_MAX = 8 * 1024 * 1024
 /** Connection slots reserved for members, so that clients cannot lock them out. */
 const RESERVED_PEER_SLOTS = 4 * controlLimits.controlMembersMax.value
-const SHORT_BYTES_MAX = 8 * 1024
+/** A caller's backlog up to this size is normal, and does not trigger a check against `UNREAD_BYTES_MAX`. */
+const SMALL_BACKLOG_BYTES = 8 * 1024
 
 /**
  * Starts listening for clients and other members.
@@ -36,32 +40,37 @@ export function startListener(driver: Driver, transport: Transport): Promise<Lis
     about: () => utf8(dataDir.journal.log.identity()),
   }
   const callers = new Set<Connection>()
+
   const take = (connection: Connection, caller: Caller): void => {
     const peer = caller.role === 'control' ? identifyPeer(driver.member, caller, connection) : undefined
-    if (
-      callers.size >=
-      controlMemberLimits.controlConnectionsMax.value + (peer === undefined ? 0 : RESERVED_PEER_SLOTS)
-    )
+    const reservedSlots = peer === undefined ? 0 : RESERVED_PEER_SLOTS
+    if (callers.size >= controlMemberLimits.controlConnectionsMax.value + reservedSlots)
       throw new Fault('control/busy', 'too many clients are connected')
+
     callers.add(connection)
     connection.onLost(() => callers.delete(connection))
     const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
     connection.onMessage((bytes) => onMessage(bytes, connection, peer), 'borrowed', bytesMax)
   }
+
+  /** Handles one frame. `peer` is the sender's member id, or undefined if the sender is a client. */
   const onMessage = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
     const frame = decodeControlFrame(bytes)
     const { id, content } = frame
     if (id === ONE_WAY_ID) return driver.receive(decodePeerMessage(frame, peer))
+
     const respond = (reply: Reply): void => {
       if (!callers.has(connection)) return
       connection.send(encodeControlFrame({ id, content: reply }))
-      if (connection.queuedBytes() > SHORT_BYTES_MAX) dropSlowest(callers)
+      if (connection.queuedBytes() > SMALL_BACKLOG_BYTES) dropSlowest(callers)
     }
+
     const request = checkRequest(content)
     if (request.kind === 'chunk' && peer === undefined)
       throw new Fault('handshake/protocol', 'only members may fetch snapshots')
     handleRequest(driver, request, respond)
   }
+
   return listenForServices(settings.listen, serverIdentity, {
     transport,
     clock,
@@ -71,9 +80,11 @@ export function startListener(driver: Driver, transport: Transport): Promise<Lis
   })
 }
 
+/** Disconnects the caller with the most unread bytes, if all callers together exceed `UNREAD_BYTES_MAX`. */
 function dropSlowest(callers: Set<Connection>): void {
   const all = [...callers]
   if (all.reduce((sum, each) => sum + each.queuedBytes(), 0) <= UNREAD_BYTES_MAX) return
+
   const slowest = all.reduce((a, b) => (a.queuedBytes() < b.queuedBytes() ? b : a))
   callers.delete(slowest)
   slowest.close('dropQueued')
@@ -81,8 +92,8 @@ function dropSlowest(callers: Set<Connection>): void {
 
 /**
  * Returns the id of a connecting member, whose handshake name consists of its id and its journal's identity.
- * An inbound connection does not prove ownership of the id, so a journal is recorded only when this member
- * dials (peers.ts).
+ * Rejects a member whose journal differs from the recorded one. An inbound connection does not prove
+ * ownership of the id, so a journal is recorded only when this member dials (`member/peers.ts`).
  *
  * @throws Fault control/data-lost, handshake/protocol
  */
@@ -92,11 +103,17 @@ function identifyPeer({ dataDir, scope }: Member, { name, cluster }: Caller, con
   if (journal === undefined || cluster === undefined)
     throw new Fault('handshake/protocol', `"${name}" is not a member of a control store`)
   const id = Number(digits)
+
+  // A new member adopts the store's identity from the first member that connects.
   if (identity.store === undefined) {
     identity.store = cluster
     scope.spawn('save the store identity', () => dataDir.saveIdentity())
   }
-  if ((identity.journals[id] ?? journal) === journal) return id
+
+  const recordedJournal = identity.journals[id] ?? journal
+  if (recordedJournal === journal) return id
+
+  // Send the error before disconnecting, so that the member that has lost its data stops.
   const fault = dataLossFault(id)
   connection.send(encodeControlFrame({ id: ONE_WAY_ID, content: errorReply(fault.code, fault.message) }))
   throw fault

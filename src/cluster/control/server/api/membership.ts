@@ -31,14 +31,15 @@ const LAG_ENTRIES_MAX = 16
 const invalid = (reason: string): ErrorReply => errorReply('control/members', reason)
 const notYet = (reason: string): ErrorReply => errorReply('control/busy', reason)
 
+/** Returns the membership and the leader, as this member sees them. */
 export function topologyOf(member: Member): Topology {
   const { raft, store, dataDir } = member
   const members = membersOf(raft.membership).flatMap((id) => {
     const address = store.addresses.get(id)
-    return address === undefined
-      ? []
-      : [{ id, address, as: memberRoleOf(raft.membership, id), ...healthOf(member, id) }]
+    if (address === undefined) return []
+    return [{ id, address, as: memberRoleOf(raft.membership, id), ...healthOf(member, id) }]
   })
+
   return {
     id: raft.options.id,
     store: dataDir.identity.store,
@@ -49,19 +50,21 @@ export function topologyOf(member: Member): Topology {
   }
 }
 
+/**
+ * Returns the leader's view of member `id`, or undefined if this member is not the leader or `id` is unknown.
+ */
 function healthOf(
   { raft, clock, settings }: Member,
   id: number,
 ): { match: number; isResponsive: boolean } | undefined {
   const progress = raft.role.kind === 'leader' ? raft.role.progress.get(id) : undefined
-  return (
-    progress && {
-      match: progress.match,
-      isResponsive: id === settings.id || progress.leaseUntilMs > clock.nowMs(),
-    }
-  )
+  if (progress === undefined) return undefined
+
+  const isResponsive = id === settings.id || progress.leaseUntilMs > clock.nowMs()
+  return { match: progress.match, isResponsive }
 }
 
+/** Checks whether member `id` is responsive and has nearly caught up, so that it can vote or lead. */
 function isReady(member: Member, id: number): boolean {
   const health = healthOf(member, id)
   return (
@@ -71,10 +74,12 @@ function isReady(member: Member, id: number): boolean {
   )
 }
 
+/** Returns another voter that is ready to take over from this leader, or undefined if there is none. */
 export function successorOf(member: Member): number | undefined {
   return member.raft.membership.voters.find((id) => id !== member.settings.id && isReady(member, id))
 }
 
+/** Starts to transfer leadership. Returns the topology once `to` leads, and an error until then. */
 export function transferLeadership(member: Member, to: number): Topology | ErrorReply {
   const { raft } = member
   if (raft.role.kind !== 'leader') return redirect(member)
@@ -82,45 +87,58 @@ export function transferLeadership(member: Member, to: number): Topology | Error
   if (memberRoleOf(raft.membership, to) !== 'voter')
     return invalid(`member ${to} is not a voter: see \`drover control members\``)
   if (!isReady(member, to)) return notYet(`member ${to} is unresponsive or behind`)
+
   member.step({ kind: 'transfer', member: to })
   return notYet(`leadership transfer to member ${to} is in progress`)
 }
 
+/** Takes the next step towards the membership in `specs`. Returns the topology once it is reached. */
 export function changeMembers(member: Member, specs: readonly MemberSpec[]): Topology | ErrorReply {
   const { role, membership, log } = member.raft
   if (role.kind !== 'leader') return redirect(member)
   if (role.changeIndex > log.applied || membership.outgoing.length > 0)
     return notYet('a membership change is in progress')
+
   const target = applyMembershipChange(membership, { transition: 'through', assignments: specs })
   if (typeof target === 'string') return invalid('cannot remove the last voter')
   const problem = validateChange(specs, { ...target, outgoing: [] }, member)
   if (problem !== undefined) return invalid(problem)
-  const outstanding = specs.filter(({ id, as }) => memberRoleOf(membership, id) !== as)
+
+  // Change addresses before roles.
   const moved = specs.find(
     ({ id, address }) =>
       address !== undefined && member.store.addresses.has(id) && member.store.addresses.get(id) !== address,
   )
   if (moved !== undefined) return proposeAddress(member, moved)
+
+  const outstanding = specs.filter(({ id, as }) => memberRoleOf(membership, id) !== as)
   if (outstanding.length === 0) return topologyOf(member)
+
+  // Add new members as learners first, so that they do not count towards a quorum while they catch up.
   const newMembers = outstanding.filter(({ id }) => memberRoleOf(membership, id) === 'removed')
-  if (newMembers.length > 0)
-    return proposeChange(
-      member,
-      newMembers.map((spec) => ({ ...spec, as: 'learner' })),
-    )
+  if (newMembers.length > 0) {
+    const learners = newMembers.map((spec): MemberSpec => ({ ...spec, as: 'learner' }))
+    return proposeChange(member, learners)
+  }
+
+  // Wait until the new voters, and a quorum of the target membership, are ready.
   const lagging = outstanding.find(({ id, as }) => as === 'voter' && !isReady(member, id))
   if (lagging !== undefined)
     return notYet(
       `member ${lagging.id} remains a learner until it responds and has caught up: start it and try again`,
     )
-  if (reachedByQuorum(target, (id) => Number(isReady(member, id))) === 0)
+  if (reachedByQuorum(target, (id) => (isReady(member, id) ? 1 : 0)) === 0)
     return notYet('too few of the remaining voters are responsive: remove dead members first')
-  const successor = target.voters.includes(member.settings.id)
-    ? undefined
-    : membership.voters.find((id) => target.voters.includes(id) && isReady(member, id))
-  return successor === undefined ? proposeChange(member, outstanding) : transferLeadership(member, successor)
+
+  // If the change takes this leader's vote, first transfer leadership to a voter that stays.
+  if (!target.voters.includes(member.settings.id)) {
+    const successor = membership.voters.find((id) => target.voters.includes(id) && isReady(member, id))
+    if (successor !== undefined) return transferLeadership(member, successor)
+  }
+  return proposeChange(member, outstanding)
 }
 
+/** Returns the reason why a membership change is invalid, or undefined if it is valid. */
 function validateChange(
   specs: readonly MemberSpec[],
   target: Membership,
@@ -130,12 +148,15 @@ function validateChange(
   const present = new Set([...membersOf(raft.membership), ...membersOf(target)])
   if (present.size > membersMax) return `a store has at most ${membersMax} members`
   if (new Set(specs.map(({ id }) => id)).size < specs.length) return 'a member is listed twice'
+
   for (const { id, as, address } of specs) {
     const known = store.addresses.get(id)
     if (known === undefined) {
       if (as === 'removed' || address === undefined) return `there is no member ${id}`
-    } else if (as !== 'removed' && memberRoleOf(raft.membership, id) === 'removed')
+    } else if (as !== 'removed' && memberRoleOf(raft.membership, id) === 'removed') {
       return `id ${id} has been used before: choose a new one`
+    }
+
     const owner = membersOf(target).find((other) => other !== id && store.addresses.get(other) === address)
     if (address !== undefined && owner !== undefined)
       return `${address} is already the address of member ${owner}`
@@ -143,10 +164,14 @@ function validateChange(
   return undefined
 }
 
-/** Moves a member. One that responds at its old address stays there, because the new process must be a copy of it. */
+/**
+ * Proposes a new address for a member. Refuses if the member still responds at its old address, because the
+ * process at the new one must then be a copy of it.
+ */
 function proposeAddress(member: Member, { id, address }: MemberSpec): ErrorReply {
   if (id !== member.settings.id && healthOf(member, id)?.isResponsive)
     return invalid(`member ${id} still responds at ${member.store.addresses.get(id)}: stop it there first`)
+
   propose(member.raft, {
     data: entryData(quotaOf(member), [JSON.stringify({ kind: 'address', id, address })]),
   })
@@ -154,11 +179,13 @@ function proposeAddress(member: Member, { id, address }: MemberSpec): ErrorReply
   return notYet('address change started')
 }
 
+/** Proposes a membership change, in one entry with the addresses that `specs` contain. */
 function proposeChange(member: Member, specs: readonly MemberSpec[]): ErrorReply {
-  const operations = specs.flatMap(({ id, address }) =>
-    address === undefined ? [] : [JSON.stringify({ kind: 'address', id, address })],
-  )
+  const operations = specs
+    .filter(({ address }) => address !== undefined)
+    .map(({ id, address }) => JSON.stringify({ kind: 'address', id, address }))
   const assignments = specs.map(({ id, as }) => ({ id, as }))
+
   propose(member.raft, {
     data: entryData(quotaOf(member), operations),
     change: { transition: assignments.length > 1 ? 'through' : 'direct', assignments },

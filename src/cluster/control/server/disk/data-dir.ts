@@ -16,6 +16,7 @@ import { SYNCED_END_FILE } from '#base/io/record-log/synced-end.ts'
 
 const MEMBER = 'member'
 
+/** The content of the file `member`. */
 export interface Identity {
   readonly id: number
   /** The `--control-id` of a member that has taken a new id, because its files were damaged. */
@@ -25,6 +26,7 @@ export interface Identity {
    * that connects.
    */
   store: string | undefined
+  /** The identity of each member's journal when it was first seen, by member id. */
   readonly journals: Record<number, string>
 }
 
@@ -54,20 +56,28 @@ export async function openDataDir(
       'options/control',
       `this data directory belongs to member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
     )
+
   const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
   if (manifest === undefined) throw damaged('the manifest is missing')
   const { journal, hardState, entries } = await openJournal({ ...settings, snapshot: manifest.mark }, deps)
+
+  // Chain the writes of the identity, so that they never overlap.
   let saving = Promise.resolve()
-  const saveIdentity = (): Promise<void> =>
-    (saving = saving.then(() => writeMetadataFile(MEMBER, identity, deps)))
+  const saveIdentity = (): Promise<void> => {
+    saving = saving.then(() => writeMetadataFile(MEMBER, identity, deps))
+    return saving
+  }
+
+  // Record this member's journal on the first start. Later, a different identity means that it was lost.
   try {
-    if ((identity.journals[id] ??= journal.log.identity()) !== journal.log.identity())
-      throw damaged('the journal is missing')
+    identity.journals[id] ??= journal.log.identity()
+    if (identity.journals[id] !== journal.log.identity()) throw damaged('the journal is missing')
     await saveIdentity()
   } catch (error) {
     await journal.log.close()
     throw error
   }
+
   const snapshots = new Snapshots(manifest, settings.chunkBytes, deps)
   const verify: DataDir['verify'] = async (pause) => {
     await journal.log.verify(pause).catch((error: unknown) => Promise.reject(asJournalFault(error)))
@@ -75,6 +85,7 @@ export async function openDataDir(
       if ((await readMetadataFile(name, deps)) === undefined) throw damaged(`the file "${name}" is missing`)
     await snapshots.verify()
   }
+
   return {
     dataDir: { identity, journal, snapshots, saveIdentity, verify },
     stored: { hardState, entries, snapshot: manifest.mark },
@@ -91,23 +102,32 @@ export async function recoverMemberId(deps: DiskDeps): Promise<number | undefine
   const { disk } = deps
   const identity = (await readMetadataFile(MEMBER, deps)) as Identity | undefined
   if (identity === undefined || identity.store !== undefined) return identity?.id
+
   const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
   if (manifest?.mark.index !== 0) return identity.id
-  // The journal goes first, so that a crash leaves a directory that is reset again.
+
+  // Remove the journal first, so that a crash in between leaves a directory that the next start resets again.
   await removeJournal(deps)
   await disk.remove(MEMBER)
   return undefined
 }
 
-/** Returns the id of the member that has replaced member `id` in this directory, if any. @throws Fault control/damaged */
+/**
+ * Returns the id of the member that has replaced member `id` in this directory, if any.
+ *
+ * @throws Fault control/damaged
+ */
 export async function findReplacement(id: number, deps: DiskDeps): Promise<number | undefined> {
   const identity = (await readMetadataFile(MEMBER, deps)) as Identity | undefined
   return identity?.replaces === id ? identity.id : undefined
 }
 
 /**
- * Turns a damaged directory into that of a new member, which has yet to be added to the store. The old id must not vote
- * again, because it may have lost votes and entries. After a crash in between, the directory is still damaged.
+ * Turns a damaged directory into that of a new member, which has yet to be added to the store. The old id
+ * must not vote again, because it may have lost votes and entries.
+ *
+ * The file `member` is emptied first and written last, so that a crash in between leaves a directory that is
+ * still recognized as damaged.
  *
  * @throws Fault disk/*
  */
@@ -128,6 +148,11 @@ function isJournal(name: string): boolean {
   return name.endsWith('.log')
 }
 
+/**
+ * Writes the manifest and the identity of a new member.
+ *
+ * @throws Fault if the directory already has a journal
+ */
 async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDeps): Promise<Identity> {
   const names = await deps.disk.list()
   if (names.some(isJournal) && names.includes(MANIFEST)) throw damaged(`the file "${MEMBER}" is missing`)
@@ -136,6 +161,8 @@ async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDep
       'options/control',
       'this data directory has a log but no "member" file: point --control-datadir at an empty directory',
     )
+
+  // Only an initial member knows the store's identity, which is a checksum of the initial members.
   const addresses = initialMembers.some((member) => member.id === id)
     ? initialMembers.toSorted((a, b) => a.id - b.id)
     : []
@@ -143,6 +170,7 @@ async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDep
     addresses.length === 0
       ? undefined
       : `control-${deps.checksum(utf8(JSON.stringify(addresses))).toString(16)}`
+
   const identity = { id, store, journals: {} }
   await writeMetadataFile(MANIFEST, initialManifest(addresses), deps)
   await writeMetadataFile(MEMBER, identity, deps)

@@ -19,7 +19,7 @@ const READ_BYTES = 1024 * 1024
 
 export interface JournalRecord {
   readonly hardState: HardState
-  /** A leader's snapshot has replaced all earlier entries. */
+  /** True if a leader's snapshot has replaced all entries of earlier records. */
   readonly isRestart?: boolean
   readonly entries: readonly Entry[]
 }
@@ -53,7 +53,7 @@ export function asJournalFault(error: unknown): unknown {
 
 export class Journal {
   readonly log: SegmentedLog
-  /** The highest index of each record that has entries after the snapshot. */
+  /** The position and highest entry index of each record that has entries after the snapshot. */
   #records: { readonly position: number; readonly highest: number }[] = []
   #lastPosition = 0
 
@@ -75,13 +75,23 @@ export class Journal {
     await this.log.trim(this.#records[0]?.position ?? this.#lastPosition)
   }
 
+  /** Reads all records, and returns the last hard state and the entries that follow the snapshot. */
   async replay(snapshot: EntryId): Promise<JournalRecord> {
     let hardState: HardState = { term: 0, vote: NO_MEMBER, commit: 0 }
     const entries: Entry[] = []
+    // True if the journal's entry at the snapshot's index has another term, which invalidates the later
+    // entries.
     let isOtherBranch = false
+
     for await (const record of this.#read()) {
       hardState = record.hardState
-      if (record.isRestart) [entries.length, isOtherBranch] = [0, false]
+      if (record.isRestart) {
+        entries.length = 0
+        isOtherBranch = false
+      }
+
+      // Each entry replaces the one at its index and all later ones. Entries that the snapshot covers are
+      // dropped.
       for (const entry of record.entries) {
         const offset = entry.index - snapshot.index - 1
         if (offset > entries.length) throw damaged(`the journal is missing entry ${entry.index - 1}`)
@@ -90,10 +100,12 @@ export class Journal {
         else isOtherBranch = entry.index === snapshot.index && entry.term !== snapshot.term
       }
     }
+
     if (hardState.commit > snapshot.index + entries.length)
       throw damaged('the journal is missing committed entries')
-    // Both cases below follow a crash between writing the manifest of a leader's snapshot and the next
-    // journal record.
+
+    // Recover from a crash between writing the manifest of a leader's snapshot and the next journal record.
+    // The journal may then have an older term than the snapshot, or entries that the snapshot has replaced.
     if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NO_MEMBER }
     if (!isOtherBranch) return { hardState, entries }
     await this.write({ hardState, isRestart: true, entries: [] })
@@ -101,7 +113,8 @@ export class Journal {
   }
 
   async *#read(): AsyncGenerator<JournalRecord> {
-    for (let { first: at, next } = this.log.bounds(); at < next; ) {
+    const { first, next } = this.log.bounds()
+    for (let at = first; at < next; ) {
       for (const { bytes } of await this.log.read(at, { maxBytes: READ_BYTES })) {
         const [head = '', ...lines] = fromUtf8(bytes).split('\n')
         const record = JSON.parse(head) as JournalRecord
@@ -111,6 +124,7 @@ export class Journal {
     }
   }
 
+  /** Remembers a record's position and highest index, from which `trim` determines what it may drop. */
   #track(position: number, { entries }: JournalRecord): void {
     this.#lastPosition = position
     if (entries.length > 0)

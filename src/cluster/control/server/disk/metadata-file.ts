@@ -29,6 +29,7 @@ export function writeMetadataFile(name: string, content: object, { disk }: DiskD
 export async function readMetadataFile(name: string, { disk }: DiskDeps): Promise<unknown> {
   const bytes = await readOrDamaged(disk, name)
   if (bytes === undefined) return undefined
+
   const text = decodeChecked(bytes, FORMAT)
   if (text === undefined) throw damaged(`the file "${name}" is damaged, or is not in the format "${FORMAT}"`)
   return JSON.parse(text)
@@ -40,6 +41,7 @@ export const REPLACE_MEMBER_HINT =
 const DAMAGE_HINT =
   'The member repairs itself if it is running, or if the other members have a quorum. Otherwise, see docs/operations/recovery.md#the-control-store'
 
+/** Creates the Fault for a damaged file in the data directory. */
 export function damaged(what: string, cause?: unknown): Fault {
   return new Fault('control/damaged', `${what}. ${DAMAGE_HINT}`, {}, { cause })
 }

@@ -1,6 +1,6 @@
 /**
- * File format of control store views: a sequence of chunks. A chunk is the unit of writing, reading and
- * transfer, and only one is held in memory at a time. All integers are little-endian.
+ * File format of the control store's snapshots: a sequence of chunks. A chunk is the unit of writing, reading
+ * and transfer, and only one is held in memory at a time. All integers are little-endian.
  *   chunk: u32 length | u32 CRC-32C of the rows, seeded with the chunk's offset | rows
  *   row:   u8 table | u32 length, key | u32 length, value | u64 revision (0: deleted) | u64 lease
  */
@@ -28,17 +28,21 @@ export function* encodeChunks(
   let pendingRows: [number, Row][] = []
   let offset = 0
   let bytes = 0
+
+  /** Encodes the pending rows as a chunk, and starts the next one. */
   const finish = (): Uint8Array => {
     const writer = new LinkWriter(CHUNK_HEAD_BYTES + bytes).u32(bytes).u32(0)
     for (const [table, row] of pendingRows)
       writer.u8(table).text(row.key).text(row.value).u64(row.revision).u64(row.lease)
     const chunk = writer.done()
     new DataView(chunk.buffer, chunk.byteOffset).setUint32(4, checksumOf(chunk, offset, checksum), true)
+
     offset += chunk.length
     pendingRows = []
     bytes = 0
     return chunk
   }
+
   for (const [table, rows] of tables.entries()) {
     for (const row of rows) {
       pendingRows.push([table, row])
@@ -49,6 +53,7 @@ export function* encodeChunks(
   if (bytes > 0) yield finish()
 }
 
+/** Decodes the rows of a valid chunk, each with the index of its table. */
 export function* rowsOf(chunk: Uint8Array): Generator<[table: number, Row]> {
   const reader = new LinkReader(chunk.subarray(CHUNK_HEAD_BYTES))
   while (reader.remaining() > 0)
@@ -64,16 +69,19 @@ export async function readChunk(
   offset: number,
   checksum: Checksum,
 ): Promise<Uint8Array | undefined> {
+  // Treat an unreadable sector like the end of the file.
   const read = (length: number): Promise<Uint8Array> =>
     file
       .read(offset, length)
       .catch((error: unknown) => (isUnreadable(error) ? new Uint8Array() : Promise.reject(error)))
+
   const head = await read(CHUNK_HEAD_BYTES)
   if (head.length < CHUNK_HEAD_BYTES) return undefined
   const chunk = await read(Math.min(CHUNK_HEAD_BYTES + new LinkReader(head).u32(), CHUNK_BYTES_MAX))
   return isValidChunk(chunk, offset, checksum) ? chunk : undefined
 }
 
+/** Checks a chunk's length, and its checksum for this offset in the file. */
 export function isValidChunk(chunk: Uint8Array, offset: number, checksum: Checksum): boolean {
   if (chunk.length <= CHUNK_HEAD_BYTES) return false
   const head = new LinkReader(chunk)

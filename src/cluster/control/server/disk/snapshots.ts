@@ -18,11 +18,15 @@ import { CHUNK_HEAD_BYTES, encodeChunks, isValidChunk, readChunk, rowsOf } from 
 
 /** How long an old snapshot is kept after another member has requested it. */
 const SNAPSHOT_GRACE_MS = 10_000
-/** Files of an incremental snapshot; at this limit the next snapshot is a full one. */
+/** Maximum number of files in a snapshot. At this limit, the next snapshot is a full one. */
 const SNAPSHOT_FILES_MAX = 64
 export const MANIFEST = 'manifest'
-/** Syncing a large file all at once would delay the journal's syncs on the same disk. */
+/**
+ * Number of chunks written between syncs. Syncing a large file all at once would delay the journal's syncs on
+ * the same disk.
+ */
 const SYNC_EVERY_CHUNKS = 64
+/** Maximum size of a snapshot's files, which a restore must read, as a multiple of the live data. */
 const RESTORE_SHARE_MAX = 1.5
 
 /**
@@ -36,8 +40,11 @@ export function nextKind(
 ): 'full' | 'increment' {
   const [full, ...increments] = files
   if (full === undefined || files.length >= SNAPSHOT_FILES_MAX) return 'full'
+
   const added = increments.reduce((sum, file) => sum + file.bytes, bytes.changed)
-  return added > full.bytes / 2 || full.bytes + added > RESTORE_SHARE_MAX * bytes.live ? 'full' : 'increment'
+  const areIncrementsLarge = added > full.bytes / 2
+  const isRestoreLarge = full.bytes + added > RESTORE_SHARE_MAX * bytes.live
+  return areIncrementsLarge || isRestoreLarge ? 'full' : 'increment'
 }
 
 export class Snapshots {
@@ -63,16 +70,23 @@ export class Snapshots {
     }
   }
 
-  /** Reads and checks the snapshot's files. It may run alongside any other method. @throws Fault control/damaged, disk/* */
+  /**
+   * Reads and checks the snapshot's files. It may run alongside any other method.
+   *
+   * @throws Fault control/damaged, disk/*
+   */
   async verify(): Promise<void> {
     const { manifest } = this
     for (const { name, bytes } of manifest.files) {
+      // Ignore read errors once a newer snapshot has replaced this one, because its files may have been
+      // deleted.
       const read: DiskFile['read'] = (offset, length) =>
         this.#deps.disk
           .read(name, offset, length, 'uncached')
           .catch((error: unknown) => (manifest === this.manifest ? Promise.reject(error) : new Uint8Array()))
+
       const end = await this.#scan(name, () => {}, { read })
-      if (manifest !== this.manifest) return // its files may have been deleted
+      if (manifest !== this.manifest) return
       if (end < bytes) throw damaged(`${name} is damaged at byte ${end}`)
     }
   }
@@ -83,20 +97,25 @@ export class Snapshots {
    * @throws Fault disk/*
    */
   async create(store: Store, mark: SnapshotMetadata, forced?: 'full'): Promise<void> {
+    // Capture the rows before the first await. They are immutable, so the references form a consistent view.
     const { revision, tables } = store
     const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
     const kind = forced ?? nextKind(this.manifest.files, this.#sizesOf(tables))
     const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
     for (const table of tables) table.changed.clear()
-    // The name has a random part, because a member also holds files from other members.
+
+    // Give the name a random part, so that it cannot collide with a file that was fetched from another
+    // member.
     const name = `snapshot-${mark.index}-${toHex(this.#deps.random.bytes(8)).slice(2)}.${kind}`
-    // A file left by a killed or failed run would keep a full disk full.
+
+    // Delete leftovers of a killed or failed run first, because they would keep a full disk full.
     await this.#removeUnused([])
     const chunks = encodeChunks(rows, this.#chunkBytes, this.#deps.checksum)
     const bytes = await this.#write(name, 0, chunks).catch(async (error: unknown) => {
       await this.#removeUnused([])
       throw error
     })
+
     const files = [...(kind === 'full' ? [] : this.manifest.files), { name, bytes }]
     await this.adopt({ mark, revision, addresses, files })
   }
@@ -110,7 +129,8 @@ export class Snapshots {
     requestChunk: (name: string, offset: number) => Promise<Uint8Array>,
   ): Promise<void> {
     const { checksum } = this.#deps
-    async function* rest({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
+
+    async function* remainingChunks({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
       for (let offset = from; offset < bytes; ) {
         const chunk = await requestChunk(name, offset)
         if (!isValidChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
@@ -119,10 +139,11 @@ export class Snapshots {
         yield chunk
       }
     }
+
     await this.#removeUnused(files)
     for (const file of files) {
       const from = await this.#scan(file.name, () => {})
-      await this.#write(file.name, from, rest(file, from))
+      await this.#write(file.name, from, remainingChunks(file, from))
     }
   }
 
@@ -142,6 +163,10 @@ export class Snapshots {
     return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
   }
 
+  /**
+   * Keeps a snapshot's files for `SNAPSHOT_GRACE_MS`, so that another member can fetch them. Returns its
+   * manifest.
+   */
   pin(manifest = this.manifest): Manifest {
     this.#pinned.set(manifest, this.#deps.clock.nowMs() + SNAPSHOT_GRACE_MS)
     return manifest
@@ -157,13 +182,18 @@ export class Snapshots {
     const pinned = [...this.#pinned.keys()].filter(({ files }) => files.some((file) => file.name === name))
     for (const manifest of pinned) this.pin(manifest)
     if (pinned.length === 0) return undefined
+
     const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#deps.checksum))
     if (chunk !== undefined) return chunk
+
+    // Scan the whole file to distinguish an invalid offset from damage.
     const end = await this.#scan(name, () => {})
-    if (pinned[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
+    const isIntact = pinned[0]?.files.some((file) => file.name === name && file.bytes === end)
+    if (isIntact) return undefined
     throw damaged(`${name} is damaged at byte ${end}`)
   }
 
+  /** Returns the size that an increment would have, and the size of all live rows. */
   #sizesOf(tables: readonly Table[]): { changed: number; live: number } {
     let changed = 0
     for (const table of tables) for (const row of table.changed.values()) changed += rowBytes(row)
@@ -187,6 +217,9 @@ export class Snapshots {
     })
   }
 
+  /**
+   * Writes and syncs chunks from offset `from`, replacing the rest of the file. Returns the file's new size.
+   */
   #write(
     name: string,
     from: number,
@@ -194,11 +227,14 @@ export class Snapshots {
   ): Promise<number> {
     return this.#using(name, async (file) => {
       if ((await file.size()) > from) await file.truncate(from)
-      let end = from
-      let count = 0
-      // The next run must not resume on pages that a failed sync has left in the cache.
+
+      // If a sync fails, discard what was written, so that the next run does not resume after pages that
+      // exist only in the cache.
       const sync = (): Promise<void> =>
         file.sync().catch((error: unknown) => file.truncate(from).then(() => Promise.reject(error)))
+
+      let end = from
+      let count = 0
       for await (const chunk of chunks) {
         await file.write(end, [chunk])
         end += chunk.length
@@ -209,9 +245,11 @@ export class Snapshots {
     })
   }
 
+  /** Deletes all snapshot files except those in `wanted`, in the current snapshot, or in a pinned one. */
   async #removeUnused(wanted: readonly SnapshotFile[]): Promise<void> {
     const { disk, clock, log } = this.#deps
     for (const [manifest, untilMs] of this.#pinned) if (untilMs < clock.nowMs()) this.#pinned.delete(manifest)
+
     const kept = [...wanted, ...[this.manifest, ...this.#pinned.keys()].flatMap(({ files }) => files)]
     for (const name of await disk.list()) {
       if (!SNAPSHOT_NAME.test(name) || kept.some((file) => file.name === name)) continue
@@ -223,6 +261,7 @@ export class Snapshots {
     }
   }
 
+  /** Opens a file for the duration of `use`. */
   async #using<T>(name: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
     const file = await this.#deps.disk.open(name)
     try {

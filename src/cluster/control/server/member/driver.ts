@@ -20,14 +20,26 @@ import { Writes } from './writes.ts'
 
 /** Cap of the election timeout after failed elections, as a share of the configured one. */
 const ELECTION_BACKOFF_MAX_PERCENT = 3_200
-/** A vote takes one round trip. The rest makes it likely that one candidate is clearly the first. */
+/**
+ * Minimum election timeout, in round trips to the farthest voter. A vote takes one round trip, and the others
+ * make it likely that one candidate starts clearly first.
+ */
 const ELECTION_ROUND_TRIPS = 4
+/** Interval between probes of the other members, in election timeouts. */
 const PROBE_ELECTIONS = 10
+/** Interval at which a leader repeats a snapshot offer, in election timeouts. */
 const OFFER_ELECTIONS = 2
+/** How long a leader waits for its own disk before it transfers leadership, in election timeouts. */
 const STUCK_ELECTIONS_MAX = 4
-/** Split votes happen on fast disks too, so the first elections keep the normal timeout. */
+/**
+ * Number of leaderless terms before elections back off. The first failures may just be split votes, which
+ * also happen on fast disks.
+ */
 const PROMPT_TERMS = 2
-/** The only member of a store sends no heartbeats. Without leases, it needs ticks only to end long polls. */
+/**
+ * Tick interval of an idle store, which has one member and no leases. It sends no heartbeats, and needs ticks
+ * only to end long polls.
+ */
 const IDLE_TICK_MS = 500
 
 export const dataLossFault = (id: number): Fault =>
@@ -36,6 +48,7 @@ export const dataLossFault = (id: number): Fault =>
     `member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER_HINT}`,
   )
 
+/** Runs one member: owns its components, its tick timer, and the loop that executes Raft's effects. */
 export class Driver {
   readonly member: Member
   readonly peers: Peers
@@ -43,9 +56,11 @@ export class Driver {
   readonly writes: Writes
   readonly reads: Reads
   readonly watches: Watches
+
+  /** True while a run of `#processEffects` is scheduled or in progress. */
   #isAwake = false
   #ticks = 0
-  /** While ticks are slow, the time at which a regular one would be due. */
+  /** While the store is idle and ticks slowly, the time at which a regular tick would be due. */
   #skippedDueMs: number | undefined
   /** Ticks since this leader last applied an entry, counted while it waits for its own disk. */
   #stuckTicks = 0
@@ -54,6 +69,7 @@ export class Driver {
   #timer: Timer | undefined
   /** The last term in which this member knew a leader. */
   #ledTerm = 0
+  /** The term and leader at the last check for a change. */
   #seen = { term: 0, leader: NO_MEMBER }
 
   constructor(deps: Omit<Member, 'step' | 'wake'>, network: Pick<DialDeps, 'transport' | 'peers'>) {
@@ -66,6 +82,7 @@ export class Driver {
       },
       wake: () => this.#wake(),
     }
+
     this.peers = new Peers(this.member, network)
     this.persistence = new Persistence(this.member, this.peers)
     this.writes = new Writes(this.member)
@@ -83,18 +100,24 @@ export class Driver {
     this.#abandon()
   }
 
+  /** Handles a message from another member. */
   receive({ message, address, manifest }: PeerMessage): void {
     const { raft, settings } = this.member
     const { from, to, term, body } = message
-    // A new member may have taken over the address of an old one.
+    // Ignore messages for another id, which arrive if this member has taken over the address of an old one.
     if (to !== settings.id) return
     if (address !== undefined) this.peers.advertised.set(from, address)
+
     this.#guarded(() => {
+      // A heartbeat's commit index never exceeds what this member has acknowledged, so a shorter log has lost
+      // data.
       if (body.kind === 'heartbeat' && term >= raft.term && body.commit > raft.log.lastIndex)
         throw dataLossFault(to)
-      if (manifest !== undefined) this.persistence.onSnapshotOffer(message, manifest)
-      else if (body.kind !== 'append' || !this.persistence.isBehind())
-        this.member.step({ kind: 'received', message })
+      if (manifest !== undefined) return this.persistence.onSnapshotOffer(message, manifest)
+
+      // Drop appends while the disk is behind. The leader resends them.
+      if (body.kind === 'append' && this.persistence.isBehind()) return
+      this.member.step({ kind: 'received', message })
     })
   }
 
@@ -104,16 +127,19 @@ export class Driver {
     this.member.afterTurn(() => this.#guarded(() => this.#processEffects()))
   }
 
+  /** Executes Raft's effects until none are left, and then sends the queued messages. */
   #processEffects(): void {
     const { raft, clock } = this.member
     for (;;) {
       this.#checkLeaderChange()
       this.reads.advance()
       if (!this.persistence.isBehind()) this.writes.proposeWaiting()
+
       const effects = takeEffects(raft)
       if (effects === undefined) break
       this.peers.send(effects.send)
       this.persistence.store(effects)
+
       for (const entry of effects.apply) {
         this.#stuckTicks = 0
         this.writes.apply(entry)
@@ -123,32 +149,37 @@ export class Driver {
       if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
       for (const point of effects.reads) this.reads.confirmed(point)
     }
+
     this.#isAwake = false
     this.peers.flush()
+
+    // Resume regular ticks if the store is no longer idle.
     if (this.#skippedDueMs !== undefined && !this.#isIdle()) this.#tickAt(this.#skippedDueMs)
   }
 
+  /** Checks whether this member is the only one and has no leases, so that it needs no regular ticks. */
   #isIdle(): boolean {
-    const {
-      raft: { role },
-      settings,
-      store,
-    } = this.member
+    const { raft, settings, store } = this.member
+    const { role } = raft
     const isAlone = role.kind === 'leader' && [...role.progress.keys()].every((id) => id === settings.id)
     return isAlone && store.leases.rows.size === 0
   }
 
+  /** Fails the pending requests if the term or the leader has changed, and logs a new leader. */
   #checkLeaderChange(): void {
     const { term, leader } = this.member.raft
     if (term === this.#seen.term && leader === this.#seen.leader) return
+
     if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
     else if (term !== this.#seen.term) this.#leaderlessTerms++
     this.#seen = { term, leader }
-    // A follower that missed some heartbeats finds the same leader again.
+
+    // Log only once per term, because a follower that has missed some heartbeats finds the same leader again.
     if (leader !== NO_MEMBER && term !== this.#ledTerm) {
       this.#ledTerm = term
       this.member.log.info('control store leader elected', { leader, term })
     }
+
     this.#abandon()
   }
 
@@ -159,6 +190,7 @@ export class Driver {
     })
   }
 
+  /** Fails all pending writes and reads, and ends all long polls, so that their clients retry. */
   #abandon(): void {
     this.writes.abandon()
     this.reads.abandon()
@@ -173,13 +205,14 @@ export class Driver {
     const { clock, settings } = this.member
     const electionMs = Math.max(settings.electionMs, ELECTION_ROUND_TRIPS * this.peers.farthestVoterMs())
     const tickMs = electionMs / settings.electionTicks
+    const isIdle = this.#isIdle()
     const onDue = (): void =>
       this.#guarded(() => {
         if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)
         this.#tick(isIdle ? Math.max(tickMs, IDLE_TICK_MS) : tickMs)
         this.#tickAt(clock.nowMs() + tickMs)
       })
-    const isIdle = this.#isIdle()
+
     this.#skippedDueMs = isIdle ? dueMs : undefined
     this.#timer?.cancel()
     this.#timer = isIdle
@@ -190,17 +223,21 @@ export class Driver {
   #tick(tickMs: number): void {
     const { raft, clock, random, settings, step } = this.member
     const nowMs = clock.nowMs()
-    const elections = ++this.#ticks / settings.electionTicks
+    this.#ticks++
+
     if (this.#ticks % this.#backOff() === 0) step({ kind: 'tick', chance: random.unit() })
     this.persistence.tick(tickMs)
     this.#transferIfStalled()
     this.writes.expireLeases(nowMs)
     this.reads.expire(nowMs)
     this.watches.advance(nowMs)
-    if (elections % PROBE_ELECTIONS === 1) this.peers.probe(PROBE_ELECTIONS * settings.electionMs)
+
+    const electionTimeouts = this.#ticks / settings.electionTicks
+    if (electionTimeouts % PROBE_ELECTIONS === 1) this.peers.probe(PROBE_ELECTIONS * settings.electionMs)
+
     // The leader is not notified when a snapshot transfer fails, so it repeats the offer. A member that is
     // still fetching ignores it.
-    if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
+    if (electionTimeouts % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
       for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
   }
 
@@ -219,15 +256,13 @@ export class Driver {
    * replace it.
    */
   #transferIfStalled(): void {
-    const {
-      raft: { role, log, membership },
-      settings,
-      clock,
-      step,
-    } = this.member
+    const { raft, settings, clock, step } = this.member
+    const { role, log, membership } = raft
     const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.persistence.isBehind())
     this.#stuckTicks = isStuck ? this.#stuckTicks + 1 : 0
     if (!isStuck || this.#stuckTicks < STUCK_ELECTIONS_MAX * settings.electionTicks) return
+
+    // Choose a responsive voter that has stored the whole log.
     const [member] =
       [...role.progress].find(
         ([id, { match, leaseUntilMs }]) =>

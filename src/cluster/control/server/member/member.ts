@@ -19,13 +19,14 @@ const LOW_MEMORY_PERCENT = 5
 export interface Member {
   readonly settings: MemberSettings
   readonly raft: Raft
-  /** Reflects the log up to `raft.log.applied`, unless `raft.isInstalling`. */
+  /** The state machine. It reflects the log up to `raft.log.applied`, unless `raft.isInstalling`. */
   store: Store
   readonly dataDir: DataDir
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly scope: Scope
+
   /**
    * Runs `work` after the event loop has polled all sockets, so that their requests share messages and syncs.
    */
@@ -44,6 +45,9 @@ export type Responder = (reply: Reply) => void
 
 export const BUSY = errorReply('control/busy', 'the control store is overloaded: try again')
 
+/**
+ * Returns the error for a request that needs the leader. It carries the leader's address, if that is known.
+ */
 export function redirect({ raft, store }: Member): ErrorReply {
   const leader = raft.role.kind === 'leader' ? undefined : store.addresses.get(raft.leader)
   const reason =

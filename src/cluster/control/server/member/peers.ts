@@ -14,7 +14,10 @@ import { encodePeerMessage, type PeerMessage } from '#cluster/control/codec/raft
 import type { Member } from './member.ts'
 import { withoutSuperseded } from './superseded.ts'
 
-/** Distinct members that this member will ever dial. */
+/**
+ * Limit on the distinct members whose journal this member records, and which it will therefore ever send
+ * messages.
+ */
 const KNOWN_MEMBERS_MAX = 1_024
 
 export class Peers {
@@ -26,6 +29,7 @@ export class Peers {
   readonly advertised = new Map<number, string>()
   readonly #member: Member
   readonly #outbox: Message[] = []
+  /** The addresses whose last probe failed. */
   readonly #down = new Set<string>()
   /**
    * Handshake results by the address of each open connection. A connection may predate its member, because a
@@ -34,12 +38,10 @@ export class Peers {
   readonly #hosts = new Map<string, ServerInfo>()
 
   constructor(member: Member, { transport, peers }: Pick<DialDeps, 'transport' | 'peers'>) {
-    const {
-      settings: { id, secret },
-      dataDir: { identity },
-      clock,
-      random,
-    } = member
+    const { settings, dataDir, clock, random } = member
+    const { id, secret } = settings
+    const { identity } = dataDir
+
     this.#member = member
     this.pool = new ConnectionPool(
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
@@ -57,10 +59,12 @@ export class Peers {
     )
   }
 
+  /** Returns the address at which to reach a member, or undefined if it is unknown. */
   addressOf(id: number): string | undefined {
     const stored = this.#member.store.addresses.get(id)
     const advertised = this.advertised.get(id)
-    // The leader may have moved in an entry that this member can only get by responding to it.
+    // Prefer the leader's advertised address. The leader may have moved, and this member can receive the
+    // entry that records the move only after responding to it at the new address.
     return id === this.#member.raft.leader ? (advertised ?? stored) : (stored ?? advertised)
   }
 
@@ -84,6 +88,7 @@ export class Peers {
    */
   flush(): void {
     if (this.#outbox.length === 0) return
+
     for (const message of withoutSuperseded(this.#outbox.splice(0))) {
       const address = this.addressOf(message.to)
       if (address !== undefined && this.#recordJournal(message.to))
@@ -97,6 +102,7 @@ export class Peers {
     const { log, scope } = this.#member
     const addresses = new Set(Array.from(this.#others(), ([, address]) => address))
     for (const address of this.#down) if (!addresses.has(address)) this.#down.delete(address)
+
     for (const [id, address] of this.#others()) {
       this.#recordJournal(id)
       scope.spawn('probe a member', async () => {
@@ -113,14 +119,19 @@ export class Peers {
     }
   }
 
+  /**
+   * Adds the sender's address to a message. A snapshot offer also gets the newest snapshot, which is pinned.
+   */
   #toPeerMessage(message: Message): PeerMessage {
     const { store, dataDir } = this.#member
     const address = store.addresses.get(message.from)
     if (message.body.kind !== 'snapshot') return { message, address }
+
     const manifest = dataDir.snapshots.pin()
     return { message: { ...message, body: { kind: 'snapshot', mark: manifest.mark } }, address, manifest }
   }
 
+  /** Returns the other current members. */
   #others(): [id: number, address: string][] {
     const { raft, store, settings } = this.#member
     const members = membersOf(raft.membership)
@@ -139,8 +150,11 @@ export class Peers {
     const { journals } = dataDir.identity
     if (journals[id] !== undefined) return true
     if (Object.keys(journals).length >= KNOWN_MEMBERS_MAX) return false
+
+    // If the member has not completed a handshake yet, `onHandshake` records its journal later.
     const host = this.#hosts.get(this.addressOf(id) ?? '')
     if (host?.name !== `control ${id}` || host.about.length === 0) return true
+
     journals[id] = fromUtf8(host.about)
     scope.spawn("save a member's journal identity", () => dataDir.saveIdentity())
     return true
@@ -150,6 +164,7 @@ export class Peers {
     const { scope, step } = this.#member
     this.#hosts.delete(address)
     if (fault.code === 'control/data-lost') scope.spawn('connect to a member', () => Promise.reject(fault))
-    for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
+    for (const [member, memberAddress] of this.#others())
+      if (memberAddress === address) step({ kind: 'unreachable', member })
   }
 }

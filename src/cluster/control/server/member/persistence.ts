@@ -16,15 +16,19 @@ import type { Peers } from './peers.ts'
 
 /** Log size, as a share of the snapshot threshold, at which appends wait for the next snapshot. */
 const LOG_BACKLOG_PERCENT = 300
-/** Writes and responses waiting for the journal; at this limit the member accepts no entries. */
+/**
+ * Limit on the batches of effects that wait for the journal. At this limit, the member accepts no entries.
+ */
 const QUEUED_EFFECTS_MAX = 256
+/** Timeout of a request for a snapshot chunk, in election timeouts. */
 const CHUNK_ELECTIONS_MAX = 10
 /**
- * Less than one election timeout, so that votes after a leader failure do not wait for a sync of the commit
- * index.
+ * How long the journal must be idle before it writes the commit index alone, in election timeouts. It is less
+ * than one, so that the votes after a leader failure do not wait for that sync.
  */
 const QUIET_ELECTIONS = 0.5
 
+/** Effects that force a journal record with nothing but the current hard state. */
 const HARD_STATE_ONLY: Effects = {
   send: [],
   entries: [],
@@ -40,10 +44,12 @@ const HARD_STATE_ONLY: Effects = {
 export class Persistence {
   readonly #member: Member
   readonly #peers: Peers
+
   readonly #queue: Effects[] = []
   #hardState: HardState
+  /** The commit index in the last journal record. */
   #writtenCommit: number
-  /** The journal must be idle for this long before the commit index gets a record of its own. */
+  /** Remaining idle time before the commit index gets a journal record of its own. */
   #commitWaitMs = 0
   #isWriting = false
   /**
@@ -51,7 +57,10 @@ export class Persistence {
    * as a stall.
    */
   #stalledMs: number | undefined
+
+  /** The snapshot job in progress. */
   #job: 'create' | 'fetch' | undefined
+  /** The leader's snapshot whose files were last fetched. */
   #fetched: Manifest | undefined
   /** Size of the applied entries that no durable snapshot covers. */
   #backlogBytes = 0
@@ -63,9 +72,11 @@ export class Persistence {
     this.#writtenCommit = this.#hardState.commit
   }
 
+  /** Queues a batch of effects for the journal, if it has anything to store or to send after a sync. */
   store(effects: Effects): void {
     this.#backlogBytes += bytesOf(effects.apply)
     if (effects.hardState === undefined && effects.afterSync.length === 0 && !needsRecord(effects)) return
+
     this.#queue.push(effects)
     if (this.#isWriting) return
     this.#isWriting = true
@@ -79,14 +90,16 @@ export class Persistence {
   }
 
   /**
-   * Starts snapshots and commit index writes that are due, and detects a stalled disk. @throws Fault
-   * disk/failed
+   * Starts snapshots and commit index writes that are due, and detects a stalled disk.
+   *
+   * @throws Fault disk/failed
    */
   tick(tickMs: number): void {
     const { settings, dataDir, store } = this.#member
     if (this.#backlogBytes >= settings.snapshotAfterBytes || dataDir.snapshots.isBloated(store))
       void this.snapshot()
     if (!this.#isWriting) this.#writeCommitIfDue(tickMs)
+
     if (this.#stalledMs === undefined) return
     this.#stalledMs += tickMs
     if (this.#stalledMs > controlMemberLimits.controlJournalTimeoutMs.value)
@@ -107,11 +120,14 @@ export class Persistence {
   snapshot(forced?: 'full'): Promise<void> | undefined {
     const { raft, store, dataDir, scope, step } = this.#member
     if (this.#job !== undefined || raft.isInstalling) return undefined
+
     const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
-    // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
+    // Compact the log only up to the previous snapshot, so that followers that are slightly behind can catch
+    // up.
     const dropUpTo = raft.snapshot.index
     const covered = this.#backlogBytes
     if (mark.index === dropUpTo && !forced) return Promise.resolve()
+
     this.#job = 'create'
     const snapshotting = dataDir.snapshots.create(store, mark, forced).then(async () => {
       this.#backlogBytes -= covered
@@ -132,20 +148,24 @@ export class Persistence {
     const { mark } = manifest
     const deliver = (): void =>
       step({ kind: 'received', message: { ...message, body: { kind: 'snapshot', mark } } })
+
+    // Raft can reply without the files if the offer is stale, or if this log already has the snapshot's
+    // entries.
     if (message.term < raft.term || mark.index <= raft.log.commit || raft.log.has(mark)) return deliver()
+
     const address = this.#peers.addressOf(message.from)
     if (this.#job !== undefined || raft.isInstalling || address === undefined) return
+
     this.#job = 'fetch'
     scope.spawn('fetch a snapshot', async () => {
+      const requestChunk = (name: string, offset: number): Promise<Uint8Array> => {
+        if (message.term < raft.term) throw new Fault('control/no-leader', 'the leader has changed')
+        const timeoutMs = CHUNK_ELECTIONS_MAX * settings.electionMs
+        return this.#peers.pool.request(address, { kind: 'chunk', name, offset }, timeoutMs)
+      }
+
       try {
-        await dataDir.snapshots.fetch(manifest, (name, offset) => {
-          if (message.term < raft.term) throw new Fault('control/no-leader', 'the leader has changed')
-          return this.#peers.pool.request(
-            address,
-            { kind: 'chunk', name, offset },
-            CHUNK_ELECTIONS_MAX * settings.electionMs,
-          )
-        })
+        await dataDir.snapshots.fetch(manifest, requestChunk)
         this.#fetched = manifest
         deliver()
       } catch (error) {
@@ -167,12 +187,15 @@ export class Persistence {
     this.store(HARD_STATE_ONLY)
   }
 
+  /** Drains the queue, writing all effects that have accumulated as one journal record (group commit). */
   async #writeAll(signal: AbortSignal): Promise<void> {
     const { dataDir, settings, step } = this.#member
     while (this.#queue.length > 0 && !signal.aborted) {
+      // End the group before the next snapshot installation, which must be the first in its group.
       const nextInstall = this.#queue.findIndex(({ install }, i) => i > 0 && install !== undefined)
       const group = this.#queue.splice(0, nextInstall < 0 ? this.#queue.length : nextInstall)
       const isRestart = group[0]?.install !== undefined
+
       this.#stalledMs = 0
       if (isRestart) await this.#install()
       for (const { hardState } of group) this.#hardState = hardState ?? this.#hardState
@@ -183,6 +206,8 @@ export class Persistence {
         this.#commitWaitMs = Math.max(this.#commitWaitMs, QUIET_ELECTIONS * settings.electionMs)
       }
       this.#stalledMs = undefined
+
+      // Send the messages and receipts that were waiting for this write.
       for (const { afterSync, receipt } of group) {
         this.#peers.send(afterSync)
         if (receipt !== undefined) step(receipt)
@@ -192,6 +217,7 @@ export class Persistence {
     this.#isWriting = false
   }
 
+  /** Replaces the current snapshot and the store with the snapshot that was fetched from the leader. */
   async #install(): Promise<void> {
     const member = this.#member
     const manifest = this.#fetched
@@ -199,10 +225,12 @@ export class Persistence {
       manifest?.mark === member.raft.snapshot,
       'the snapshot to install must be the one that was fetched',
     )
+
     await member.dataDir.snapshots.adopt(manifest)
     // Release the old store first, so that memory never holds both.
     member.store = new Store(manifest)
     await member.dataDir.snapshots.restore(member.store)
+
     this.#backlogBytes = 0
     member.log.info("installed the leader's snapshot", { index: manifest.mark.index })
   }

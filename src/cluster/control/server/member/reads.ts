@@ -10,7 +10,7 @@ import { PENDING_READS_MAX } from '#cluster/control/server/limits.ts'
 import { DRIFT } from '#cluster/control/server/settings.ts'
 import { type Responder, BUSY, type Member, redirect } from './member.ts'
 
-/** Queued list requests; more fail with `control/busy`. */
+/** Limit on the queued list requests. More fail with `control/busy`. */
 const QUEUED_LISTS_MAX = 256
 
 interface PendingRead {
@@ -24,13 +24,17 @@ const REVISION_AHEAD = errorReply(
   'control/store-mismatch',
   'this store has not reached a revision that the client has seen: it was recreated',
 )
+/** Timeout of a ReadIndex request, in election timeouts. */
 const READ_INDEX_ELECTIONS_MAX = 4
 
 export class Reads {
   readonly #member: Member
+  /** Reads that wait for the next ReadIndex request. */
   readonly #waiting: PendingRead[] = []
+  /** The reads of the ReadIndex request in flight. `index` is infinite until the leader has confirmed it. */
   #batch: { readonly readers: PendingRead[]; readonly sentMs: number; index: number } | undefined
   readonly #scans: Omit<PendingRead, 'atLeast'>[] = []
+  /** The id of the latest ReadIndex request. */
   #id: number
   /** The store contains every write that had completed by this time. */
   #freshMs = Number.NEGATIVE_INFINITY
@@ -41,10 +45,12 @@ export class Reads {
     this.#id = member.random.bytes(6).reduce((id, byte) => id * 256 + byte, 0)
   }
 
+  /** Calls `serve` as soon as the local state meets the read's consistency level, or else `reject`. */
   whenReadable(options: ReadOptions, serve: () => void, reject: Responder): void {
     if (this.#canServeLocally(options)) return serve()
     if (this.#member.raft.leader === NO_MEMBER) return reject(redirect(this.#member))
     if (this.#waiting.length >= PENDING_READS_MAX) return reject(BUSY)
+
     this.#waiting.push({ serve, reject, atLeast: options.atLeast ?? 0 })
     if (this.#batch === undefined) this.#member.wake()
   }
@@ -55,7 +61,9 @@ export class Reads {
    */
   queueScan(serve: () => void, reject: Responder): void {
     if (this.#scans.length >= QUEUED_LISTS_MAX) return reject(BUSY)
-    if (this.#scans.push({ serve, reject }) === 1) this.#scanSoon()
+
+    this.#scans.push({ serve, reject })
+    if (this.#scans.length === 1) this.#scanSoon()
   }
 
   #scanSoon(): void {
@@ -67,25 +75,33 @@ export class Reads {
     })
   }
 
+  /** Checks whether a read may be served at once, without a ReadIndex request. */
   #canServeLocally({ read, atLeast = 0 }: ReadOptions): boolean {
     const { raft, store, clock } = this.#member
-    // A member that has not joined yet would report every key as absent.
+    // Never serve locally before the first entry is applied, because a member that has not joined yet would
+    // report every key as absent.
     if (raft.isInstalling || raft.log.applied === 0 || store.revision < atLeast) return false
-    if (read === 'lease')
-      return (leasedIndex(raft, clock.nowMs()) ?? Number.POSITIVE_INFINITY) <= raft.log.applied
+
+    if (read === 'lease') {
+      const index = leasedIndex(raft, clock.nowMs())
+      return index !== undefined && index <= raft.log.applied
+    }
     if (typeof read === 'object') return (clock.nowMs() - this.#freshMs) * DRIFT < read.staleMs
     return read === 'any'
   }
 
+  /** Records the index at which the leader has confirmed the request in flight. */
   confirmed({ id, index }: ReadPoint): void {
     if (id === this.#id && this.#batch !== undefined) this.#batch.index = index
   }
 
+  /** Serves the batch in flight once its index is applied, and then sends a request for the waiting reads. */
   advance(): void {
     const { raft, clock } = this.#member
     const batch = this.#batch
     if (batch !== undefined) {
       if (raft.isInstalling || raft.log.applied < batch.index) return
+
       this.#batch = undefined
       this.#freshMs = batch.sentMs
       for (const { serve, reject, atLeast } of batch.readers) {
@@ -93,6 +109,7 @@ export class Reads {
         else serve()
       }
     }
+
     if (this.#waiting.length === 0) return
     this.#batch = {
       readers: this.#waiting.splice(0),
@@ -102,11 +119,15 @@ export class Reads {
     this.#member.step({ kind: 'read', id: ++this.#id })
   }
 
+  /** Fails all reads if the request in flight has timed out. */
   expire(nowMs: number): void {
-    if (nowMs - (this.#batch?.sentMs ?? nowMs) > READ_INDEX_ELECTIONS_MAX * this.#member.settings.electionMs)
-      this.abandon()
+    if (this.#batch === undefined) return
+
+    const timeoutMs = READ_INDEX_ELECTIONS_MAX * this.#member.settings.electionMs
+    if (nowMs - this.#batch.sentMs > timeoutMs) this.abandon()
   }
 
+  /** Fails all reads that wait for the leader's confirmation. */
   abandon(): void {
     const readers = [...(this.#batch?.readers ?? []), ...this.#waiting.splice(0)]
     this.#batch = undefined

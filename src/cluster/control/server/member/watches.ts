@@ -22,8 +22,10 @@ export class Watches {
     this.#member = member
   }
 
+  /** Starts a poll, and responds at once if there are changes after its revision. */
   add({ prefix, after }: Pick<Poll, 'prefix' | 'after'>, respond: Responder): void {
     if (this.#polls.length >= PENDING_READS_MAX) return respond(BUSY)
+
     const nowMs = this.#member.clock.nowMs()
     const poll = { prefix, after, respond, untilMs: nowMs + LONG_POLL_MS }
     if (this.#keepWaiting(poll, nowMs)) this.#polls.push(poll)
@@ -34,6 +36,7 @@ export class Watches {
     this.#polls = this.#polls.filter((poll) => this.#keepWaiting(poll, nowMs))
   }
 
+  /** Responds to a poll and returns false, unless it has no changes yet and has not timed out. */
   #keepWaiting(poll: Poll, nowMs: number): boolean {
     const { history, revision } = this.#member.store
     const changes = revision <= poll.after ? [] : history.since(poll.after, poll.prefix)
@@ -46,6 +49,7 @@ export class Watches {
       )
       return false
     }
+
     poll.after = Math.max(poll.after, revision)
     if (changes.length === 0 && nowMs < poll.untilMs) return true
     poll.respond({ revision: poll.after, changes })

@@ -10,15 +10,19 @@ import { entryData, type Operation, type Quota } from '#cluster/control/server/s
 import type { Row } from '#cluster/control/server/store/table.ts'
 import { effectiveLimit, type Responder, BUSY, type Member, redirect } from './member.ts'
 
-/** Leases in the store; more fail with `control/full`. */
+/** Limit on the leases in the store. More fail with `control/full`. */
 const LEASES_MAX = 4_096
-/** Writes waiting for the log or for the leader; more fail with `control/busy`. */
+/** Limit on the writes that wait for the log or for the leader. More fail with `control/busy`. */
 const PENDING_WRITES_MAX = 1_024
-/** One entry is synced while the next is being sent. */
+/**
+ * Limit on the proposed entries that are not applied yet. With two, one is synced while the next is being
+ * sent.
+ */
 const ENTRIES_IN_FLIGHT_MAX = 2
-/** An id has at most 15 digits. */
+/** Range of the random base of lease and session ids, which keeps an id within 15 digits. */
 const ID_RANGE = 2 ** 48
 
+/** Returns the limits that the leader writes into a new entry, with a newly drawn base for ids. */
 export function quotaOf({ settings, random }: Member): Quota {
   return {
     firstId: Math.floor(random.unit() * ID_RANGE),
@@ -35,6 +39,7 @@ interface Write {
 
 export class Writes {
   readonly #member: Member
+  /** Writes that have not been proposed yet, each with its operation as JSON. */
   readonly #waiting: (Write & { readonly text: string })[] = []
   #waitingBytes = 0
   /** Entries in flight, oldest first. All were proposed during the current leadership. */
@@ -47,19 +52,26 @@ export class Writes {
     this.#member = member
   }
 
+  /**
+   * Queues an operation for the next entry. Responds with an error if this member is not the leader, or is
+   * overloaded.
+   */
   submit(operation: Operation, respond: Responder): void {
     if (this.#member.raft.role.kind !== 'leader') return respond(redirect(this.#member))
+
     const limitFactor = limitFactorOf(operation)
     const isFull =
       this.#waiting.length >= limitFactor * PENDING_WRITES_MAX ||
       this.#waitingBytes >= limitFactor * effectiveLimit(this.#member, UNCOMMITTED_BYTES_MAX)
     if (isFull) return respond(BUSY)
+
     const text = JSON.stringify(operation)
     this.#waiting.push({ operation, text, respond })
     this.#waitingBytes += text.length
     if (this.#mayPropose()) this.#member.wake()
   }
 
+  /** Packs the waiting writes into entries, and proposes them. */
   proposeWaiting(): void {
     const { raft, settings } = this.#member
     while (this.#mayPropose()) {
@@ -70,6 +82,7 @@ export class Writes {
         texts.push(text)
         bytes += text.length
       }
+
       const quota = quotaOf(this.#member)
       const index = propose(raft, { data: entryData(quota, texts) })
       if (typeof index !== 'number') return
@@ -78,7 +91,10 @@ export class Writes {
     }
   }
 
-  /** A second entry is worth its messages and syncs only if it is full, or as large as the first. */
+  /**
+   * Checks whether the waiting writes should be proposed now. While an entry is in flight, a second one is
+   * worth its messages and syncs only if it is full, or has as many writes as the first.
+   */
   #mayPropose(): boolean {
     if (this.#proposed.length >= ENTRIES_IN_FLIGHT_MAX) return false
     const isFull = this.#waitingBytes >= this.#member.settings.entryBytesMax
@@ -89,13 +105,20 @@ export class Writes {
   apply({ index, data }: Entry): void {
     const { store } = this.#member
     const [own] = this.#proposed
-    if (own?.index !== index) return void store.apply(data)
+    if (own?.index !== index) {
+      store.apply(data)
+      return
+    }
+
     this.#proposed.shift()
     const operations = own.writes.map(({ operation }) => operation)
     store.execute(operations, own.quota).forEach((result, i) => own.writes[i]?.respond(result))
   }
 
-  /** Redirects all pending writes. Another leader may commit these entries or overwrite them. */
+  /**
+   * Fails all pending writes with a redirect. Their outcome is unknown, because another leader may commit the
+   * proposed entries or overwrite them.
+   */
   abandon(): void {
     const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]
     this.#waitingBytes = 0
@@ -103,15 +126,18 @@ export class Writes {
   }
 
   /**
-   * Proposes the expiry of overdue leases. Each member counts from when it first sees a renewal, which is
-   * after the holder's call.
+   * Proposes the expiry of overdue leases. Each member counts a lease's TTL from when it first sees the grant
+   * or renewal, which is after the client's call, so a lease never ends early.
    */
   expireLeases(nowMs: number): void {
     const { raft, store } = this.#member
     for (const row of store.leases.rows.values()) {
       const endsMs = this.#leaseEndsMs.get(row)
-      if (endsMs === undefined) this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
-      else if (nowMs >= endsMs && raft.role.kind === 'leader') {
+      if (endsMs === undefined) {
+        this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
+      } else if (nowMs >= endsMs && raft.role.kind === 'leader') {
+        // Suspend the deadline while the expiry is pending. Restore it afterwards, so that a failed one is
+        // retried.
         this.#leaseEndsMs.set(row, Number.POSITIVE_INFINITY)
         this.submit({ kind: 'expire', lease: row.key, revision: row.revision }, () =>
           this.#leaseEndsMs.set(row, endsMs),
@@ -122,8 +148,9 @@ export class Writes {
 }
 
 /**
- * Returns the factor by which an operation may exceed the queue limits. Overload must neither preserve a dead
- * holder's lock nor revoke a live holder's. At most one expiry is queued per lease.
+ * Returns the factor by which an operation may exceed the queue limits. Renewals may exceed them, so that
+ * overload does not end a live client's lease. Expiries have no limit, so that overload does not preserve a
+ * dead client's lease; at most one is queued for each lease.
  */
 function limitFactorOf(operation: Operation): number {
   if (operation.kind !== 'run') return Number.POSITIVE_INFINITY

@@ -14,8 +14,12 @@ import { byKey, type Item, type Change } from '#cluster/control/control.ts'
 import type { MemberAddress } from '#cluster/control/codec/raft-messages.ts'
 import { tombstone, type Row, rowBytes, Table } from './table.ts'
 
-/** Change history kept for watches; one that is further behind fails with `control/too-old`. */
+/**
+ * Size of the change history that is kept for watches. A watch that is further behind fails with
+ * `control/too-old`.
+ */
 const HISTORY_BYTES_MAX = 1024 * 1024
+/** Memory overhead of a change in the history, in addition to its key and value. */
 const CHANGE_BYTES = 64
 
 export type Operation =
@@ -24,6 +28,7 @@ export type Operation =
   | { readonly kind: 'expire'; readonly lease: string; readonly revision: number }
   | ({ readonly kind: 'address' } & MemberAddress)
 
+/** The leader's limits, which begin each entry, so that all members apply it in the same way. */
 export interface Quota {
   readonly bytesMax: number
   readonly leasesMax: number
@@ -52,8 +57,10 @@ export class Store {
   readonly #sessions = new Table()
   /** Snapshots identify a table by its index in this array. */
   readonly tables = [this.keys, this.leases, this.#sessions]
+
   readonly addresses: Map<number, string>
   readonly history: History
+  /** The keys that are attached to each lease, by lease id. */
   readonly #leased = new Map<number, Set<string>>()
   revision: number
 
@@ -82,8 +89,11 @@ export class Store {
    */
   list(prefix: string, max: number): Item[] {
     const items: Item[] = []
-    for (const { key, value, revision } of this.keys.rows.values())
-      if (key.startsWith(prefix) && items.push({ key, value, revision }) > max) break
+    for (const { key, value, revision } of this.keys.rows.values()) {
+      if (!key.startsWith(prefix)) continue
+      items.push({ key, value, revision })
+      if (items.length > max) break
+    }
     return items.sort(byKey)
   }
 
@@ -105,23 +115,32 @@ export class Store {
   execute(operations: readonly Operation[], quota: Quota): Result[] {
     return operations.map((operation) => {
       if (operation.kind === 'run') return this.#runOnce(operation, quota)
-      if (operation.kind === 'address') this.addresses.set(operation.id, operation.address)
-      else if (this.leases.rows.get(operation.lease)?.revision === operation.revision)
+
+      // The other operations come from the leader itself, and have no outcomes.
+      if (operation.kind === 'address') {
+        this.addresses.set(operation.id, operation.address)
+      } else if (this.leases.rows.get(operation.lease)?.revision === operation.revision) {
         this.#run({ kind: 'revoke', lease: operation.lease }, quota)
+      }
       return []
     })
   }
 
+  /**
+   * Runs a request's commands, unless its session has already run them: then it returns the stored outcomes.
+   */
   #runOnce({ session, commands }: RunRequest, quota: Quota): Result {
     if (session === undefined) return commands.map((command) => this.#run(command, quota))
+
     const row = this.#sessions.rows.get(String(session.id))
     if (row === undefined) return errorReply('control/session', 'the session has ended: open another one')
     const [last, remembered] = JSON.parse(row.value) as [number, Outcome[]]
     if (session.number === last) return remembered
     if (session.number < last)
       return errorReply('control/session', `the session is already at number ${last}`)
+
     const outcomes = commands.map((command) => this.#run(command, quota))
-    // An `open` among these commands may have evicted this very session.
+    // Store the outcomes, unless an `open` among these commands has evicted this very session.
     if (this.#sessions.rows.has(row.key))
       this.#sessions.put({
         ...row,
@@ -131,23 +150,16 @@ export class Store {
     return outcomes
   }
 
+  /** Runs one command at a new revision. */
   #run(command: Command, quota: Quota): Outcome {
     const revision = ++this.revision
     if (command.kind === 'write') return this.#write(command, quota)
-    if (command.kind === 'open') {
-      // Evict by revision, because map order differs between members that restored different snapshots.
-      if (this.#sessions.rows.size >= quota.sessionsMax)
-        this.#sessions.put(
-          tombstone(
-            [...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key,
-          ),
-        )
-      return this.#create(this.#sessions, '[0,[]]', quota)
-    }
+    if (command.kind === 'open') return this.#openSession(quota)
     if (command.kind === 'grant') {
       if (this.leases.rows.size >= quota.leasesMax) return { kind: 'full' }
       return this.#create(this.leases, String(command.ttlMs), quota)
     }
+
     const lease = this.leases.rows.get(command.lease)
     if (lease === undefined) return { kind: 'noLease' }
     if (command.kind === 'renew') this.leases.put({ ...lease, revision })
@@ -155,6 +167,18 @@ export class Store {
     return { kind: 'done', revision }
   }
 
+  /** Creates a session. At the limit, it first evicts the least recently used one. */
+  #openSession(quota: Quota): Outcome {
+    const { rows } = this.#sessions
+    if (rows.size >= quota.sessionsMax) {
+      // Evict by revision, because map order differs between members that restored different snapshots.
+      const oldest = [...rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b))
+      this.#sessions.put(tombstone(oldest.key))
+    }
+    return this.#create(this.#sessions, '[0,[]]', quota)
+  }
+
+  /** Adds a lease or a session under an unused id. */
   #create(table: Table, value: string, { firstId }: Quota): Outcome {
     const { revision } = this
     let id = firstId + revision
@@ -169,22 +193,28 @@ export class Store {
       return { kind: 'conflict' }
     if (puts.some(({ lease }) => lease !== undefined && !this.leases.rows.has(lease)))
       return { kind: 'noLease' }
+
+    // A full store still accepts deletions, and puts that do not make a row larger.
     const isFull = this.bytes >= quota.bytesMax
     if (
       isFull &&
       puts.some(({ key, value }) => value !== null && rowBytes({ key, value }) > rowBytes(rows.get(key)))
     )
       return { kind: 'full' }
-    for (const { key, value, lease = 0 } of puts.length > 1 ? puts.toSorted(byKey) : puts)
-      this.#change(key, value, Number(lease))
+
+    // Apply the puts in key order, in which watches report the changes of one revision.
+    const sorted = puts.length > 1 ? puts.toSorted(byKey) : puts
+    for (const { key, value, lease = 0 } of sorted) this.#change(key, value, Number(lease))
     return { kind: 'done', revision: this.revision }
   }
 
+  /** Deletes a lease and its keys. */
   #endLease(id: string): void {
     for (const key of [...(this.#leased.get(Number(id)) ?? [])].sort()) this.#change(key, null, 0)
     this.leases.put(tombstone(id))
   }
 
+  /** Sets a key, or deletes it if `value` is null, and records the change for watches. */
   #change(key: string, value: string | null, lease: number): void {
     if (value === null && !this.keys.rows.has(key)) return
     const { revision } = this
@@ -192,12 +222,20 @@ export class Store {
     this.history.add({ key, value, revision })
   }
 
+  /** Stores a key's row, and moves the key from its previous lease to its new one. */
   #putKey(row: Row): void {
-    const before = this.keys.put(row)?.lease ?? 0
-    const siblings = this.#leased.get(before)
-    if (siblings?.delete(row.key) && siblings.size === 0) this.#leased.delete(before)
-    if (row.lease !== 0)
-      this.#leased.set(row.lease, (this.#leased.get(row.lease) ?? new Set<string>()).add(row.key))
+    const oldLease = this.keys.put(row)?.lease ?? 0
+    const oldKeys = this.#leased.get(oldLease)
+    if (oldKeys !== undefined) {
+      oldKeys.delete(row.key)
+      if (oldKeys.size === 0) this.#leased.delete(oldLease)
+    }
+
+    if (row.lease !== 0) {
+      const newKeys = this.#leased.get(row.lease) ?? new Set<string>()
+      newKeys.add(row.key)
+      this.#leased.set(row.lease, newKeys)
+    }
   }
 }
 
@@ -219,8 +257,9 @@ class History {
     this.#changes.push(change)
     this.#bytes += bytesOf(change)
     if (this.#bytes <= HISTORY_BYTES_MAX) return
-    let dropped = 0
+
     // Drop a quarter at a time, because each trim copies the whole array.
+    let dropped = 0
     while (this.#bytes > 0.75 * HISTORY_BYTES_MAX) {
       const oldest = this.#changes[dropped++] as Change
       this.#bytes -= bytesOf(oldest)

@@ -7,7 +7,7 @@ import { utf8 } from '#base/lib/bytes.ts'
 export interface Row {
   readonly key: string
   readonly value: string
-  /** 0 in a tombstone. */
+  /** The revision of the row's last write, or 0 in a tombstone. */
   readonly revision: number
   /** Id of the row's lease, or 0 for none. */
   readonly lease: number
@@ -16,6 +16,7 @@ export interface Row {
 /** Size of a row's table index, two lengths, revision and lease (snapshot-file.ts). */
 const ROW_HEAD_BYTES = 25
 
+/** Returns the row that marks a key as deleted. */
 export function tombstone(key: string): Row {
   return { key, value: '', revision: 0, lease: 0 }
 }
@@ -31,13 +32,16 @@ function textBytes(text: string): number {
 
 export class Table {
   readonly rows = new Map<string, Row>()
+  /** The rows that were written since the last snapshot, including tombstones. */
   readonly changed = new Map<string, Row>()
+  /** The size of `rows` in a snapshot. */
   bytes = 0
 
   /** Stores a row or applies a tombstone, and returns the row that it replaces. */
   put(row: Row): Row | undefined {
     const before = this.rows.get(row.key)
     this.changed.set(row.key, row)
+
     if (row.revision === 0) {
       this.rows.delete(row.key)
       this.bytes -= rowBytes(before)
