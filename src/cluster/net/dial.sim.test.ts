@@ -77,8 +77,11 @@ test('no other file opens a connection between Drover processes', () => {
         readFileSync(join(root, path), 'utf8'),
       ),
   )
-  // The first only wraps the transport that the second uses.
-  assert.deepEqual(callers.sort(), [join('cluster', 'net', 'dial.ts'), join('service', 'runtime', 'tls.ts')])
+  // tls.ts only wraps the transport that dial.ts uses.
+  assert.deepEqual(callers.sort(), [
+    join('cluster', 'net', 'dial.ts'),
+    join('service', 'runtime', 'credentials', 'tls.ts'),
+  ])
 })
 
 test('a connection that has died silently is replaced if a new one works', async (t) => {
