@@ -41,10 +41,14 @@ export interface GatewaySettings extends GatewayOptions, ForwardLists, SendOptio
 export interface GatewayDeps {
   /** Undefined for a standalone gateway, which belongs to no gateway group. */
   readonly sharing?: GroupConfig | undefined
+  /** Stores the served head across restarts. Undefined if the gateway has no directory to write to. */
   readonly durableHead?: HeadDeps['durableHead']
+  /** Set if this process is one of several that form the gateway. */
   readonly worker?: WorkerDeps | undefined
   readonly transport: Transport
+  /** The table in which connections record the state of their peers. */
   readonly peers?: PeerTable
+  /** The addresses of the replicas and masters. */
   readonly directory: Directory
   /** True if gossip fills the directory. */
   readonly usesGossip?: boolean
@@ -56,19 +60,29 @@ export interface GatewayDeps {
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & Pick<EndpointDeps, 'http' | 'sizeLimits'>>
     | undefined
-  /** Without a guard, the gateway never detects memory pressure. */
+  /** Detects memory pressure. Without it, the gateway assumes that there is none. */
   readonly memory?: MemoryGuard
-  /** Without it, a streamed response fails with its replica. */
+  /**
+   * The checksum with which a streamed response is resumed on another replica. Without it, such a response
+   * fails when its replica does.
+   */
   readonly checksum?: ResumeDeps['checksum']
-  /** Without the lists, there is no self-check. */
+  /**
+   * Returns the current lists of methods for `--prefer-node` and the self-check. Without it, there is no
+   * self-check.
+   */
   readonly methodLists?: (() => MethodLists) | undefined
   /** Undefined if tracing is off. */
   readonly tracer?: Tracer | undefined
 }
 
-/** What all parts of a gateway may use. It holds no part: those are passed by name. */
+/**
+ * The I/O, metrics and conditions of the process, which every part of a gateway may use. The parts themselves
+ * are passed by name.
+ */
 export type Environment = GatewayDeps & Monitoring
 
+/** What a gateway needs to join a gateway group. */
 export interface GroupConfig {
   readonly settings: Omit<GroupSettings, 'id' | 'secret'>
   readonly control: GroupStore
@@ -81,11 +95,16 @@ export interface GroupConfig {
 export interface WorkerDeps {
   /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
   readonly isFirst: boolean
+  /** The chain and cluster of the first member that connected to any worker. */
   readonly chain?: SharedChoice<Identity>
   /** The address of the master that serves reads of `pending`. */
   readonly pendingMaster?: SharedChoice<string>
+  /** Exchanges filter calls with the other workers. */
   readonly filters: FilterPeers
+  /** The tracker of accepted transactions, which all workers share. */
   readonly tracking: Tracking
+  /** Returns the last known traffic of all workers together. */
   readonly totals: () => Totals | undefined
+  /** Brings `totals` up to date. */
   readonly refreshTotals: () => Promise<void>
 }

@@ -43,15 +43,14 @@ async function open(options: Partial<Parameters<typeof openHarness>[0]> = {}) {
     if (method === 'eth_sendRawTransaction') return { result: block(0).hash }
     if (method === 'eth_getTransactionReceipt')
       return { result: chain.number < MINED.number ? null : RECEIPT }
-    if (method.endsWith('ByNumber'))
-      return {
-        result: header(
-          first === 'latest' ? chain.number : first === 'pending' ? chain.number + 1 : Number(first),
-        ),
-      }
+    if (method.endsWith('ByNumber')) {
+      if (first === 'latest') return { result: header(chain.number) }
+      return { result: header(first === 'pending' ? chain.number + 1 : Number(first)) }
+    }
     if (method.endsWith('ByHash')) return { result: header(Number(first) >> 4, Number(first) % 16) }
     if (method === 'eth_getLogs') return { result: [{ ...(first as object), removed: false }] }
-    return { result: method === NONCE.method ? (chain.number < 105 ? '0x6' : '0x7') : second }
+    if (method === NONCE.method) return { result: chain.number < 105 ? '0x6' : '0x7' }
+    return { result: second }
   }
   const metrics = createMasterMetrics(createMeterRegistry())
   master.forward = createForwarder({

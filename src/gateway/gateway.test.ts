@@ -462,7 +462,8 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
   const { call, masters, requested, clock, scope } = await rig({
     masters: { 'a:1': () => ({ result: 'a' }), 'b:1': () => ({ result: 'b' }) },
   })
-  const [a, b] = [masters['a:1'], masters['b:1']] as [StubMaster, StubMaster]
+  const a = masters['a:1'] as StubMaster
+  const b = masters['b:1'] as StubMaster
   for (const client of [
     { state: 'connected', number: 104, behind: 1 },
     { state: 'maintenance', number: 105, behind: 0 },

@@ -1,12 +1,15 @@
 /**
- * The gateway: a JSON-RPC load balancer with a monotonic head, which stores no chain state. Start reading here.
+ * The gateway: a JSON-RPC load balancer with a monotonic head, which stores no chain state. This file creates
+ * its parts and connects them, so start reading here.
  *
- * One block: a replica reports it in a status (`member-events.ts`), the head decides whether to serve it
- * (`head/head.ts`, or `group/gateway-group.ts` among several gateways), and `newHeads` below passes it on.
+ * The path of a block: a replica reports it in a status (`member-events.ts`), and `head/head.ts` decides
+ * whether to serve it, or `group/gateway-group.ts` among several gateways. `newHeads` below then notifies the
+ * other parts.
  *
- * One request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts` checks its API key,
- * `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A read goes to a
- * replica that has the served head (`routing/router.ts`), and any other call to a master (`forward/forward.ts`).
+ * The path of a request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts`
+ * checks its API key, `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A
+ * read goes to a replica that has the served head (`routing/router.ts`), and any other call to a master
+ * (`forward/forward.ts`).
  */
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -32,16 +35,20 @@ import { startTransactions } from './transactions/transactions.ts'
 
 export interface Gateway extends Handlers {
   readonly metrics: GatewayMetrics
-  /** Resolves once the gateway listens for the others of its group. */
+  /**
+   * Resolves once the gateway accepts connections from the other gateways of its group. Undefined without a
+   * group.
+   */
   readonly joined: Promise<void> | undefined
+  /** Returns the gateway's status, with the totals of all its processes. */
   status(): GatewayStatus
-  /** Like `status`, but without the gateway's other processes. */
+  /** Returns the status of this process alone. */
   ownStatus(): GatewayStatus
   /** Reads the scheduled forks and the timestamp of a block, without counting that as a caller's request. */
   describeChain(blockHash: string | undefined, signal: AbortSignal): Promise<ChainFacts>
   /** Shares the limits of API keys with the gateway group, if there is one. Call it at most once. */
   readonly shareLimits: (limits: GroupLimits) => void
-  /** True while a replica holds the served head, or that head follows a node. */
+  /** Returns true while a replica has the served head, or while a node serves the reads at a node head. */
   isReady(): boolean
   /** Makes `/ready` fail from now on. Requests are still served. */
   failReadiness(): void
@@ -56,33 +63,56 @@ export interface Gateway extends Handlers {
 export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope: Scope): Gateway {
   const { worker } = deps
   const env = { ...deps, ...createMonitoring(deps) }
-  const shutdown = new Shutdown(deps.clock)
+  const shutdown = new Shutdown(env.clock)
   const stopping = shutdown.signal
 
-  // Each part is built from those above it.
+  // Create the links to the replicas and masters, the served head, and the means to read at that head.
   const members = createMembers(options, env, scope)
+  const { links, masters, coverage, standIn, settings, times, publicCondition } = members
   const { head, group, statuses, load, newHeads, feedMoves } = startHead(options, { ...env, members }, scope)
   const reads = createReads(options, { ...env, members, head, stopping })
   const { forwarder: forward, relays, responses, served } = reads
-  const calls = { ...env, ...members, ...served, forward, options }
-  const subscriptions = startSubscriptions(calls, scope)
-  const transactions = startTransactions({ ...calls, relays, stopping, tracking: worker?.tracking }, scope)
-  const selfCheck = startSelfCheck({ ...env, ...members, head, group, policy: options }, scope)
+
+  // Create the parts that serve particular methods, and those that compare the replicas with a node.
+  const subscriptions = startSubscriptions(
+    { ...env, options, links, masters, coverage, times, forward, reader: served.reader },
+    scope,
+  )
+  const transactions = startTransactions(
+    { ...env, options, masters, forward, relays, served, stopping, tracking: worker?.tracking },
+    scope,
+  )
+  const selfCheck = startSelfCheck({ ...env, links, masters, settings, head, group, policy: options }, scope)
   const devNodeOverride = createDevNodeOverride({ ...env, forward, head })
   const filters = createFilters({
-    ...env,
-    ...members,
-    ...subscriptions,
+    members,
+    subscriptions,
     request: served.read,
     peers: worker?.filters,
+    clock: env.clock,
+    random: env.random,
   })
+
+  // Create the health checks and the status. The status includes `traffic`, which the handlers below measure.
   const { health, pins, describe } = createStatus(options, {
     ...env,
-    ...members,
+    links,
+    standIn,
+    times,
+    publicCondition,
     head,
     group,
     request: served.read,
   })
+  const ownStatus = (): GatewayStatus =>
+    describe({
+      ...traffic(),
+      pendingTransactions: transactions.waitingCount(),
+      ...(selfCheck && { selfCheck: selfCheck.report() }),
+    })
+  const status = (): GatewayStatus => withTotals(ownStatus(), worker?.totals())
+
+  // Create the request path: the handlers admit a request, and the dispatcher passes its calls to the parts above.
   const dispatcher = createDispatch(options, {
     ...env,
     members,
@@ -94,14 +124,6 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     devNodeOverride,
     syncStatus: () => health.syncStatus(),
   })
-
-  const ownStatus = (): GatewayStatus =>
-    describe({
-      ...traffic(),
-      pendingTransactions: transactions.waitingCount(),
-      ...(selfCheck && { selfCheck: selfCheck.report() }),
-    })
-  const status = (): GatewayStatus => withTotals(ownStatus(), worker?.totals())
   const { handlers, traffic } = createHandlers(options, {
     ...env,
     members,
@@ -116,22 +138,25 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     shutdown,
   })
 
-  // Events flow the other way: from the members to the head, and from the head to the other parts.
+  // Notify the parts whenever the head moves.
   feedMoves.add((move) => subscriptions.events.addMove(move))
   newHeads.add((decided) => {
-    members.masters.onHead(decided)
-    members.times.headMoved(decided.head)
+    masters.onHead(decided)
+    times.headMoved(decided.head)
     subscriptions.headMoved(decided)
     filters.headMoved(decided)
+    // If the gateway has several processes, only the first one rebroadcasts transactions.
     if (worker?.isFirst !== false) transactions.headMoved()
   })
+
+  // Connect to the members, now that every part that receives their reports exists.
   followMembers(members, {
-    ...env,
     head,
     statuses,
     responses,
     devNodeOverride,
     pending: subscriptions.pending,
+    clock: env.clock,
   })
   scope.spawn('check health', (signal) => health.run(signal))
   scope.defer(() => head.close())

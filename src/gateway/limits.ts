@@ -1,4 +1,4 @@
-/** Limits of a gateway. Those that an operator chooses are options. */
+/** The fixed limits of a gateway. The limits that an operator can choose are in `options.ts`. */
 import type { LimitTable } from '#base/lib/limit.ts'
 import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
 import { filterLimits } from '#cluster/link/filter-records.ts'
@@ -135,7 +135,8 @@ export const gatewayLimits = {
 /** Calls of one request body that are forwarded to a master concurrently. */
 export const FORWARD_CONCURRENCY = 16
 /**
- * The longest wait beyond `heldRequestsMax` or `stalledReadsMax`. It outlasts the usual lag, but a stall must not take
- * all request slots from the reads that replicas can serve.
+ * The longest wait of a request that exceeds `heldRequestsMax` or `stalledReadsMax`. It is longer than the
+ * usual lag, but short enough that waiting requests do not take all slots from the reads that replicas can
+ * serve during a stall.
  */
 export const OVERFLOW_WAIT_MS = 5_000

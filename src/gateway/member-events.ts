@@ -20,48 +20,71 @@ interface Deps {
   readonly clock: Clock
 }
 
-/** Dials the members. Call it once, when all parts exist. */
+/**
+ * Connects to the members, and passes their events to the parts of the gateway. Call it once, when all parts
+ * exist.
+ */
 export function followMembers(members: Members, deps: Deps): void {
   const { links, masters, standIn, coverage, endpointSettings, times, publicCondition } = members
   const { head, statuses, responses, devNodeOverride, pending } = deps
+
   links.connect({
     onWaiting: (waitedMs) => statuses.speedUp(waitedMs),
+
     onStatus(link, status) {
       statuses.onStatus(link)
       coverage.check()
       masters.refresh()
-      for (const each of [standIn, devNodeOverride, endpointSettings]) each.onStatus(link, status)
-      times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
-      if (status.kind === 'status') {
+      standIn.onStatus(link, status)
+      devNodeOverride.onStatus(link, status)
+      endpointSettings.onStatus(link, status)
+
+      const isFromReplica = status.kind === 'status'
+      times.recordMemberState(link.group, isFromReplica ? status.phase : status.client.state)
+      if (isFromReplica) {
         if (status.phase === 'ready')
           times.recordApplied(link.member.name, status.head.head.hash, status.headAgeMs ?? 0)
         publicCondition.update(link.address, status.conditions)
-      } else pending.linked(link)
+      } else {
+        pending.linked(link)
+      }
+
       const input = headInputOf(link, status, deps.clock)
       if (input === undefined) head.refresh()
       else head.take(input, feedOf(link.member))
     },
+
     onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
     onPending: pending.receive,
     onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
+
     onLost(link) {
       const { address, group, member } = link
       statuses.speedUp()
       masters.refresh()
-      for (const each of [devNodeOverride, endpointSettings, pending]) each.lost(link)
-      // It may return at the same head with other settings.
+      devNodeOverride.lost(link)
+      endpointSettings.lost(link)
+      pending.lost(link)
+
+      // Clear the response cache, because the replica may return at the same head with other settings.
       if (member.role === 'replica') responses.clear()
       publicCondition.update(address, [])
+
       head.take({ kind: 'lost', id: address }, feedOf(member))
-      if (!links.all(member.role).some((other) => other.group === group)) times.memberLeft(group)
+      const hasOtherStream = links.all(member.role).some((other) => other.group === group)
+      if (!hasOtherStream) times.memberLeft(group)
     },
   })
 }
 
-/** Returns undefined for a master that has just started and has not decided any head yet. */
+/**
+ * Converts a member's status into an input of the head's state machine. Returns undefined for a master that
+ * has just started and has not decided any head yet.
+ */
 function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | undefined {
   const { address, group, member } = link
   if (status.head === undefined) return undefined
+
   return {
     kind: 'status',
     id: address,

@@ -1,4 +1,7 @@
-/** A gateway's links to the replicas and masters, and what it learns of them. `member-events.ts` keeps it current. */
+/**
+ * A gateway's links to the replicas and masters, and the state that it derives from their statuses.
+ * `member-events.ts` keeps that state current.
+ */
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { createPublicCondition } from '#base/telemetry/condition-table.ts'
@@ -16,13 +19,17 @@ const POOLED_BYTES_MAX = 16 * 1024 * 1024
 
 export type Members = ReturnType<typeof createMembers>
 
-/** Creates the links, which dial nobody until `followMembers` connects them. */
+/**
+ * Creates the links and the parts that track the members. No connection is opened until `followMembers` is
+ * called.
+ */
 export function createMembers(
   { id, secret, preconfirmations }: GatewaySettings,
   deps: Environment,
   scope: Scope,
 ) {
   const { clock, conditions, worker, usesGossip = false } = deps
+
   const links = new Links(
     { gateway: id, secret, feeds: deps.sharing ? 'several' : 'one' },
     { ...deps, chunks: createBufferPool(POOLED_BYTES_MAX), chain: worker?.chain },
@@ -30,6 +37,7 @@ export function createMembers(
   )
   const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster, preconfirmations })
   const endpointSettings = new EndpointSettings()
+
   return {
     links,
     masters,

@@ -41,7 +41,7 @@ export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
 
 export type Monitoring = ReturnType<typeof createMonitoring>
 
-/** Creates the metrics and conditions of one process. Only the first worker counts the heads that all of them see. */
+/** Creates the metrics and conditions of one process, and its check for memory pressure (`isShort`). */
 export function createMonitoring(deps: {
   readonly meter: Meter
   readonly log: Logger
@@ -49,8 +49,15 @@ export function createMonitoring(deps: {
   readonly worker?: { readonly isFirst: boolean } | undefined
 }) {
   const metrics = createGatewayMetrics(deps.meter)
-  if (deps.worker?.isFirst === false)
-    metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
+
+  // Count head changes only in the first worker, because all workers see the same heads.
+  if (deps.worker?.isFirst === false) {
+    const ignored = { add: () => {} }
+    metrics.headUpdates = ignored
+    metrics.headRollbacks = ignored
+    metrics.headMismatches = ignored
+  }
+
   return {
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log: deps.log, gauge: metrics.condition }),

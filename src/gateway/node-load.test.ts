@@ -281,8 +281,10 @@ test('a call whose response has found no room at the master is repeated', async 
 test('the waiting calls of a batch are cancelled once its responses are too large', async () => {
   let answers = 2
   const result = 'x'.repeat(33 * 2 ** 20)
-  const node: Node = (method) =>
-    method !== 'txpool_content' ? undefined : answers-- > 0 ? { result } : new Promise(() => {})
+  const node: Node = (method) => {
+    if (method !== 'txpool_content') return undefined
+    return answers-- > 0 ? { result } : new Promise(() => {})
+  }
   await using stage = await open({ node })
   const { json } = await stage.post(Array(12).fill(rpc('txpool_content')))
   assert.equal(json.filter(({ error }: { error?: { code: number } }) => error?.code === -32003).length, 11)

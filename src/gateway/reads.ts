@@ -21,30 +21,70 @@ interface Deps extends Environment {
 
 export type Reads = ReturnType<typeof createReads>
 
-/** Creates two ways to read: at the `served` head, and at the `local` one, which needs no read lease. */
+/**
+ * Creates the forwarder, the response cache and two sets of readers. `served` reads at the served head. `local` reads
+ * at the head of this gateway's own replicas (`head/local-head.ts`), which needs no read lease.
+ */
 export function createReads(options: GatewaySettings, deps: Deps) {
   const { outside, members, stopping, checksum, isShort, clock, log, metrics } = deps
-  const { links, masters, coverage } = members
-  const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
-    outside?.[kind].map(
-      (url, index) => new Endpoint(url, { kind, index }, { ...outside, clock, log, metrics }),
-    ) ?? []
-  const upstreams = endpoints('upstream').map((one) => new Upstream(one, { links, clock, log, metrics }))
+  const { links, masters, coverage, standIn, silentLoad, settings } = members
+  const { preconfirmations } = options
+
+  const createEndpoints = (kind: 'upstream' | 'relay'): Endpoint[] => {
+    if (outside === undefined) return []
+
+    const { http, sizeLimits } = outside
+    return outside[kind].map(
+      (url, index) => new Endpoint(url, { kind, index }, { http, sizeLimits, clock, log, metrics }),
+    )
+  }
+
+  // Both sets of readers share the route loop, and the forwarder to the nodes and upstreams.
+  const upstreams = createEndpoints('upstream').map(
+    (endpoint) => new Upstream(endpoint, { links, clock, log, metrics }),
+  )
   const responses = new Responses(options.cacheBytes ?? 0)
   const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
-  const { preconfirmations } = options
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce, preconfirmations })
-  const readsAt = (head: HeadView, earlier?: EarlierHead) => {
-    const { standIns } = forwarder
-    const router = new Router({ ...members, head, loop, standIns, checksum, clock, metrics, log })
-    const sources = { ...members, head, router, loop, forwarder, earlier, options, isShort, metrics }
+
+  const createReadersAt = (head: HeadView, earlier?: EarlierHead) => {
+    const router = new Router({
+      links,
+      coverage,
+      silentLoad,
+      head,
+      loop,
+      standIns: forwarder.standIns,
+      checksum,
+      clock,
+      metrics,
+      log,
+    })
+    const sources = {
+      masters,
+      coverage,
+      standIn,
+      settings,
+      head,
+      router,
+      loop,
+      forwarder,
+      earlier,
+      options,
+      isShort,
+      metrics,
+    }
+
     const reader = new InternalReader(sources)
     const read = reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: false }, clock)
     const openHold = createHolds({ head, loop, read, clock, metrics, stopping })
     return { router, loop, sources, reader, read, openHold }
   }
-  const local = readsAt(deps.head.local)
+
+  const local = createReadersAt(deps.head.local)
   const earlier = new EarlierHead({ local: deps.head.local, router: local.router, forwarder, clock })
-  return { forwarder, responses, relays: endpoints('relay'), served: readsAt(deps.head, earlier), local }
+  const relays = createEndpoints('relay')
+  const served = createReadersAt(deps.head, earlier)
+  return { forwarder, responses, relays, served, local }
 }

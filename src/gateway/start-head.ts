@@ -1,8 +1,12 @@
-/** Connects the served head to the members. A standalone gateway chooses it (`head/`), and a group agrees on it (`group/`). */
+/**
+ * Creates the served head, and gives it access to the members. A standalone gateway chooses the head by
+ * itself (`head/`), whereas the gateways of a group agree on it (`group/`).
+ */
 import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { Listeners } from '#base/lib/listeners.ts'
 import type { Scope } from '#base/lib/scope.ts'
+import type { Link } from '#cluster/link/client.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { nodeReports } from './forward/node-reports.ts'
 import { GatewayGroup } from './group/gateway-group.ts'
@@ -18,7 +22,11 @@ import { NodeLoad } from './status/node-load.ts'
 const HEALTHY_LAG_MS_MAX = 500
 const NONCE_BYTES = 4
 
-/** Starts the served head, and the pace of the statuses that it is derived from. */
+/**
+ * Starts the served head, and the control of how often the members send the statuses from which it is
+ * derived. The returned `newHeads` reports each served head, and `feedMoves` each head move of the served
+ * feed.
+ */
 export function startHead(
   options: GatewaySettings,
   deps: Environment & { readonly members: Members },
@@ -26,6 +34,9 @@ export function startHead(
 ) {
   const { clock, random, sharing, usesGossip = false } = deps
   const { links, masters, standIn, silentLoad } = deps.members
+
+  const isReplicaHealthy = (link: Link): boolean =>
+    link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)
   const statuses: StatusPace = new StatusPace({
     clock,
     links: () => [...links.all('replica'), ...links.all('master')],
@@ -34,26 +45,27 @@ export function startHead(
       !isNodeHead(head.served()) &&
       head.lagMs() < HEALTHY_LAG_MS_MAX &&
       masters.refresh().every(({ state }) => state === 'ready') &&
-      links
-        .all('replica')
-        .every((link) => link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)),
+      links.all('replica').every(isReplicaHealthy),
     onFast(link) {
       if (link.member.role === 'replica' && link.lastStatus())
         head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
     },
   })
+
   const newHeads = new Listeners<DecidedHead>()
   const feedMoves = new Listeners<HeadMove>()
   const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const load = new NodeLoad()
-  const headDeps: HeadDeps = {
+
+  const headDeps = {
     ...deps,
     followNode: options.followNode as HeadDeps['followNode'],
     nodes: (feed) => nodeReports({ links, clock, usesGossip }, feed),
     load: () => load.sample(clock.nowMs()),
     requestFeedEnd(address, requested) {
       links.get(address)?.requestFeedEnd(requested)
-      // The head now waits for the replica's position. Its state machine is still in this step.
+      // Speed up the statuses, because the head now waits for the replica's position. Do so in a microtask,
+      // because `onFast` would otherwise re-enter the head's state machine in the middle of a step.
       void Promise.resolve().then(() => statuses.speedUp())
     },
     giveUp: (address) => silentLoad.abandon(links.get(address)),
@@ -62,20 +74,19 @@ export function startHead(
     moved: newHeads.notify,
     hashAt: (address, at, number) =>
       readHash({ replica: links.get(address), masters: masters.ordered() }, at, number),
-  }
-  const group =
-    sharing &&
-    new GatewayGroup(
-      { ...sharing.settings, id: options.id, secret: sharing.secret ?? options.secret },
-      {
-        ...deps,
-        ...headDeps,
-        pace: () => statuses.pace,
-        control: sharing.control,
-        hardState: sharing.hardState,
-      },
+  } satisfies HeadDeps
+
+  let group: GatewayGroup | undefined
+  if (sharing !== undefined) {
+    const { settings, control, hardState, secret = options.secret } = sharing
+    const pace = () => statuses.pace
+    group = new GatewayGroup(
+      { ...settings, id: options.id, secret },
+      { ...headDeps, pace, control, hardState },
       scope,
     )
+  }
+
   const head: Head = group ?? createHead(nonce, headDeps)
   return { head, group, statuses, load, newHeads, feedMoves }
 }

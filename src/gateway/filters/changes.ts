@@ -17,6 +17,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { type LogCriteria, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'
 
+/** The size after which a response ends at the next opportunity. The next poll returns the rest. */
 export const RESPONSE_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
 /** Blocks whose logs are requested in one batch. */
 const BLOCKS_PER_BATCH = 64
@@ -37,18 +38,21 @@ export interface ChangesDeps {
   readonly request: BodyRequester
 }
 
-/**
- * Lists the heads to report. A cursor above all of them comes from a gateway group that is ahead, unless it is on
- * another branch: then a reorg to a shorter one has happened before this gateway started.
- */
+/** Lists the served heads that a poll must report, oldest first. */
 async function routeOf(
   { from, until }: ChangeRange,
   { heads, events }: Pick<ChangesDeps, 'heads' | 'events'>,
 ): Promise<readonly ServedPosition[]> {
   const route = heads.after(from, until)
-  if (route.length > 0 || compareHeads(until, from) <= 0 || until.head.hash === from.head.hash) return route
+  const hasNotAdvanced = compareHeads(until, from) <= 0 || until.head.hash === from.head.hash
+  if (route.length > 0 || hasNotAdvanced) return route
+
+  // The cursor is above all heads that this gateway has served. It usually comes from a gateway group that is ahead,
+  // and there is nothing to report. But if the path to `until` adds a block, the cursor is on another branch: the
+  // chain has reorged to a shorter one before this gateway started.
   const path = await events.findMove(from, until)
-  return path && reportedBlocks(path).blocks.some(({ isRemoved }) => !isRemoved) ? [until] : []
+  const addsBlock = path && reportedBlocks(path).blocks.some(({ isRemoved }) => !isRemoved)
+  return addsBlock ? [until] : []
 }
 
 /**
@@ -63,6 +67,7 @@ export async function blockChanges(
   for (const next of await routeOf({ from, until }, { heads, events })) {
     const path = await events.findMove(end, next)
     if (path === undefined) return undefined
+
     texts.push(...reportedBlocks(path).heads.map(({ hash }) => JSON.stringify(hash)))
     end = next
   }
@@ -81,41 +86,39 @@ export async function logChanges(
   { heads, events, request }: ChangesDeps,
   { signal, callerKey }: Caller,
 ): Promise<Changes | undefined> {
-  const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = wanted.bounds
   const texts: string[] = []
   let characters = 0
   let end = from
-  let blocks: Step[] = []
+  let unread: Step[] = []
+
   const route = await routeOf({ from, until }, { heads, events })
   for (const next of route) {
     const path = await events.findMove(end, next)
     if (path === undefined) return undefined
-    const reported = reportedBlocks(path).blocks.filter(
-      ({ block }) => block.number >= fromBlock && block.number <= toBlock,
-    )
-    const start = end
-    blocks.push(
-      ...reported.map((change) => ({
-        ...change,
-        end: change === reported.at(-1) ? next : within(start, change),
-      })),
-    )
+
+    // Collect the blocks of several heads, until they fill a batch or the route ends.
+    unread.push(...stepsOf(reportedBlocks(path).blocks, { from: end, until: next }, wanted.bounds))
     end = next
-    if (blocks.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
-    for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_PER_BATCH)) {
-      const lists = await readLogs(blocks.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
+    if (unread.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
+
+    for (; unread.length > 0; unread = unread.slice(BLOCKS_PER_BATCH)) {
+      const lists = await readLogs(unread.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
         request: (body) => request(body, signal, callerKey),
         signal,
       })
       if (lists === undefined) return undefined
+
       for (const [i, list] of lists.entries()) {
         if (list !== '') texts.push(list)
         characters += list.length
-        const cut = blocks[i]?.end
-        if (characters > RESPONSE_CHARACTERS_MAX && cut !== undefined) return { texts, end: cut }
+
+        // End a response that has become too large, at the first block from which the next poll can continue.
+        const cursor = unread[i]?.end
+        if (characters > RESPONSE_CHARACTERS_MAX && cursor !== undefined) return { texts, end: cursor }
       }
     }
   }
+
   return { texts, end }
 }
 
@@ -125,11 +128,24 @@ export async function logChanges(
  */
 type Step = BlockChange & { readonly end: ServedPosition | undefined }
 
+/** Selects the block changes between two heads that are within a filter's bounds, and adds a cursor to each. */
+function stepsOf(
+  changes: readonly BlockChange[],
+  { from, until }: ChangeRange,
+  { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY }: Pick<NewLogsCriteria, 'fromBlock' | 'toBlock'>,
+): Step[] {
+  const reported = changes.filter(({ block }) => block.number >= fromBlock && block.number <= toBlock)
+  const last = reported.at(-1)
+  return reported.map((change) => ({ ...change, end: change === last ? until : cursorWithin(from, change) }))
+}
+
 /**
- * Returns a cursor inside the path between two heads, which may span thousands of blocks, such as those from
- * before this gateway started. A response never ends at or below the path's starting height, because the next
- * one would go back along the old branch.
+ * Returns a cursor at a block inside the path between two heads. Such a path may span thousands of blocks,
+ * for example those from before this gateway started.
+ *
+ * Returns undefined for a removed block, and for one at or below the height of `start`, because a poll that
+ * continued from there would go back along the old branch.
  */
-function within(start: ServedPosition, { block, isRemoved }: BlockChange): ServedPosition | undefined {
+function cursorWithin(start: ServedPosition, { block, isRemoved }: BlockChange): ServedPosition | undefined {
   return isRemoved || block.number <= start.head.number ? undefined : { ...start, head: block }
 }

@@ -1,7 +1,7 @@
 /** Assembles a gateway's filters (`filters.ts`), with their cache and the records that replicas keep of them. */
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
-import type { Links } from '#gateway/routing/links.ts'
-import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
+import type { Members } from '#gateway/members.ts'
+import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
 import type { Random } from '#base/io/random.ts'
 import { randomId } from '#ethereum/rpc/subscriptions/socket/socket-subscriptions.ts'
 import { FilterCache } from './filter-cache.ts'
@@ -10,24 +10,45 @@ import { createFilterRecords } from './records.ts'
 import { createServedHeads } from './served-heads.ts'
 import { type FilterPeers, ownerOf, SharedFilters } from './shared-filters.ts'
 
-interface Deps extends Omit<FiltersDeps, 'known' | 'heads' | 'records' | 'newId' | 'name'> {
-  readonly links: Links
-  readonly times: StatusTimestamps
+interface Deps extends Pick<FiltersDeps, 'request' | 'clock'> {
+  readonly members: Members
+  readonly subscriptions: Subscriptions
   readonly random: Random
   /** Set if the gateway has several processes. */
   readonly peers: FilterPeers | undefined
 }
 
-export function createFilters(deps: Deps) {
-  const { peers, clock, random } = deps
-  const known = new FilterCache(deps)
+/** Creates the service for the filter methods, and the function to call with each served head. */
+export function createFilters({ members, subscriptions, request, peers, clock, random }: Deps) {
+  const { links, times, settings } = members
+  const { events, hasOutage, pending, pendingObjects } = subscriptions
+
+  const known = new FilterCache({ pending, clock })
   const heads = createServedHeads()
-  const records = createFilterRecords(deps)
+  const records = createFilterRecords({ links, times, clock })
+
+  /** Draws random ids until it finds one that this process owns. */
   const newId = (): string => {
     const id = randomId(random)
-    return peers === undefined || ownerOf(id, peers.count) === peers.index ? id : newId()
+    const isOwn = peers === undefined || ownerOf(id, peers.count) === peers.index
+    return isOwn ? id : newId()
   }
-  const own = new Filters({ ...deps, known, heads, records, newId, name: randomId(random) })
+
+  const own = new Filters({
+    known,
+    heads,
+    records,
+    events,
+    hasOutage,
+    pending,
+    pendingObjects,
+    settings,
+    request,
+    clock,
+    newId,
+    name: randomId(random),
+  })
+
   return {
     service: peers === undefined ? own : new SharedFilters(own, { peers, clock }),
     headMoved(decided: DecidedHead): void {

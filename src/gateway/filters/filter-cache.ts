@@ -14,26 +14,32 @@ export const CACHED_FILTERS_MAX = 16_384
 /** Total length of the cached filters' criteria. */
 export const CHARACTERS_MAX = 32 * 1024 * 1024
 const UNREAD_MS_MAX = gatewayLimits.filterTimeoutMs.value
+
+/** The point up to which a filter's changes have been reported. */
 export interface FilterCursor {
+  /** The head at which the last response ended. */
   readonly from: ServedPosition
   /** When the response that ended at this cursor was built. */
   readonly atMs: number
+  /** The offset of the next unreported pending transaction in each master's stream. */
   readonly offsets: StreamOffsets
-  /** Where this gateway's list of pending transactions need be searched from. */
+  /** The index in this gateway's list of pending transactions at which the next poll starts to search. */
   readonly transaction: number
-  /** Transactions announced before this time are not reported from a stream without an offset. */
+  /** For a master's stream that `offsets` lacks: the time before which its transactions are not reported. */
   readonly sinceMs: number
   /** When this gateway first failed to read a block after this cursor. */
   stuckAtMs?: number
 }
 
 export interface CachedFilter extends Pick<FilterRecord, 'kind' | 'param'> {
+  /** The version of the filter, which grows by two with each completed poll. See `FilterRecord.reads`. */
   reads: number
   cursor: FilterCursor
 }
 
 interface CacheEntry {
   readonly filter: CachedFilter
+  /** When the filter was last polled. */
   readMs: number
   /** Unsubscribes from pending transactions. */
   readonly leave: () => void
@@ -62,10 +68,12 @@ export class FilterCache {
     this.sweep()
     const entry = this.#filters.get(id)
     if (entry === undefined) return undefined
+
     entry.readMs = this.#clock.nowMs()
     return entry.filter
   }
 
+  /** Caches a filter. A filter of pending transactions subscribes to them for as long as it is cached. */
   put(id: string, filter: CachedFilter): void {
     const leave =
       filter.kind === 'transactions'
@@ -79,7 +87,7 @@ export class FilterCache {
     this.#filters.delete(id)
   }
 
-  /** Evicts expired filters, and the least recently polled ones while the cache is over its limits. */
+  /** Evicts the filters that have not been polled within the filter timeout. */
   sweep(): void {
     for (;;) {
       const [oldest] = this.#filters.rvalues()

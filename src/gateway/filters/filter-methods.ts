@@ -14,8 +14,13 @@ const TOO_LARGE = {
   message: 'batch too large: its filters have too many criteria',
 }
 
+/** Total size of the filter changes in the responses to one body. Further polls are rejected with -32003. */
+const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
+
 const NOT_FOUND = { code: CODE.server, message: 'filter not found' }
 
+/** The method that installs each kind of filter. */
 const INSTALLED_BY = {
   logs: 'eth_newFilter',
   blocks: 'eth_newBlockFilter',
@@ -38,15 +43,19 @@ export function createFilterLogsRewriter({
 }: Omit<Deps, 'bound'>): (item: Call | Settled) => Promise<Call | Settled> {
   let characters = 0
   const uninstalled = new Set<string | undefined>()
+
   return async (call) => {
     if (!isSettled(call) && call.method === 'eth_uninstallFilter') uninstalled.add(filterIdOf(call))
     if (!readsFilterLogs(call)) return call
     if (call.notification) return {}
+
     const id = filterIdOf(call)
     if (id !== undefined && uninstalled.has(id)) return failure(call, NOT_FOUND)
+
     try {
       const params = [await filters.criteria(call.params, limits)]
       if (characters > CRITERIA_CHARACTERS_MAX) return failure(call, TOO_LARGE)
+
       const rewritten = ownCall('eth_getLogs', params, call.idText)
       characters += rewritten.requestText.length
       return rewritten
@@ -66,19 +75,27 @@ export function createFilterCallHandler(
   isDenied: (method: string) => boolean,
 ): (call: Call) => Promise<Settled> {
   const { filters, ...limits } = deps
-  /** The last poll of each filter. The next one continues where it ended. */
+  /**
+   * The last poll of each filter in this body. A further poll of the same filter continues where that one
+   * ended.
+   */
   const polls = new Map<string | undefined, Poll>()
   let bytes = 0
+
   const poll = async (call: Call): Promise<Settled> => {
     if (bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
+
     const id = filterIdOf(call)
     const changes = await filters.changes(call.params, limits, polls.get(id))
-    // Another caller may have installed it.
+
+    // Hide the filter from a caller that may not install its kind, because another caller may have installed it.
     if (isDenied(INSTALLED_BY[changes.end.kind])) return failure(call, NOT_FOUND)
+
     polls.set(id, changes)
     bytes += changes.json.length
     return { ...success(call, changes.json), sent: changes.sent }
   }
+
   return async (call) => {
     const { method, params } = call
     try {
@@ -97,9 +114,6 @@ export function createFilterCallHandler(
 export function filterIdOf({ params }: Pick<Call, 'params'>): string | undefined {
   return Array.isArray(params) && params.length === 1 && typeof params[0] === 'string' ? params[0] : undefined
 }
-
-const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
-const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
 
 function success({ notification, idText }: Call, result: string): Settled {
   return notification ? {} : { json: resultText(idText, result) }

@@ -3,10 +3,13 @@
  *
  * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
  * The record is stored before a response is sent, and its cursor advances only after the response was written
- * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. A poll marks the
- * record when it begins, so that the next one, at another gateway, waits for that cursor. The
- * gateway's own copy of a filter is only a cache, except while no member responds: polls then use that copy,
- * and the first one after the outage stores it.
+ * to the caller's connection. So after a failure a change may be delivered twice, but none is lost.
+ *
+ * A poll marks the record when it begins. If the next poll arrives at another gateway, it finds that mark and
+ * waits for the new cursor.
+ *
+ * The gateway's own copy of a filter is only a cache, except while no member responds. Polls then use that
+ * copy, and the first poll after the outage stores it again.
  */
 import type { FilterRecord } from '#cluster/link/filter-records.ts'
 import { type ServedPosition, servedPositionOf } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
@@ -17,7 +20,7 @@ import { boolean, optional, readParams, required } from '#ethereum/rpc/decode/pa
 import { newLogsCriteria, subscriptionId } from '#ethereum/rpc/decode/subscription.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { FetchPendingTransactions } from '#gateway/subscriptions/full-transactions.ts'
-import type { Pending } from '#gateway/subscriptions/pending.ts'
+import type { Announced, Pending } from '#gateway/subscriptions/pending.ts'
 import {
   RESPONSE_CHARACTERS_MAX,
   blockChanges,
@@ -31,13 +34,18 @@ import type { LogCriteria } from './read-logs.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
-/** Margin for the first transactions of a master, which gateways receive at different times. */
+/**
+ * How much later one gateway may receive a master's first transactions than another. A restored cursor
+ * reports transactions from this long before its last response.
+ */
 const LATE_MS_MAX = 1_000
-/** How long a filter survives while all members serve, and none has the block that it needs. */
+/** How long a filter survives if no member has a block that it needs, although there is no outage. */
 const STALLED_TIMEOUT_MS = 60_000
-/** How long a poll waits for one at another gateway, whose response may never be sent, and how often it checks. */
+/** How long a poll waits for another gateway's poll of the same filter, whose response may never be sent. */
 const SENDING_MS_MAX = 500
+/** The interval at which the waiting poll reads the record again. */
 const SENDING_CHECK_MS = 10
+/** The form of the filter ids that gateways generate. */
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -49,15 +57,19 @@ export interface FilterLimits {
 
 export interface FiltersDeps extends ChangesDeps {
   readonly settings: () => GatewayEnforced
+  /** The filters that this process has cached. */
   readonly known: FilterCache
-  /** Returns true while a member that is away may have a block that the others lack. */
+  /** Returns true while an unavailable member may have a block that the available members lack. */
   readonly hasOutage: () => boolean
   readonly records: FilterRecords
   readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end' | 'position' | 'isBehind'>
   readonly pendingObjects: FetchPendingTransactions
   readonly clock: Clock
   readonly newId: () => string
-  /** Unique among the processes of all gateways. */
+  /**
+   * The name with which this process marks the records that it polls. It is unique among the processes of all
+   * gateways.
+   */
   readonly name: string
 }
 
@@ -65,6 +77,7 @@ export interface Poll {
   readonly json: string
   /** The filter as it will be once the response is sent. */
   readonly end: CachedFilter
+  /** Advances the filter's cursor. Call it once the response was written to the caller's connection. */
   readonly sent: () => void
 }
 
@@ -82,12 +95,16 @@ export class Filters {
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
     const { known, pending, newId, clock } = this.#deps
     const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
+
+    // Subscribe before the cursor is taken, so that no later transaction is missed. The cache then has its
+    // own subscription.
     const unsubscribe =
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
     try {
       await pending.whenStarted()
       const at = await bound()
       if (at === undefined) throw retryFailure('no_replica')
+
       const from = servedPositionOf(at)
       const atMs = clock.nowMs()
       const offsets = wanted.kind === 'transactions' ? pending.position([]) : []
@@ -96,9 +113,11 @@ export class Filters {
         reads: 0,
         cursor: { from, atMs, offsets, transaction: pending.end(), sinceMs: atMs },
       }
+
       const id = newId()
-      if (typeof (await this.#keep(id, this.#record(filter), caller)) !== 'object')
-        throw retryFailure('filter_store')
+      const stored = await this.#keep(id, this.#record(filter), caller)
+      if (typeof stored !== 'object') throw retryFailure('filter_store')
+
       known.put(id, filter)
       return id
     } finally {
@@ -110,14 +129,19 @@ export class Filters {
   async uninstall(params: unknown, { caller, untilMs }: Omit<FilterLimits, 'bound'>): Promise<boolean> {
     const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
+
     const isKnown = known.get(id) !== undefined
     known.drop(id)
     const ended = ID.test(id) && (await records.end(id, caller, isKnown ? 0 : untilMs))
     if (known.ended.has(id)) return false
+
+    // While no replica responds, remember the removal locally, so that the filter is not restored from its
+    // record later.
     if (isKnown && records.isOffline()) {
       known.ended.set(id, true)
       return true
     }
+
     if (ended === 'unknown') throw retryFailure('filter_store')
     return ended
   }
@@ -139,93 +163,125 @@ export class Filters {
     const { known, clock } = this.#deps
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits)
-    // Without a read lease, a gateway cannot be sure that nothing has changed.
+
+    // Fail the poll without a head, because a gateway that has no read lease cannot be sure that nothing has
+    // changed.
     const at = await limits.bound()
     if (at === undefined) throw retryFailure('no_replica')
-    const held = await this.#begin(id, filter, limits.caller)
-    if (held === 'unknown') throw retryFailure('filter_store')
-    if (held === 'ended') {
+
+    const stored = await this.#begin(id, filter, limits.caller)
+    if (stored === 'unknown') throw retryFailure('filter_store')
+    if (stored === 'ended') {
       known.drop(id)
       throw notFound()
     }
+
+    // Read the changes. An outage restarts the timeout for a missing block, because the block may only be out of reach.
     const start = earlier?.end ?? { ...filter }
     if (this.#deps.hasOutage()) delete filter.cursor.stuckAtMs
     const changes = await this.#read(start, at, limits)
     if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
+
+    // Prepare the filter's next state. `reads` counts both the beginning of this poll and its response.
     const { stuckAtMs: _, ...before } = start.cursor
     const cursor = { ...before, ...changes.pending, from: changes.end, atMs: clock.nowMs() }
-    // One for the beginning of this poll, and one for its response.
     const end = { ...filter, reads: (earlier?.end ?? filter).reads + 2, cursor }
     return { json: `[${changes.texts.join(',')}]`, end, sent: () => this.#advance(id, filter, end) }
   }
 
-  /** Does what a poll's `sent` does, for a response that another process of this gateway has sent. */
+  /**
+   * Advances a filter's cursor, as `Poll.sent` does, after another process of this gateway has sent the
+   * response.
+   */
   sentElsewhere(id: string, end: CachedFilter): void {
     const filter = this.#deps.known.get(id)
     if (filter !== undefined) this.#advance(id, filter, end)
   }
 
+  /** Moves a filter to its state after a poll, and stores that state in the background. */
   #advance(id: string, filter: CachedFilter, end: CachedFilter): void {
     if (end.reads <= filter.reads) return // two concurrent polls returned the same changes
+
     Object.assign(filter, end)
     // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
     void this.#deps.records.keep(id, this.#record(filter), new AbortController())
   }
 
-  /** Marks the record as being polled, and first takes over its cursor if another gateway has served a poll. */
+  /**
+   * Marks the filter's record as being polled by this process. If another gateway has served a poll in the meantime,
+   * the cached filter first takes over that gateway's cursor.
+   */
   async #begin(id: string, filter: CachedFilter, caller: Caller): ReturnType<FilterRecords['keep']> {
     const { name, clock } = this.#deps
-    for (const untilMs = clock.nowMs() + SENDING_MS_MAX; ; ) {
-      const held = await this.#keep(
-        id,
-        { ...this.#record(filter), reads: filter.reads + 1, poller: name },
-        caller,
-      )
-      if (typeof held === 'string' || held.poller === name) return held
+    const untilMs = clock.nowMs() + SENDING_MS_MAX
+    for (;;) {
+      const marked = { ...this.#record(filter), reads: filter.reads + 1, poller: name }
+      const stored = await this.#keep(id, marked, caller)
+      if (typeof stored === 'string' || stored.poller === name) return stored
+
+      // The stored record is another gateway's. Wait if that gateway is still polling, or else adopt its cursor.
       const isOverdue = clock.nowMs() >= untilMs
-      if (held.poller !== undefined && !isOverdue) await clock.sleep(SENDING_CHECK_MS)
-      else if (held.reads > filter.reads) {
-        const isSame = held.from.head.hash === filter.cursor.from.head.hash // then `stuckAtMs` still holds
-        Object.assign(filter, {
-          reads: held.reads,
-          cursor: { ...(isSame && filter.cursor), ...this.#cursorOf(held) },
-        })
-      }
-      if (isOverdue) return held
+      if (stored.poller !== undefined && !isOverdue) await clock.sleep(SENDING_CHECK_MS)
+      else if (stored.reads > filter.reads) this.#adopt(filter, stored)
+
+      if (isOverdue) return stored
     }
   }
 
-  /** Stores a filter as `FilterRecords.keep` does. While no replica responds, the gateway's copy has to do. */
-  async #keep(id: string, record: FilterRecord, caller: Caller): ReturnType<FilterRecords['keep']> {
-    const { records } = this.#deps
-    const held = await records.keep(id, record, caller)
-    return held === 'unknown' && records.isOffline() ? record : held
+  /**
+   * Updates a cached filter from a newer record. It keeps `stuckAtMs` only if the cursor is still at the same
+   * block.
+   */
+  #adopt(filter: CachedFilter, record: FilterRecord): void {
+    const isSameBlock = record.from.head.hash === filter.cursor.from.head.hash
+    filter.cursor = { ...(isSameBlock && filter.cursor), ...this.#cursorOf(record) }
+    filter.reads = record.reads
   }
 
+  /**
+   * Stores a record as `FilterRecords.keep` does. While no replica responds, it treats the record as stored, so that
+   * polls continue with the gateway's own copy.
+   */
+  async #keep(id: string, record: FilterRecord, caller: Caller): ReturnType<FilterRecords['keep']> {
+    const { records } = this.#deps
+    const stored = await records.keep(id, record, caller)
+    return stored === 'unknown' && records.isOffline() ? record : stored
+  }
+
+  /** Returns a filter from the cache, or else restores it from its record. Throws if it does not exist. */
   async #find(id: string, { caller, untilMs }: Omit<FilterLimits, 'bound'>): Promise<CachedFilter> {
     const { known, records, pending } = this.#deps
     const own = known.get(id)
     if (own !== undefined) return own
     if (known.ended.has(id)) throw notFound()
+
     const record = ID.test(id) ? await records.find(id, caller, untilMs) : null
     if (record === 'unknown') throw retryFailure('filter_store')
     if (record === null || record === 'ended') throw notFound()
+
+    // Do not count a poll that has only begun, because the cursor is still that of the last response.
     const { kind, param, poller } = record
-    const reads = record.reads - Number(poller !== undefined) // the cursor is still that of the last response
+    const reads = poller === undefined ? record.reads : record.reads - 1
     const found = known.get(id) ?? { kind, param, reads, cursor: this.#cursorOf(record) }
     known.put(id, found)
-    await pending.whenStarted() // masters replay what was announced in the meantime
+
+    // Wait until the masters have replayed the transactions that were announced in the meantime.
+    await pending.whenStarted()
     return found
   }
 
   /**
-   * Handles a block that no reachable member has. One that is away may have it, so the filter outlasts an outage. But
-   * the block may also be lost for good, as after a rebase, and callers create a new filter only after `filter not found`.
+   * Returns the error for a poll that needs a block which no reachable member has.
+   *
+   * The error is retryable at first, because an unreachable member may have the block. But the block may also
+   * be lost for good, as after a rebase, and callers create a new filter only after `filter not found`. So
+   * the filter is removed after `STALLED_TIMEOUT_MS`.
    */
   async #unreadable(id: string, { cursor }: CachedFilter, caller: Caller): Promise<Error> {
     const { known, records, clock } = this.#deps
     cursor.stuckAtMs ??= clock.nowMs()
     if (clock.nowMs() - cursor.stuckAtMs < STALLED_TIMEOUT_MS) return retryFailure('filter_block')
+
     known.drop(id)
     await records.end(id, caller)
     return notFound()
@@ -238,7 +294,8 @@ export class Filters {
     limits: FilterLimits,
   ): Promise<(Changes & { pending?: Pick<FilterCursor, 'offsets' | 'transaction'> }) | undefined> {
     const { pending, pendingObjects } = this.#deps
-    const { from, transaction, offsets, sinceMs } = cursor
+    const { from, transaction, offsets } = cursor
+
     if (kind === 'blocks') return blockChanges({ from, until }, this.#deps)
     if (kind === 'logs') {
       const bounds = newLogsCriteria(logFilter(param, 0), 0)
@@ -249,23 +306,24 @@ export class Filters {
         limits.caller,
       )
     }
-    // Until then, one that another gateway has reported could pass for new.
+
+    // Report no transactions until this gateway has received all those before the cursor. Otherwise, a transaction that
+    // another gateway has already reported could appear to be new.
     if (pending.isBehind(offsets)) return { texts: [], end: from }
-    const all = pending.from(transaction)
-    const ends = new Map(offsets)
-    const recent = all.filter(
-      (one) =>
-        one.offsets.every(([stream, offset]) => offset >= (ends.get(stream) ?? 0)) &&
-        (one.atMs >= sinceMs || one.offsets.some(([stream]) => ends.has(stream))),
-    )
-    const endBefore = pending.end()
+
+    const buffered = pending.from(transaction)
+    const unreported = unreportedAt(cursor, buffered)
+    const bufferEnd = pending.end()
     const texts =
       param === true
-        ? await pendingObjects(recent, limits, RESPONSE_CHARACTERS_MAX)
-        : recent.map(({ hash }) => JSON.stringify(hash))
+        ? await pendingObjects(unreported, limits, RESPONSE_CHARACTERS_MAX)
+        : unreported.map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw retryFailure('no_master')
-    const next = recent[texts.length]
-    const reached = endBefore - (next === undefined ? 0 : all.length - all.indexOf(next))
+
+    // Move the cursor to the first transaction that did not fit into the response, or else to the end of the buffer.
+    const firstOmitted = unreported[texts.length]
+    const remaining = firstOmitted === undefined ? 0 : buffered.length - buffered.indexOf(firstOmitted)
+    const reached = bufferEnd - remaining
     const after = { transaction: reached, offsets: pending.position(offsets, pending.from(reached)) }
     return { texts: texts.filter((json) => typeof json === 'string'), end: from, pending: after }
   }
@@ -282,6 +340,19 @@ export class Filters {
   }
 }
 
+/** Selects the pending transactions that come after a cursor. */
+function unreportedAt({ offsets, sinceMs }: FilterCursor, transactions: readonly Announced[]): Announced[] {
+  const nextOffsets = new Map(offsets)
+  return transactions.filter((announced) => {
+    const isReported = announced.offsets.some(([stream, offset]) => offset < (nextOffsets.get(stream) ?? 0))
+    if (isReported) return false
+
+    // If the cursor has no offset in any stream with this transaction, the time of its announcement decides.
+    return announced.atMs >= sinceMs || announced.offsets.some(([stream]) => nextOffsets.has(stream))
+  })
+}
+
+/** Validates a call that installs a filter, and returns the kind and the parameter of that filter. */
 function wantedBy(
   method: string,
   params: unknown,
@@ -291,8 +362,11 @@ function wantedBy(
     readParams(params)
     return { kind: 'blocks', param: null }
   }
+
   if (method === 'eth_newPendingTransactionFilter')
     return { kind: 'transactions', param: readParams(params, optional(boolean, false))[0] }
+
+  // Decode the criteria only to validate them. The filter stores them as JSON.
   newLogsCriteria(readParams(params, required(logFilter))[0], logQueryLimit)
   return { kind: 'logs', param: minimalFilter((params as readonly (object | null)[])[0] ?? {}) }
 }

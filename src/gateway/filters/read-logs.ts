@@ -11,8 +11,13 @@ import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
-/** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
+/**
+ * How often a batch is tried. A replica that started after a reorg lacks the removed blocks, but another may
+ * have them.
+ */
 const ATTEMPTS_MAX = 4
+/** The text before the result in a successful response. */
+const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'
 
 /** Addresses and topics as the caller specified them. */
 export type LogCriteria = Readonly<Record<string, unknown>>
@@ -36,43 +41,56 @@ export async function readLogs(
     params: [{ blockHash: block.hash, address, topics }],
   }))
   const body = utf8(JSON.stringify(calls))
-  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++)
+
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     try {
       return await listsIn(await request(body, signal), blocks)
     } catch (error) {
       if (!(error instanceof RpcFailure)) throw error
+
       const { code } = error.error
       if (code === CODE.tooLarge && blocks.length > 1)
         return readHalves(blocks, criteria, { request, signal })
-      // Valid criteria and a block hash can fail with these codes only if the block is missing.
-      if (code !== CODE.server && code !== CODE.pruned) throw error
+
+      // With valid criteria and a block hash, these codes can only mean that the replica lacks the block.
+      const isBlockMissing = code === CODE.server || code === CODE.pruned
+      if (!isBlockMissing) throw error
     }
+  }
   return undefined
 }
 
+/** Reads the logs of a batch that was too large, in two halves. */
 async function readHalves(
   blocks: readonly BlockChange[],
-  ...rest: [LogCriteria, Parameters<typeof readLogs>[2]]
+  criteria: LogCriteria,
+  source: Parameters<typeof readLogs>[2],
 ): Promise<readonly string[] | undefined> {
   const half = Math.ceil(blocks.length / 2)
-  const first = await readLogs(blocks.slice(0, half), ...rest)
-  const second = first && (await readLogs(blocks.slice(half), ...rest))
-  return second && [...(first ?? []), ...second]
+  const first = await readLogs(blocks.slice(0, half), criteria, source)
+  if (first === undefined) return undefined
+
+  const second = await readLogs(blocks.slice(half), criteria, source)
+  return second && [...first, ...second]
 }
 
+/** Extracts each block's logs from the response to a batch, and marks those of removed blocks as removed. */
 async function listsIn(
   response: RpcResponse | undefined,
   blocks: readonly BlockChange[],
 ): Promise<readonly string[]> {
   if (response === undefined) throw retryFailure('no_replica')
+
   try {
     // A single error for the whole batch means that it exceeded a limit, as with criteria of thousands of
     // values.
     if (response.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks in one batch')
+
     const lists = []
     for (const [i, item] of response.items.entries()) {
       const text = (await listIn(item)).slice(1, -1)
-      // All values in a log are hex, so this text can only be the `removed` field.
+      // A textual replacement is safe: all other values in a log are hex, so only the `removed` field can
+      // match.
       lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
     }
     return lists
@@ -81,13 +99,18 @@ async function listsIn(
   }
 }
 
-/** @throws RpcFailure */
+/**
+ * Returns the JSON array of logs in the response to one `eth_getLogs`.
+ *
+ * @throws RpcFailure if the call has failed
+ */
 async function listIn(item: ResponseItem): Promise<string> {
-  // A replica that lacks the oldest blocks refers an unknown hash to a node.
+  // Treat a call that the replica wants forwarded as an unknown block. A replica does that if it lacks the
+  // oldest blocks.
   if (item.kind === 'forward') throw failed('server', 'unknown block')
   if (item.kind === 'retry' || item.kind === 'silent') throw retryFailure('no_replica')
+
   const text = fromUtf8(await collectBody({ body: textOf(item) }))
-  if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
+  if (text.startsWith(RESULT_PREFIX)) return text.slice(RESULT_PREFIX.length, -1)
   throw new RpcFailure((JSON.parse(text) as { readonly error: RpcError }).error)
 }
-const BEFORE = '{"jsonrpc":"2.0","id":1,"result":'

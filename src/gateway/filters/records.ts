@@ -1,8 +1,8 @@
 /**
  * Stores filter records on replicas (cluster/link/filter-records.ts). Each record is kept on two replicas, chosen by
  * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
- * gateway that has not cached a filter queries all replicas. Two masters get a copy, and take the replicas'
- * place while none responds.
+ * gateway that has not cached a filter queries all replicas. Two masters also get a copy, and store the
+ * records instead of the replicas while no replica responds.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#cluster/link/filter-records.ts'
@@ -16,9 +16,11 @@ import { responseText } from '#cluster/link/codec/response.ts'
 import { isResponsive, isStalled } from '#gateway/routing/members.ts'
 import type { MemberRole } from '#cluster/link/directory.ts'
 
+/** The number of replicas, and of masters, that store each record. */
 const COPIES = 2
 /** A replica has this long to acknowledge a filter record, plus the network's timeout. Then another one is tried. */
 const RECORD_TIMEOUT_MS = 300
+/** How long an operation is retried while too few replicas are reachable. */
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Interval between retries while too few replicas are reachable. */
 const RETRY_INTERVAL_MS = 20
@@ -27,6 +29,7 @@ const RETRY_INTERVAL_MS = 20
  * out.
  */
 const ATTEMPTS_MIN = 3
+/** How long an operation is still retried after a replica was last seen to be stalled. */
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 export interface FilterRecords {
@@ -36,8 +39,9 @@ export interface FilterRecords {
    */
   find(id: string, caller: Caller, untilMs?: number): Promise<FilterStatus | 'unknown'>
   /**
-   * Stores the record on two replicas, or on one if there is no other. If they have a newer record, returns
-   * that one.
+   * Stores the record on two replicas, or on one if there is no other, and returns the newest record that
+   * they have. Returns `ended` if the filter was uninstalled, and `unknown` if no member has stored the
+   * record.
    */
   keep(id: string, record: FilterRecord, caller: Caller): Promise<FilterRecord | 'ended' | 'unknown'>
   /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
@@ -57,13 +61,21 @@ export function createFilterRecords({
 }): FilterRecords {
   const responsive = (role: MemberRole = 'replica'): Link[] =>
     links.all(role).filter((link) => isResponsive(link, clock))
+
   /** Returns the responsive replicas, or else the responsive masters, or else all replicas. */
-  const alive = (): Link[] =>
-    [responsive(), responsive('master')].find(({ length }) => length > 0) ?? links.all('replica')
+  const alive = (): Link[] => {
+    const replicas = responsive()
+    if (replicas.length > 0) return replicas
+
+    const masters = responsive('master')
+    return masters.length > 0 ? masters : links.all('replica')
+  }
+
   const hasStalled = (): boolean => links.all('replica').some((link) => isStalled(link, clock))
+
   /**
-   * Retries while the result is `unknown`: a gateway that has just started is not yet connected to all
-   * replicas.
+   * Retries while the result is `unknown`, because a gateway that has just started is not yet connected to all
+   * replicas. Until `stallUntilMs`, a stalled replica extends the retries.
    */
   const withRetries = async <T>(
     attempt: () => Promise<T>,
@@ -74,12 +86,15 @@ export function createFilterRecords({
     for (let attempts = 1; ; attempts++) {
       const reply = await attempt()
       if (clock.nowMs() < stallUntilMs && hasStalled()) untilMs = clock.nowMs() + SILENT_MS
-      if (reply !== 'unknown' || (attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs) || signal.aborted)
-        return reply
+
+      const isExhausted = attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs
+      if (reply !== 'unknown' || isExhausted || signal.aborted) return reply
+
       await clock.sleep(RETRY_INTERVAL_MS)
     }
   }
-  /** Sends one request to a replica. Returns undefined if it does not respond. */
+
+  /** Sends one request to a member. Returns undefined if it does not respond. */
   const query = async (
     link: Link,
     request: FilterRequest,
@@ -92,49 +107,66 @@ export function createFilterRecords({
     const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterStatus }).result
   }
-  /** A replica that has been down for longer than the filter timeout holds no records. */
+
+  /**
+   * Returns false for a replica that has been down for longer than the filter timeout, whose records have all
+   * expired.
+   */
   const mayHoldRecords = (group: string): boolean =>
     times.isResponsive(group) ||
     1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
+
+  /** Sends a request to all members, and returns the newest record, or `unknown` if its absence is not certain. */
   const queryAll = async (request: FilterRequest, caller: Caller): Promise<FilterStatus | 'unknown'> => {
     const streams = [...new Set([...alive(), ...responsive('master')])]
     const replies = await Promise.all(streams.map((link) => query(link, request, caller)))
-    const reply = newestOf(replies)
-    if (reply !== null) return reply
-    const holders = links.members('replica').filter(mayHoldRecords)
-    const silent = holders.filter((group) => {
-      const own = streams.filter((link, i) => link.group === group && replies[i] !== undefined)
-      return own.length === 0 || own.length < (own[0]?.member.streams ?? 1)
+    const newest = newestOf(replies)
+    if (newest !== null) return newest
+
+    // No member has returned a record. If no replica can have one, a single reply is enough to confirm that.
+    const replicas = links.members('replica').filter(mayHoldRecords)
+    if (replicas.length === 0) return replies.includes(null) ? null : 'unknown'
+
+    // Otherwise the record may still exist if all of its copies could be on replicas that have not responded. Each
+    // stream of a replica has its own store, so all of them must have responded.
+    const silent = replicas.filter((group) => {
+      const responded = streams.filter((link, i) => link.group === group && replies[i] !== undefined)
+      return responded.length === 0 || responded.length < (responded[0]?.member.streams ?? 1)
     })
-    const isRuledOut =
-      holders.length === 0 ? replies.includes(null) : silent.length < Math.min(COPIES, holders.length)
-    return isRuledOut ? null : 'unknown'
+    return silent.length < Math.min(COPIES, replicas.length) ? null : 'unknown'
   }
-  /** Nothing waits for these copies, because a master may be busy with a block. */
+
+  /** Sends a record to two masters. It does not wait for them, because a master may be busy with a block. */
   const copyToMasters = (id: string, record: FilterRecord | 'ended', { callerKey }: Caller): void => {
     const request: FilterRequest =
       record === 'ended' ? { request: 'end', id } : { request: 'keep', id, record }
-    for (const link of holdersOf(id, responsive('master')).slice(0, COPIES))
+    for (const link of rankForFilter(id, responsive('master')).slice(0, COPIES))
       void query(link, request, { callerKey, signal: new AbortController().signal })
   }
+
   const keep: FilterRecords['keep'] = async (id, record, caller) => {
-    const rest = holdersOf(id, alive())
+    // Go through the members in their order for this filter, until enough of them have responded.
+    const untried = rankForFilter(id, alive())
     const replies: FilterStatus[] = []
-    while (replies.length < COPIES && rest.length > 0) {
-      const pending = rest.splice(0, COPIES - replies.length)
-      const some = await Promise.all(
-        pending.map((link) => query(link, { request: 'keep', id, record }, caller)),
+    while (replies.length < COPIES && untried.length > 0) {
+      const targets = untried.splice(0, COPIES - replies.length)
+      const results = await Promise.all(
+        targets.map((link) => query(link, { request: 'keep', id, record }, caller)),
       )
-      replies.push(...some.filter((reply) => reply !== undefined))
+      replies.push(...results.filter((reply) => reply !== undefined))
     }
+
     const newest = newestOf(replies)
     if (newest === null) return 'unknown'
+
     // Write again if one of the replicas lacks the newest record.
     const isSame = newest === 'ended' || replies.every((reply) => readsOf(reply) === newest.reads)
     if (!isSame) return keep(id, newest, caller)
+
     if (responsive().length > 0) copyToMasters(id, newest, caller)
     return newest
   }
+
   return {
     keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
     find: (id, caller, untilMs) =>
@@ -152,26 +184,34 @@ export function createFilterRecords({
  * possible, because all replicas of a generation or a site may stop at once. On-demand replicas come last, because
  * an autoscaler removes several at a time.
  */
-function holdersOf(id: string, streams: readonly Link[]): Link[] {
+function rankForFilter(id: string, streams: readonly Link[]): Link[] {
   const isOnDemand = ({ member }: Link): number => Number(member.isOnDemand === true)
   const ranked = streams
     .map((link) => ({ link, rank: rankOf(`${link.address} ${id}`) }))
     .toSorted((a, b) => isOnDemand(a.link) - isOnDemand(b.link) || a.rank - b.rank)
     .map(({ link }) => link)
-  const holders = ranked.filter(({ group }, i) => ranked.findIndex((other) => other.group === group) === i)
-  const feeds = holders.map(({ member }) => feedOf(member))
-  const apart = feeds.findIndex((feed) => feed !== feeds[0])
-  if (apart > 1) holders.splice(1, 0, ...holders.splice(apart, 1))
-  return holders
+
+  // Keep the first stream of each member.
+  const members = ranked.filter(({ group }, i) => ranked.findIndex((other) => other.group === group) === i)
+
+  // Move the first member of another feed to the second position.
+  const feeds = members.map(({ member }) => feedOf(member))
+  const otherFeedAt = feeds.findIndex((feed) => feed !== feeds[0])
+  if (otherFeedAt > 1) {
+    const moved = members.splice(otherFeedAt, 1)
+    members.splice(1, 0, ...moved)
+  }
+  return members
 }
 
-/** Rendezvous hashing: a replica that joins or leaves changes the holders of few filters. */
+/** Computes the score for rendezvous hashing, with which few filters move when a replica joins or leaves. */
 function rankOf(text: string): number {
   let hash = 0x811c9dc5 // FNV-1a
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193)
   return hash >>> 0
 }
 
+/** Returns `ended` if any member has reported that, or else the newest record, or null if there is none. */
 function newestOf(replies: readonly (FilterStatus | undefined)[]): FilterStatus {
   if (replies.includes('ended')) return 'ended'
   return replies.reduce<FilterStatus>(
@@ -180,6 +220,7 @@ function newestOf(replies: readonly (FilterStatus | undefined)[]): FilterStatus 
   )
 }
 
+/** Returns the version of the record in a reply, or -1 if the reply has no record. */
 function readsOf(reply: FilterStatus | undefined): number {
   return typeof reply === 'object' && reply !== null ? reply.reads : -1
 }

@@ -10,6 +10,7 @@ import { compareHeads } from '#ethereum/chain/block/decided-head.ts'
 const KEPT_MAX = 4_096
 
 export interface ServedHeads {
+  /** Records a newly served head. */
   served(head: HeadContext): void
   /** Returns the heads that were served after `from`, up to and including `until`, oldest first. */
   after(from: ServedPosition, until: ServedPosition): readonly ServedPosition[]
@@ -17,25 +18,32 @@ export interface ServedHeads {
 
 export function createServedHeads(): ServedHeads {
   let heads: ServedPosition[] = []
-  const behind = (at: ServedPosition): number => heads.findLastIndex((one) => compareHeads(one, at) <= 0) + 1
+
+  /** Returns the index of the first head after a position. */
+  const indexAfter = (position: ServedPosition): number =>
+    heads.findLastIndex((head) => compareHeads(head, position) <= 0) + 1
+
   /**
-   * Finds the first head after a cursor. The cursor may come from another gateway group, which counts its own
-   * feed switches and may serve another feed, so its position may be meaningless here.
+   * Returns the index of the first head after a cursor. The cursor may come from another gateway group, which counts
+   * its own feed switches and may serve another feed, so its position may be meaningless here.
    */
-  const firstAfter = (from: ServedPosition): number => {
+  const indexAfterCursor = (from: ServedPosition): number => {
     const { number, hash } = from.head
-    const at = behind(from)
-    const before = heads[at - 1]?.head
-    const next = heads[at]?.head
-    const fits =
-      before?.hash === hash || ((before?.number ?? 0) <= number && number <= (next?.number ?? number))
-    return fits ? at : heads.findLastIndex(({ head }) => head.number <= number) + 1
+    const index = indexAfter(from)
+
+    // Trust the position if the cursor's block fits between the heads around it. Otherwise search by block number.
+    const before = heads[index - 1]?.head
+    const next = heads[index]?.head
+    const isBetween = (before?.number ?? 0) <= number && number <= (next?.number ?? number)
+    if (before?.hash === hash || isBetween) return index
+    return heads.findLastIndex(({ head }) => head.number <= number) + 1
   }
+
   return {
     served(head) {
       heads.push(servedPositionOf(head))
       if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // trim rarely, because it copies the array
     },
-    after: (from, until) => heads.slice(firstAfter(from), behind(until)),
+    after: (from, until) => heads.slice(indexAfterCursor(from), indexAfter(until)),
   }
 }

@@ -1,8 +1,8 @@
 /**
- * Polling filters in a gateway of several processes (docs/reference/gateway-processes.md). A filter belongs to the worker that its id
- * maps to, and the others pass their calls on to that owner. Its cursor therefore stays in one place, and polls on
- * different connections repeat no change. If the owner does not respond, a worker serves the filter from its record
- * on the replicas, as another gateway would.
+ * Polling filters in a gateway of several processes (docs/reference/gateway-processes.md). A filter is owned
+ * by the worker that its id maps to, and the other workers forward their calls to that owner. Its cursor
+ * therefore stays in one process, and polls on different connections repeat no change. If the owner does not
+ * respond, a worker serves the filter from its record on the replicas, as another gateway would.
  */
 import { LRUCache } from 'lru-cache'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -15,18 +15,22 @@ import type { FilterLimits, Filters, FilterService, Poll } from './filters.ts'
 
 type Limits = Omit<FilterLimits, 'bound'>
 
+/** A call that a worker forwards to a filter's owner. */
 type Operation =
   | { readonly kind: 'uninstall' | 'criteria' }
   | {
       readonly kind: 'changes'
+      /** The head that the request is bound to. */
       readonly at: ServedPosition | undefined
+      /** The filter's state after an earlier poll in the same body, if there was one. */
       readonly end: CachedFilter | undefined
     }
 
 export type FilterMessage =
   | (Operation & { readonly id: string; readonly timeMs: number; readonly callerKey: CallerKey })
+  /** Reports that the response to a poll was sent, so that the owner advances the cursor. */
   | { readonly kind: 'sent'; readonly id: string; readonly end: CachedFilter }
-  /** Has no effect, but its reply arrives after every earlier message of that worker. */
+  /** Has no effect. Its reply arrives after every earlier message from the worker that receives it. */
   | { readonly kind: 'flush' }
 
 export type FilterReply = { readonly result: unknown } | { readonly error: RpcError }
@@ -75,28 +79,33 @@ export class SharedFilters implements FilterService {
   async changes(params: unknown, limits: FilterLimits, earlier?: Pick<Poll, 'end'>): Promise<Poll> {
     const id = filterIdOf({ params })
     if (id === undefined) return this.#own.changes(params, limits, earlier)
+
     const owner = ownerOf(id, this.#peers.count)
     if (owner === this.#peers.index) {
       await this.#flush(id, owner)
       return this.#own.changes(params, limits, earlier)
     }
+
     const bound = await limits.bound()
     const at = bound && servedPositionOf(bound)
     const reply = await this.#askOwner(params, { kind: 'changes', at, end: earlier?.end }, limits)
     if (reply === undefined) return this.#own.changes(params, limits, earlier)
+
     const { json, end } = reply.result as Omit<Poll, 'sent'>
     return { json, end, sent: () => void this.#peers.send(owner, { kind: 'sent', id, end }) }
   }
 
   /**
-   * Returns undefined if this worker must serve the call itself.
+   * Forwards a call to the filter's owner, and returns the reply. Returns undefined if this worker must serve
+   * the call itself, because it is the owner, the id is invalid, or the owner has not responded.
    *
-   * @throws RpcFailure the owner's
+   * @throws RpcFailure if the call has failed at the owner
    */
   async #askOwner(params: unknown, operation: Operation, { untilMs, caller }: Limits) {
     const { index, count } = this.#peers
     const id = filterIdOf({ params })
     if (id === undefined || ownerOf(id, count) === index) return undefined
+
     const message = { ...operation, id, timeMs: untilMs - this.#clock.nowMs(), callerKey: caller.callerKey }
     const reply = await this.#peers.send(ownerOf(id, count), message)
     if (reply !== undefined && 'error' in reply) throw new RpcFailure(reply.error)
@@ -112,16 +121,20 @@ export class SharedFilters implements FilterService {
     }
   }
 
+  /** Handles a message from the worker with index `from`, and returns the result for its reply. */
   async #serve(from: number, message: FilterMessage): Promise<unknown> {
     if (message.kind === 'flush') return undefined
     const { id } = message
+
     if (message.kind === 'sent') {
       if (this.#sending.peek(id) === from) this.#sending.delete(id)
       return this.#own.sentElsewhere(id, message.end)
     }
+
     const caller = { signal: new AbortController().signal, callerKey: message.callerKey }
     const limits = { untilMs: this.#clock.nowMs() + message.timeMs, caller }
     if (message.kind !== 'changes') return this.#own[message.kind]([id], limits)
+
     await this.#flush(id, from)
     const earlier = message.end && { end: message.end }
     const { json, end } = await this.#own.changes([id], { ...limits, bound: async () => message.at }, earlier)
@@ -129,10 +142,14 @@ export class SharedFilters implements FilterService {
     return { json, end }
   }
 
-  /** A caller can receive a response and poll through another worker before the first has reported it as sent. */
-  async #flush(id: string, polling: number): Promise<void> {
+  /**
+   * Waits for a `sent` message about this filter that another worker may have under way. This is necessary because a
+   * caller can receive a response, and poll again through `pollingWorker`, before that message has arrived here.
+   */
+  async #flush(id: string, pollingWorker: number): Promise<void> {
     const sender = this.#sending.get(id)
-    if (sender === undefined || sender === polling) return
+    if (sender === undefined || sender === pollingWorker) return
+
     await this.#peers.send(sender, { kind: 'flush' })
     if (this.#sending.peek(id) === sender) this.#sending.delete(id)
   }

@@ -8,8 +8,8 @@ import type { Clock } from '#base/io/clock.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { LARGE_BODY_BYTES } from '#ethereum/rpc/server/request-slots.ts'
 
-/** A queued body takes one place for each such part, so that the length of the queue bounds its memory. */
-const PLACE_BYTES = 16 * 1024
+/** A queued small body takes one queue entry for each this many bytes, so that the queue's length bounds its memory. */
+const QUEUE_ENTRY_BYTES = 16 * 1024
 
 export interface AdmissionRequest {
   readonly bodyBytes: number
@@ -17,19 +17,25 @@ export interface AdmissionRequest {
   readonly caller: Caller
 }
 
-/** `late`: the deadline has passed or the caller has disconnected. `full`: the queue has no place for it. */
+/** `late`: the deadline has passed or the caller has disconnected. `full`: the queue is full. */
 export type AdmissionOutcome = 'admitted' | 'late' | 'full'
 
 export class Admission {
+  /** The requests in flight. */
   readonly #slots: Semaphore
-  readonly #places: Semaphore | undefined
-  /** The gate has the same limit, but stops counting a body when its caller disconnects. */
+  /** The capacity of the queue. Undefined if no request may wait. */
+  readonly #queueEntries: Semaphore | undefined
+  /**
+   * The bytes of the large bodies in flight. The HTTP gate has the same limit, but stops counting a body when its
+   * caller disconnects, although the gateway may still be working on it.
+   */
   readonly #bodyBytes = new Semaphore(rpcLimits.largeBodiesBytesMax.value)
   readonly #clock: Clock
 
   constructor(limits: { readonly inFlightMax: number; readonly queuedMax: number }, clock: Clock) {
     this.#slots = new Semaphore(limits.inFlightMax, { fairShare: true })
-    this.#places = limits.queuedMax === 0 ? undefined : new Semaphore(limits.queuedMax, { fairShare: true })
+    this.#queueEntries =
+      limits.queuedMax === 0 ? undefined : new Semaphore(limits.queuedMax, { fairShare: true })
     this.#clock = clock
   }
 
@@ -51,6 +57,7 @@ export class Admission {
     const isLarge = bodyBytes > LARGE_BODY_BYTES
     if (isLarge && !this.#bodyBytes.isAvailable(caller.callerKey, bodyBytes)) return this.#queue(request)
     if (!this.#slots.tryAcquire(caller.callerKey)) return this.#queue(request)
+
     if (isLarge) this.#bodyBytes.forceAcquire(caller.callerKey, bodyBytes)
     return 'admitted'
   }
@@ -60,23 +67,26 @@ export class Admission {
     this.#slots.release(caller.callerKey)
   }
 
+  /** Waits in the queue, first until a large body fits within the limit on bytes, and then for a slot. */
   async #queue({
     bodyBytes,
     untilMs,
     caller: { callerKey, signal },
   }: AdmissionRequest): Promise<AdmissionOutcome> {
     const isLarge = bodyBytes > LARGE_BODY_BYTES
-    const places = isLarge ? 1 : Math.ceil(bodyBytes / PLACE_BYTES)
-    if (this.#places?.tryAcquire(callerKey, places) !== true) return 'full'
+    const entries = isLarge ? 1 : Math.ceil(bodyBytes / QUEUE_ENTRY_BYTES)
+    if (this.#queueEntries?.tryAcquire(callerKey, entries) !== true) return 'full'
+
     const claim = { caller: callerKey, signal, deadline: { clock: this.#clock, untilMs } }
     try {
       if (isLarge && (await this.#bodyBytes.acquire({ ...claim, weight: bodyBytes })) !== 'acquired')
         return 'late'
       if ((await this.#slots.acquire(claim)) === 'acquired') return 'admitted'
+
       if (isLarge) this.#bodyBytes.release(callerKey, bodyBytes)
       return 'late'
     } finally {
-      this.#places.release(callerKey, places)
+      this.#queueEntries.release(callerKey, entries)
     }
   }
 }

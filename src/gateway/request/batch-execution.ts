@@ -46,7 +46,10 @@ import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 const REFETCHES_MAX = 3
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
-/** No replica decodes these calls, and execution clients differ in the parameters that they accept. */
+/**
+ * The parameters of the transaction pool's methods. The gateway validates them itself, because no replica
+ * decodes these calls, and execution clients differ in what they accept.
+ */
 const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
   eth_sendRawTransaction: [required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))],
   txpool_content: [],
@@ -56,11 +59,15 @@ const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
 }
 
 export interface RequestLimits extends CallLimits {
+  /** The lowest head at which the request may be served. */
   readonly minBlock: number
 }
 
 export interface BatchDeps {
-  /** Who serves reads. */
+  /**
+   * The router, the forwarder and the other parts through which a read reaches a replica, a node or an
+   * upstream.
+   */
   readonly sources: CallRouteDeps
   readonly openHold: OpenHold
   readonly filters: FilterService
@@ -74,30 +81,43 @@ export interface BatchDeps {
   readonly clock: Clock
 }
 
+/**
+ * Produces the response to each call of one body; `batch-order.ts` decides when. To *settle* a call is to produce
+ * its response, and to *bind* the body is to fix the head at which its calls are read.
+ */
 export class BatchExecution {
-  /** The body's head, if a read failed because the nodes have left it. See hold.ts. */
+  /** The body's head, if a read failed because the nodes have left it in a reorg. See forward/hold.ts. */
   staleHead: HeadContext | undefined
-  /** The reads that failed for that reason. */
+  /** The reads that failed because the nodes have left `staleHead`. */
   readonly staleReads = new Set<Call>()
   readonly hold: Hold
+
   readonly #deps: BatchDeps
   readonly #isBatch: boolean
   readonly #budget: ResponseBudget
   readonly #limits: RequestLimits
+  #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
+
+  /** The result of sending `#toReplicas` to a replica. Undefined if the body has no such calls, or is not bound yet. */
   #bound: RouteResult | undefined
+  /** The calls for replicas, in the order of the response items in `#bound`. */
   #toReplicas: readonly Call[] = []
   #head: Promise<HeadContext | undefined> | undefined
-  /** Who else produced a response to a read. A response that a replica's has replaced does not count. */
-  #forwardedReads: boolean | 'upstream' = false
-  #hasMasterResponse = false
-  /** What was forwarded before the last `bind`. */
-  #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
-  #rebinds = 0
-  /** The routes of the calls that the body's replica has passed on, until each is taken. */
+  /** The routes of the calls that the body's replica could not serve. Each is removed when its call is settled. */
   #referrals: Promise<Map<Call, CallRoute>> | undefined
-  /** The calls that needed a node. They still count as such if a replica answers after a rebind. */
+  #rebinds = 0
+
+  /** Whether a node (true) or an upstream has served a read. A response that `rebind` has discarded does not count. */
+  #forwardedReads: boolean | 'upstream' = false
+  /** Whether a master has produced a response that `rebind` may not discard. */
+  #hasMasterResponse = false
+  /** The values of `#forwardedReads` and of the response budget at the last `bind`, which `rebind` restores. */
+  #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
+  /**
+   * The origin of each call that needed a node, for metrics. It stays even if a replica serves the call after a
+   * rebind.
+   */
   readonly #forwards = new Map<Call, Origin>()
-  #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
   constructor({ batch }: Pick<Calls, 'batch'>, limits: RequestLimits, deps: BatchDeps) {
     this.hold = deps.openHold(limits)
@@ -107,6 +127,7 @@ export class BatchExecution {
     this.#limits = limits
   }
 
+  /** Produces the response to a call, and adds where it came from and when it was ready. */
   async settle(call: Call): Promise<Settled> {
     const settled = await this.#settle(call)
     return { ...settled, origin: this.#forwards.get(call) ?? settled.origin, atMs: this.#deps.clock.nowMs() }
@@ -115,19 +136,27 @@ export class BatchExecution {
   #settle(call: Call): Promise<Settled> | Settled {
     if (call.where === 'replica') return this.#fromReplica(call)
     if (call.where === 'gateway') return this.#serveLocally(call)
-    if (call.where === 'filter') {
-      const bound = () => this.#headOfBody()
-      const { forwardLists = {} } = this.#limits.caller
-      const lists = [this.#deps.options, forwardLists, { denyMethods: forwardLists.deny }]
-      this.#filterCalls ??= createFilterCallHandler(
-        { ...this.#limits, filters: this.#deps.filters, bound },
-        (method) => denialOf({ method }, lists) !== undefined,
-      )
-      return this.#filterCalls(call)
-    }
+    if (call.where === 'filter') return this.#serveFilterCall(call)
+    return this.#servePoolCall(call)
+  }
+
+  #serveFilterCall(call: Call): Promise<Settled> {
+    const bound = () => this.#headOfBody()
+    const { forwardLists = {} } = this.#limits.caller
+    const lists = [this.#deps.options, forwardLists, { denyMethods: forwardLists.deny }]
+    this.#filterCalls ??= createFilterCallHandler(
+      { ...this.#limits, filters: this.#deps.filters, bound },
+      (method) => denialOf({ method }, lists) !== undefined,
+    )
+    return this.#filterCalls(call)
+  }
+
+  /** Serves a call that always goes to a master, such as a transaction or a read of the pool. */
+  #servePoolCall(call: Call): Promise<Settled> | Settled {
     const shape = POOL_PARAMS[call.method]
     const rejected = shape && paramsError(call.params, shape)
     if (rejected !== undefined) return failure(call, rejected)
+
     const { transactions } = this.#deps
     if (hasTrait(call.method, 'conditional'))
       return this.#fromMaster(call, (params, limits) => transactions.send(params, limits, call.method))
@@ -148,11 +177,16 @@ export class BatchExecution {
     return this.#forwardedReads || this.#hasMasterResponse
   }
 
-  /** Binds the following calls to the head of a replica's responses or, without those, to the head at their first use. */
+  /**
+   * Binds the following calls to the head at which a replica has served `toReplicas`. If `routed` is
+   * undefined, they are bound to the head that is served when the first of them needs one.
+   */
   bind(routed: RouteResult | undefined, toReplicas: readonly Call[]): void {
     this.#bound = routed
     this.#toReplicas = toReplicas
-    this.#head = this.#referrals = undefined
+    this.#head = undefined
+    this.#referrals = undefined
+
     this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#budget.bytes }
     this.staleHead = undefined
     this.staleReads.clear()
@@ -173,16 +207,18 @@ export class BatchExecution {
       const { verifiedNumber } = routed.response
       return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
     }
+
     const head = routed?.kind === 'standIn' ? routed.head : await this.#head
     if (head === undefined) return {}
+
+    // At a node head, only the blocks that the node's chain has in common with the replicas' can be verified.
     const { earlier, standIn } = this.#deps.sources
     const common = await earlier?.commonBlock(head)
-    return {
-      head,
-      ...(isNodeHead(head) && { verifiedNumber: Math.min(common?.number ?? 0, standIn.verifiedNumber ?? 0) }),
-    }
+    if (!isNodeHead(head)) return { head }
+    return { head, verifiedNumber: Math.min(common?.number ?? 0, standIn.verifiedNumber ?? 0) }
   }
 
+  /** Settles a read with its item of the replica's response, or routes it further if that item has no result. */
   async #fromReplica(call: Call): Promise<Settled> {
     const routed = this.#bound as RouteResult
     if (call.notification) return {}
@@ -190,32 +226,38 @@ export class BatchExecution {
     if (routed.kind === 'unavailable') return this.#unavailable(call)
     if (routed.kind === 'standIn')
       return prefersNode(call, this.#deps) ? this.#fromNodeFirst(call, routed) : this.#route(call, routed)
+
+    // Fail the call if its item is missing, which happens only with a faulty replica.
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
-    // Only a faulty replica omits an item.
     if (item === undefined) return failure(call, NO_REPLICA)
+
     const settled = await (item.kind === 'forward'
       ? this.#route(call, routed, item)
       : this.#fromItem(call, item, routed.head))
     return { origin: originOfItem(item, routed.isCached), ...settled }
   }
 
+  /** Serves a call that `--prefer-node` lists at a node, and falls back to the replicas. */
   async #fromNodeFirst(call: Call, routed: Routed): Promise<Settled> {
-    // The other half of the time is for a replica, in case the node hangs.
+    // Give the node half of the remaining time, so that a replica has the other half if the node hangs.
     const untilMs = (this.#deps.clock.nowMs() + this.#limits.untilMs) / 2
     const response = await this.#openRoute(call, routed, { untilMs }).fromNodes()
     if (response === undefined) return this.#route(call, routed)
+
     this.#forwards.set(call, originOfForward('preferred', response))
     return this.#forwardedResponse(call, response)
   }
 
+  /** Converts a replica's response item into the response to its call. */
   #fromItem(call: Call, item: ResponseItem, head: HeadContext): Promise<Settled> | Settled {
     if (item.kind === 'silent' || item.kind === 'forward') return {}
     if (item.kind === 'streamed') return { json: item.stream }
     if (item.kind === 'retry')
       return this.#isLate() ? failure(call, TIMED_OUT) : { json: item.json, retryLater: true }
-    return call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps)
-      ? this.#preconfirmed(call, head)
-      : this.#confirmed(call, item, head)
+
+    if (call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps))
+      return this.#preconfirmed(call, head)
+    return this.#confirmed(call, item, head)
   }
 
   #openRoute(
@@ -226,31 +268,35 @@ export class BatchExecution {
       untilMs = this.#limits.untilMs,
     }: { readonly item?: ForwardItem | undefined; readonly untilMs?: number },
   ): CallRoute {
-    const {
-      sources,
-      devNodeOverride,
-      options: { preconfirmations },
-    } = this.#deps
+    const { sources, devNodeOverride, options } = this.#deps
     const { caller, ownCalls } = this.#limits
-    const limits = { untilMs, caller, ownCalls }
-    const budget = this.#budget
-    const hold = this.hold
-    const mayStream = !this.#isBatch
-    const mayRevert = devNodeOverride.isActive()
-    return new CallRoute(
-      call,
-      { routed, item, limits, budget, hold, mayStream, isPassedOn: true, mayRevert, preconfirmations },
-      sources,
-    )
+    const context = {
+      routed,
+      item,
+      limits: { untilMs, caller, ownCalls },
+      budget: this.#budget,
+      hold: this.hold,
+      mayStream: !this.#isBatch,
+      isPassedOn: true,
+      mayRevert: devNodeOverride.isActive(),
+      preconfirmations: options.preconfirmations,
+    }
+    return new CallRoute(call, context, sources)
   }
 
+  /**
+   * Opens the routes of all calls that the body's replica could not serve. If there are several, it sends them to the
+   * replicas that store more in batches, instead of one by one.
+   */
   async #referTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
-    const routes = this.#toReplicas.flatMap((call, i) => {
+    const routes = new Map<Call, CallRoute>()
+    for (const [i, call] of this.#toReplicas.entries()) {
       const item = routed.kind === 'response' ? routed.response.items[i] : undefined
-      return item?.kind === 'forward' ? [[call, this.#openRoute(call, routed, { item })] as const] : []
-    })
-    if (routes.length > 1) await CallRoute.referTogether(routes.map(([, route]) => route))
-    return new Map(routes)
+      if (item?.kind === 'forward') routes.set(call, this.#openRoute(call, routed, { item }))
+    }
+
+    if (routes.size > 1) await CallRoute.referTogether([...routes.values()])
+    return routes
   }
 
   /** Routes a read that the body's replica has not served. */
@@ -258,25 +304,44 @@ export class BatchExecution {
     const { sources, transactions, devNodeOverride, options, clock } = this.#deps
     const { preconfirmations } = options
     const limits = this.#limits
-    const referrals = await (this.#referrals ??= this.#referTogether(routed))
+
+    this.#referrals ??= this.#referTogether(routed)
+    const referrals = await this.#referrals
     const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)
-    const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.current() }
+
+    // Try the other replicas first, and then the nodes and upstreams.
+    const { forwarder } = sources
+    const masters = sources.masters.current()
     const lists = [options, limits.caller.forwardLists ?? {}]
     const { logsMax } = sources.settings()
     let served =
       (await route.fromReplicas()) ??
       (await traceWithFetchedState(route)) ??
-      (await compose(route, { ...nodes, transactions, lists, logsMax, preconfirmations })) ??
+      (await compose(route, {
+        limits,
+        forwarder,
+        masters,
+        transactions,
+        lists,
+        logsMax,
+        preconfirmations,
+      })) ??
       this.#noMaster()
-    if (isForwarded(served) && !devNodeOverride.isActive(call))
-      served = await asIfWarm(route, served, { ...nodes, clock, mayRepeat: this.#rebinds < REFETCHES_MAX })
+
+    // If the call was forwarded for lack of state, make its response match what a replica with that state would return.
+    if (isForwarded(served) && !devNodeOverride.isActive(call)) {
+      const mayRepeat = this.#rebinds < REFETCHES_MAX
+      served = await asIfWarm(route, served, { limits, forwarder, masters, clock, mayRepeat })
+    }
+
     if (route.isStale) {
       this.staleHead = routed.head
       this.staleReads.add(call)
     }
     if (route.forwardedFor !== undefined)
       this.#forwards.set(call, originOfForward(route.forwardedFor, isForwarded(served) ? served : undefined))
+
     if (isForwarded(served)) return this.#forwardedResponse(call, served)
     const origin = route.hasCausedFetch ? FETCHED : originOfItem(served)
     return { ...(await this.#fromItem(call, served, routed.head)), origin }
@@ -286,6 +351,7 @@ export class BatchExecution {
   async #preconfirmed(call: Call, head: HeadContext): Promise<Settled> {
     const response = await this.#forward(call, { isOptional: true })
     if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })
+
     this.#forwards.set(call, originOfForward('unknown_transaction', response))
     const searched = { head, chainFrom: 0, preconfirmations: true }
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
@@ -300,27 +366,35 @@ export class BatchExecution {
     const { devNodeOverride } = this.#deps
     const json = item.kind === 'responded' ? item.json : item.parts
     if (!devNodeOverride.isActive(call)) return { json }
+
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
     this.#limits.caller.explain?.('checked the state read against the dev node')
     const limited = { ...call, params: withEndpointLimits(call, this.#deps.sources.settings()) }
     const response = await devNodeOverride.compare(own, limited, { ...this.#limits, head })
+
     if (response !== undefined || item.usedClient) this.#forwards.set(call, originOfForward('dev_node'))
     else if (!this.#forwards.has(call)) this.#forwards.set(call, CONFIRMED)
     return response === undefined ? { json } : this.#forwardedResponse(call, response)
   }
 
+  /** Converts the response to a forwarded read, and records whether a node or an upstream has produced it. */
   #forwardedResponse(call: Call, response: ForwardResponse): Settled {
-    if (!response.isOwn)
-      this.#forwardedReads = response.isUpstream ? 'upstream' : this.#forwardedReads || true
-    if (response.clientHead !== undefined) this.#hasMasterResponse = true // it may outlast a `rebind`
+    if (!response.isOwn) {
+      if (response.isUpstream) this.#forwardedReads = 'upstream'
+      else this.#forwardedReads ||= true
+    }
+
+    // Record a response that carries the node's head separately, because it may be kept after a `rebind`.
+    if (response.clientHead !== undefined) this.#hasMasterResponse = true
     return success(call, response)
   }
 
+  /** Serves a call at a master: with `send` if it submits a transaction, and otherwise by forwarding it unchanged. */
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
-    const response =
-      (await (send?.(call.params, this.#limits) ?? this.#forward(call, { mayStream: true }))) ??
-      this.#noMaster()
+
+    const request = send?.(call.params, this.#limits) ?? this.#forward(call, { mayStream: true })
+    const response = (await request) ?? this.#noMaster()
     if (!response.isOwn) this.#hasMasterResponse = true
     return success(call, response)
   }
@@ -346,10 +420,13 @@ export class BatchExecution {
     if (rejected !== undefined) return rejected
     if (call.method === 'eth_syncing')
       return success(call, { kind: 'result', json: JSON.stringify(encodeSyncing(this.#deps.syncStatus())) })
+
+    // The chain id is known only once a member has connected. Until then, wait for the first head.
     if (this.#deps.links.identity() === undefined) await this.#headOfBody()
     const identity = this.#deps.links.identity()
     if (identity === undefined) return this.#unavailable(call)
     if (call.method === 'eth_chainId') return result(call, BigInt(identity.chainId))
+
     const head = await this.#headOfBody()
     return head === undefined ? this.#unavailable(call) : result(call, head.head.number)
   }
@@ -370,6 +447,7 @@ export class BatchExecution {
       const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
       return retryError('no_read_lease', detail)
     }
+
     const { minBlock, caller } = this.#limits
     const served = router.boundNow({ minBlock: 0, caller })
     if (served !== undefined && served.head.number < minBlock) return BELOW_MIN
@@ -377,25 +455,33 @@ export class BatchExecution {
   }
 
   /**
-   * Returns the head of the replica's responses, if there are any. A body that has already waited for those
-   * does not wait again.
+   * Returns the head that the body is bound to. If the body was sent to a replica and got no head, this does
+   * not wait for one again, because the router already has.
    */
   #headOfBody(): Promise<HeadContext | undefined> {
+    if (this.#head !== undefined) return this.#head
+
     const { router } = this.#deps.sources
     const routed = this.#bound
-    this.#head ??= routed
-      ? Promise.resolve('head' in routed ? routed.head : router.boundNow(this.#limits))
-      : router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
+    if (routed === undefined)
+      this.#head = router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
+    else this.#head = Promise.resolve('head' in routed ? routed.head : router.boundNow(this.#limits))
     return this.#head
   }
 }
 
-/** Returns true if `--prefer-node` lists a call. One that needs the pool reaches the nodes by its usual route. */
+/**
+ * Returns true if `--prefer-node` lists a call. Calls that read the pool are excluded, because their usual
+ * route already leads to the nodes.
+ */
 export function prefersNode(call: Call, { preferNode }: BatchDeps): boolean {
   return isListed(call, preferNode()) && !needOf(call).isPending && nonceRequestOf(call) === undefined
 }
 
-/** Returns true for a replica's null, which with `--preconfirmations` is not the last word on a receipt. */
+/**
+ * Returns true if a replica has returned null and `--preconfirmations` is on, so that a node may still have a
+ * receipt.
+ */
 export function mayBePreconfirmed(item: ResponseItem, { options }: BatchDeps): boolean {
   return options.preconfirmations === true && item.kind === 'responded' && hasNullResult(item.json)
 }
@@ -418,6 +504,7 @@ function paramsError(params: unknown, shape: readonly Param<unknown>[]): RpcErro
   }
 }
 
+/** Builds the successful response to a call whose result is a quantity. */
 export function result(call: Call, quantity: number | bigint): Settled {
   return success(call, { kind: 'result', json: `"0x${quantity.toString(16)}"` })
 }

@@ -360,8 +360,10 @@ test('the reads of a batch move to the block that it reveals, unless they would 
   ] as const) {
     await using stage = await rig()
     stage.chain.includedIn = includedIn ?? Infinity
-    stage.client.answer = (method, [raw]) =>
-      method !== SEND ? { result: '0x1' } : raw === RAW ? accepted(raw) : failure('nonce too low')
+    stage.client.answer = (method, [raw]) => {
+      if (method !== SEND) return { result: '0x1' }
+      return raw === RAW ? accepted(raw) : failure('nonce too low')
+    }
     const outcome = stage.start(batch)
     assert.equal(await outcome(), 'held')
     assert.equal(stage.client.received(SEND).length, batch.filter(({ method }) => method === SEND).length)

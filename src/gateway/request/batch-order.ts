@@ -6,9 +6,10 @@
  * together as soon as one call needs that head. Only a call that waits for inclusion ends this section of the body,
  * and the next one is bound to a new head.
  *
- * Responses that are ahead of the served head are held at the end of their section (forward/hold.ts), so that their
- * waits overlap and no transaction is delayed. The reads are then repeated at the new head, unless they would see the
- * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
+ * A response that reveals a block above the served head is held until that block is served (forward/hold.ts).
+ * That happens at the end of its section, so that the waits overlap and no transaction is delayed. The reads
+ * are then repeated at the new head, unless they would see the effect of a later call there: a transaction of
+ * the body that this head includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { orAborted } from '#base/lib/abort.ts'
@@ -24,7 +25,7 @@ import { type Call, failure, isSettled, mapInChunks, ownCall, type Settled } fro
 import type { DevNodeOverride } from '#gateway/forward/dev-node-override.ts'
 import type { Hold } from '#gateway/forward/hold.ts'
 import { InternalReader } from '#gateway/forward/internal-reads.ts'
-import { deniedBy, isAheadOf, type NodeHead } from '#gateway/forward/node-head.ts'
+import { type Denied, deniedBy, isAheadOf, type NodeHead } from '#gateway/forward/node-head.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
 import { transactionHash } from '#gateway/transactions/raw-transaction.ts'
 import { nonceRequestOf } from '#gateway/transactions/next-nonce.ts'
@@ -42,9 +43,10 @@ export interface BatchContext {
 }
 
 /**
- * Settles each item of a body.
+ * Produces the response to each item of a body.
  *
- * @returns the responses in the order of the items and, if none was read at the body's head, the head that they waited for
+ * @returns the responses in the order of the items. If all responses of the last section were held, so that
+ * none was read at the body's head, `head` is the head at which they were released.
  */
 export async function runInOrder(
   items: readonly (Call | Settled)[],
@@ -53,6 +55,7 @@ export async function runInOrder(
   const calls = items.filter((item): item is Call => !isSettled(item))
   const responses = new Map<Call, Settled>()
   const { hold } = context.execution
+
   let head: HeadContext | undefined
   try {
     for (const section of splitWhere(calls, ({ method }) => WAITS_FOR_INCLUSION.test(method))) {
@@ -62,6 +65,7 @@ export async function runInOrder(
   } finally {
     hold.close()
   }
+
   return { settled: items.map((item) => (isSettled(item) ? item : (responses.get(item) as Settled))), head }
 }
 
@@ -85,6 +89,7 @@ class Section {
 
   /** Settles the calls. If all their responses were held, returns the head at which they were released. */
   async run(): Promise<HeadContext | undefined> {
+    // Run the calls in steps. A step is one call with a side effect, or a run of reads.
     const steps = splitWhere(this.#calls, (call, next) => hasSideEffect(call) || hasSideEffect(next))
     let isBound = false
     for (const step of steps) {
@@ -94,9 +99,14 @@ class Section {
       }
       await this.#settle(step.filter((call) => !this.#responses.has(call)))
     }
-    if (!this.#calls.some((call) => this.#clientHeadOf(call)) || !(await this.#holdResponses()))
-      return undefined
+
+    // Hold the responses that carry a node's head until that block is served.
+    if (!this.#calls.some((call) => this.#clientHeadOf(call))) return undefined
+    const areReleased = await this.#holdResponses()
+    if (!areReleased) return undefined
     if (this.#calls.every((call) => this.#clientHeadOf(call))) return this.#context.hold.releasedAt
+
+    // The other responses were read at an older head now, so repeat them at the new one if that is safe.
     if (await this.#mayAdvance()) {
       await this.#readAgain()
       await this.#holdStaleReads()
@@ -105,54 +115,81 @@ class Section {
     return undefined
   }
 
-  /** Fixes the head before any further side effect, by running the reads that may still move it. */
+  /**
+   * Binds the section to a head, and runs the reads of `step` together with all later reads that depend only
+   * on that head. Any of these reads may move the section to a later head, which must happen before the next
+   * side effect.
+   */
   async #bind(step: readonly Call[]): Promise<void> {
     const { execution, route, devNodeOverride } = this.#context
     const routed = this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas)
     execution.bind(routed, this.#toReplicas)
-    const isDue = new Set(step)
+
+    const inStep = new Set(step)
     const polls = pollsAfterSend(this.#calls)
-    const isPinned = (call: Call): boolean =>
+    const dependsOnlyOnHead = (call: Call): boolean =>
       !readsPool(call) && !devNodeOverride.isActive(call) && !polls.has(call)
     await this.#settle(
-      this.#calls.filter((call) => !hasSideEffect(call) && (isDue.has(call) || isPinned(call))),
+      this.#calls.filter((call) => !hasSideEffect(call) && (inStep.has(call) || dependsOnlyOnHead(call))),
     )
+
     if (routed !== undefined && 'head' in routed) await this.#holdDenials(routed.head)
     await this.#holdStaleReads()
   }
 
-  /** Repeats the reads at a later head if one has denied something that a node may have (forward/node-head.ts). */
+  /**
+   * Checks the denials at head `at`, which are the responses that report a block or a hash as not found. If a node has
+   * a later block, it waits for that block and repeats the reads (forward/node-head.ts).
+   */
   async #holdDenials(at: HeadContext): Promise<void> {
     const { nodeHead, hold, sources, limits } = this.#context
-    // A hash is usually unknown to the nodes too, which is no reason to delay a transaction.
-    const sends = this.#calls.some(({ method }) => isSubmission(method))
-    const denials = this.#toReplicas.flatMap((call) => {
-      // A response with a node's head is that node's own.
-      const what = this.#clientHeadOf(call) ? undefined : deniedBy(call, this.#responses.get(call)?.json, at)
-      return what === undefined || (what === 'hash' && sends) ? [] : { call, what }
-    })
+    const denials = this.#denialsAt(at)
     if (nodeHead === undefined || denials.length === 0) return
+
     const denied = denials.map(({ what }) => what)
     const block = await nodeHead.headFor(denied)
     if (block === undefined || !isAheadOf(at.head, block)) return
+
     let newest = block.number
     limits.caller.explain?.(`a node already has block ${newest}`)
     const served = () => sources.head.served() ?? at
+    /** Lists the denials of block numbers that a node has, but that are above a head. */
     const tooEarlyAt = ({ head }: HeadContext) =>
       denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
+
+    // Wait briefly for a denied hash, which the node's block may or may not have, but as long as allowed for a number.
     if (denied.includes('hash')) await orAborted(nodeHead.waitUnlessStalled(block, limits), hold.stopping)
     while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
       await hold.untilMoved(served())
-      // A reorg to a shorter branch may have removed the block.
+      // Read the nodes' head again, because a reorg to a shorter branch may have removed the awaited block.
       if (tooEarlyAt(served()).length > 0)
         newest = Math.min(newest, (await nodeHead.headFor(denied))?.number ?? newest)
     }
+
+    // Repeat the reads if the head has moved, and fail those that would still deny a block which a node has.
     const reached = served()
     const routingError = isAheadOf(at.head, reached.head) ? await this.#readAgain() : undefined
     for (const { call } of tooEarlyAt(routingError ? at : reached))
       this.#responses.set(call, failure(call, routingError ?? hold.error()))
   }
 
+  /** Lists the reads whose responses report something as not found that a block after `at` may have. */
+  #denialsAt(at: HeadContext): { readonly call: Call; readonly what: Denied }[] {
+    const sendsTransaction = this.#calls.some(({ method }) => isSubmission(method))
+    const denials = []
+    for (const call of this.#toReplicas) {
+      // Skip a response that carries a node's head, because it already comes from a node.
+      if (this.#clientHeadOf(call)) continue
+
+      // Do not delay a transaction for a denied hash, because the nodes usually do not know that hash either.
+      const what = deniedBy(call, this.#responses.get(call)?.json, at)
+      if (what === undefined || (what === 'hash' && sendsTransaction)) continue
+      denials.push({ call, what })
+    }
+    return denials
+  }
+
+  /** Repeats the reads at each new head for as long as some fail because the nodes have left the section's head. */
   async #holdStaleReads(): Promise<void> {
     const { execution, hold, sources } = this.#context
     let routingError: RpcError | undefined
@@ -161,9 +198,10 @@ class Section {
       await hold.untilMoved(tried)
       const next = sources.head.served()
       routingError = await this.#readAgain()
-      tried = execution.staleHead && next
+      tried = execution.staleHead === undefined ? undefined : next
     }
-    // The errors of these reads blame the node, but it was the gateway that could not repeat them.
+
+    // If the gateway could not repeat the stale reads, report that cause instead of their errors, which blame the node.
     const error = hold.shutdownError() ?? routingError
     if (error === undefined) return
     for (const call of execution.staleReads) {
@@ -172,45 +210,58 @@ class Section {
     }
   }
 
-  /** Waits until no response reveals a block that is not served. Returns false if one had to be replaced by an error. */
+  /**
+   * Waits until no response reveals a block that is not served. Returns false if one had to be replaced by an
+   * error.
+   */
   async #holdResponses(): Promise<boolean> {
     const { execution, hold } = this.#context
     let lastEffect = this.#lastEffect()
     let isComplete = true
+
     for (const [i, call] of this.#calls.entries()) {
       if (this.#clientHeadOf(call) === undefined || (await this.#releaseNonce(call))) continue
-      // A second read must not see the effect of a later call, and a second effect must not happen.
+
+      // If another block is served at the response's height, the call is sent again. That is not allowed for a
+      // call that has already had its effect, or for a read that would then see the effect of a later call.
       const mayRepeat = hasSideEffect(call) ? !this.#tookEffect(call) : i > lastEffect
       const askAgain = () => (mayRepeat ? execution.settle(call) : undefined)
       const held = this.#responses.get(call) as Settled
       const released = await hold.untilServed(held, askAgain)
-      // Client libraries retry after the hold's own error.
+
+      // If a call that has had its effect is not released, fail it with a timeout, because client libraries would retry
+      // after the hold's own error. Clear `atMs`, so that the time in the hold counts towards the call's latency.
       const hasRun = call.where === 'master' && this.#tookEffect(call)
-      // Without `atMs`, the time in the hold counts towards the call's latency.
-      this.#responses.set(call, {
-        ...(released ?? failure(call, hasRun ? TIMED_OUT : hold.error())),
-        origin: held.origin,
-        atMs: undefined,
-      })
+      const response = released ?? failure(call, hasRun ? TIMED_OUT : hold.error())
+      this.#responses.set(call, { ...response, origin: held.origin, atMs: undefined })
+
       isComplete &&= released !== undefined
       if (this.#tookEffect(call)) lastEffect = Math.max(lastEffect, i)
     }
     return isComplete
   }
 
-  /** Releases a pending nonce if the head is stalled below its block, so that wallets can still send (P3). */
+  /**
+   * Releases the response with a pending nonce without holding it, if the head is stalled below the node's
+   * block, so that wallets can still send (P3 in docs/internals/promises.md). Returns whether it has done so.
+   */
   async #releaseNonce(call: Call): Promise<boolean> {
     const { nodeHead, limits, hold } = this.#context
     const { clientHead, ...response } = this.#responses.get(call) as Settled
     if (nodeHead === undefined || clientHead === undefined || nonceRequestOf(call) === undefined) return false
+
     const isServed = await orAborted(nodeHead.waitUnlessStalled(clientHead, limits), hold.stopping)
     if (isServed !== false) return false
+
     limits.caller.explain?.(`did not wait for block ${clientHead.number}, because the head is stalled`)
     this.#responses.set(call, { ...response, atMs: undefined })
     return true
   }
 
-  /** Returns true if a response has revealed a block after the section's head, and the side effects let the reads follow. */
+  /**
+   * Returns true if the reads should be repeated at a later head: a response has revealed a block after the
+   * section's head, and no side effect since the first read rules that out.
+   */
   async #mayAdvance(): Promise<boolean> {
     const at = (await this.#context.execution.boundTo()).head?.head
     const isAhead = (call: Call): boolean => {
@@ -218,12 +269,17 @@ class Section {
       return at !== undefined && block !== undefined && block.number >= at.number && block.hash !== at.hash
     }
     const ahead = this.#calls.filter(isAhead)
-    // A filter continues from the earlier block and loses nothing, but `nonce too low` without a receipt is a loss.
+
+    // A filter call keeps the section at its head, unless the response to a transaction has revealed the block.
+    // The caller would otherwise get `nonce too low` but no receipt, whereas the filter only continues from an
+    // earlier block.
     const mayLeaveFilters = ahead.some(({ method }) => isSend(method))
     const allowsMove = (effect: Call): boolean =>
       effect.where === 'filter' ? mayLeaveFilters : isSubmission(effect.method)
     const effects = this.#effectsAfterRead()
-    // A dev node's state is read at its own head.
+
+    // Do not repeat a dev node's reads after a side effect, because they are read at its own head, which may
+    // include it.
     if (effects.length > 0 && this.#toReplicas.some(this.#context.devNodeOverride.isActive)) return false
     return ahead.length > 0 && effects.every(allowsMove)
   }
@@ -237,25 +293,24 @@ class Section {
   async #readAgain(): Promise<RpcError | undefined> {
     const { execution, route, limits, sources } = this.#context
     leaveBurst(limits)
+
+    // Send the reads again, together with a receipt lookup for each transaction that was sent after one of them.
     const polls = this.#effectsAfterRead().flatMap(receiptCallFor)
     const calls = [...this.#toReplicas, ...polls]
     const routed = calls.length === 0 ? undefined : await route(calls)
     if (routed !== undefined && !('head' in routed)) return execution.routingError(routed.kind)
+
+    // Keep the old responses if the new head may include one of those transactions.
     const items = routed?.kind === 'response' ? routed.response.items : []
-    const polled = routed && { routed, items: items.slice(this.#toReplicas.length) }
-    if (polled && !(await new InternalReader(sources).complete(polls, polled, limits)).every(isNoReceipt))
-      return undefined
+    if (routed !== undefined) {
+      const polled = { routed, items: items.slice(this.#toReplicas.length) }
+      const receipts = await new InternalReader(sources).complete(polls, polled, limits)
+      if (!receipts.every(isNoReceipt)) return undefined
+    }
+
+    // Replace the responses, and first cancel those that are streams.
     execution.rebind(routed)
-    const lastEffect = this.#lastEffect()
-    const reads = this.#calls.filter((call, i) => {
-      if (hasSideEffect(call) || !this.#responses.has(call)) return false
-      const block = this.#clientHeadOf(call)
-      const isFromPool = readsPool(call) && !foundInBlock(call, this.#responses.get(call) as Settled)
-      // The node's pool or head would now show the later transaction.
-      const isTooLate = i < lastEffect && (block !== undefined || isFromPool)
-      if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
-      return block === undefined ? call.where !== 'master' : block.hash !== routed?.head.head.hash
-    })
+    const reads = this.#readsToRepeat(items, routed?.head)
     for (const call of reads) {
       const { json } = this.#responses.get(call) as Settled
       if (typeof json === 'object' && 'cancel' in json) json.cancel()
@@ -264,16 +319,40 @@ class Section {
     return undefined
   }
 
+  /**
+   * Lists the settled reads whose responses must be replaced at a new head.
+   *
+   * @param items the replica's responses to `#toReplicas` at that head
+   */
+  #readsToRepeat(items: readonly ResponseItem[], at: HeadContext | undefined): Call[] {
+    const lastEffect = this.#lastEffect()
+    return this.#calls.filter((call, i) => {
+      if (hasSideEffect(call) || !this.#responses.has(call)) return false
+
+      // Do not ask a node again if its pool or its head would now show the transaction of a later call.
+      const block = this.#clientHeadOf(call)
+      const isFromPool = readsPool(call) && !foundInBlock(call, this.#responses.get(call) as Settled)
+      const isTooLate = i < lastEffect && (block !== undefined || isFromPool)
+      if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
+
+      // Repeat a response that carries a node's head only if that differs from the new head.
+      if (block !== undefined) return block.hash !== at?.head.hash
+      return call.where !== 'master'
+    })
+  }
+
   async #settle(calls: readonly Call[]): Promise<void> {
     await mapInChunks(calls, async (call) =>
       this.#responses.set(call, await this.#context.execution.settle(call)),
     )
   }
 
+  /** Returns the node's head that came with the response to a call, if the response depends on that head. */
   #clientHeadOf(call: Call): Settled['clientHead'] {
     return this.#responses.get(call)?.clientHead
   }
 
+  /** Returns the index of the last call that has had a side effect, or -1. */
   #lastEffect(): number {
     return this.#calls.findLastIndex((call) => this.#tookEffect(call))
   }
@@ -284,7 +363,10 @@ class Section {
     return first < 0 ? [] : this.#calls.slice(first).filter((call) => this.#tookEffect(call))
   }
 
-  /** Of the responses to a transaction, only a rejection comes with the node's head. */
+  /**
+   * Returns true if a call has had its side effect. A transaction has not if a block already included it, or
+   * if it was rejected, which is the only case in which its response carries the node's head.
+   */
   #tookEffect(call: Call): boolean {
     const isRejected = isSubmission(call.method) && this.#clientHeadOf(call) !== undefined
     const response = this.#responses.get(call)
@@ -296,35 +378,38 @@ function hasSideEffect({ repeatable }: Call): boolean {
   return !repeatable
 }
 
-/** Builds the call that tells whether a head includes the transaction that `call` has sent, if it has sent one. */
+/**
+ * Builds the receipt lookup for the transaction that `call` has sent. Returns an empty list if it has sent
+ * none.
+ */
 function receiptCallFor(call: Call): Call[] {
   const hash = isSubmission(call.method) ? transactionHash(call.params) : undefined
   return hash === undefined ? [] : [ownCall('eth_getTransactionReceipt', [hash])]
 }
 
 /**
- * Finds the polls for the receipt of a transaction that an earlier call sends. Before that call, only a node
- * can answer them.
+ * Finds the polls for the receipt of a transaction that an earlier call of the same section sends. They must
+ * not run before that call, because only a node could answer them then.
  */
 function pollsAfterSend(calls: readonly Call[]): ReadonlySet<Call> {
   const isPoll = ({ method }: Call): boolean => method === 'eth_getTransactionReceipt'
   const sent = new Set<unknown>()
   const polls = new Set<Call>()
+
   for (const call of calls.slice(0, calls.findLastIndex(isPoll) + 1)) {
     const { method, params } = call
     if (isSubmission(method)) sent.add(transactionHash(params))
-    if (
-      isPoll(call) &&
-      Array.isArray(params) &&
-      typeof params[0] === 'string' &&
-      sent.has(params[0].toLowerCase())
-    )
-      polls.add(call)
+
+    const hash: unknown = isPoll(call) && Array.isArray(params) ? params[0] : undefined
+    if (typeof hash === 'string' && sent.has(hash.toLowerCase())) polls.add(call)
   }
   return polls
 }
 
-/** A replica forwards the lookup of a transaction that is in none of its blocks. */
+/**
+ * Returns true if a receipt lookup has found nothing. A replica reports that either as null, or as a
+ * `forward` item if the transaction could still be in a block older than its own.
+ */
 function isNoReceipt(item: ResponseItem): boolean {
   if (item.kind === 'forward') return item.reason === 'old_block'
   return item.kind === 'responded' && hasNullResult(item.json)
@@ -341,11 +426,16 @@ function readsPool(call: Call): boolean {
 
 /** Returns true if a lookup has found its transaction in a block, which a reorg may have removed since. */
 function foundInBlock({ method }: Call, { json = '' }: Settled): boolean {
-  if (!hasTrait(method, 'lookup') || (typeof json === 'object' && 'next' in json)) return false
+  const isStream = typeof json === 'object' && 'next' in json
+  if (!hasTrait(method, 'lookup') || isStream) return false
+
   return (typeof json === 'string' ? json : fromUtf8(joinParts(json))).includes('"blockHash":"0x')
 }
 
-/** Lets the body be bound to a later head than the WebSocket messages that arrived with it. */
+/**
+ * Allows the body to be bound to a later head than its burst. A burst consists of the WebSocket messages that
+ * arrived together, which normally share one head.
+ */
 function leaveBurst({ caller }: RequestLimits): void {
   if (caller.burst !== undefined) caller.burst.head = undefined
 }

@@ -15,11 +15,11 @@ import { SOURCES } from '#gateway/calls/origin.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { NodeLoad } from '#gateway/status/node-load.ts'
 
-/** Callers can send any name, and nodes any code. */
+/** The label for unknown methods and error codes, which bounds the number of series. */
 const OTHER = 'other'
 const METHOD_LABELS: ReadonlySet<string> = new Set([...Object.keys(METHODS), ...PASS_THROUGH.keys(), OTHER])
 const CODE_LABELS: ReadonlySet<string> = new Set([...Object.values(CODE).map(String), OTHER])
-/** A read that failed with one of these codes was not served by anyone. */
+/** A read that failed with one of these codes counts as not served. */
 const UNSERVED: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 /** A method is failing if this many of its calls in a row were not served, the last of them this recently. */
 const FAILING = { calls: 3, withinMs: 15_000 }
@@ -28,14 +28,16 @@ const FAILING = { calls: 3, withinMs: 15_000 }
 interface CallKind extends ReadKind {
   readonly isRead: boolean
   readonly costClass: Method['costClass']
+  /** The labels of the counters and the histogram for all calls. */
   readonly labels: Pick<ReadKind, 'method' | 'source'>
+  /** The labels of the counter of forwarded calls. Undefined if the call was not forwarded. */
   readonly forwardLabels: { readonly method: string; readonly reason: ForwardReason } | undefined
 }
 
 interface RecordedRequest extends Pick<Caller, 'usage'> {
   readonly startMs: number
   readonly endMs: number
-  /** The number of its calls. */
+  /** The number of calls in the request. */
   readonly count?: number
 }
 
@@ -56,20 +58,29 @@ export class CallMetrics {
   record(method: string, outcome: Settled, { startMs, endMs, usage, count = 1 }: RecordedRequest): void {
     const { calls, duration, errors, forwarded } = this.#metrics
     const kind = this.#kindOf(method, outcome)
-    calls.add(1, kind.labels)
     const tookMs = (outcome.atMs ?? endMs) - startMs
+    calls.add(1, kind.labels)
     duration.observe(tookMs / 1_000, kind.labels)
+
+    // Estimate what the call would cost a node. The calls of a batch share the time that their replica took.
     if (kind.source !== 'gateway')
       this.#load.add(kind.costClass, kind.source === 'replica' ? tookMs / count : 0)
-    if (kind.forwardLabels !== undefined) forwarded.add(1, kind.forwardLabels)
+
+    if (kind.forwardLabels !== undefined) {
+      forwarded.add(1, kind.forwardLabels)
+      if (usage !== undefined) usage.forwarded++
+    }
+
     const code = outcome.json === undefined ? undefined : errorCodeIn(outcome.json)
-    if (code !== undefined)
+    if (code !== undefined) {
       errors.add(1, { ...kind.labels, code: CODE_LABELS.has(String(code)) ? String(code) : OTHER })
-    if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
-    if (usage !== undefined && code !== undefined) usage.errors++
+      if (usage !== undefined) usage.errors++
+    }
+
+    // Update the recent reads and the failing methods, which the status reports.
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
-    if (outcome.retryLater || code === CODE.timeout || code === CODE.internal)
-      this.#countFailure(kind.method, endMs)
+    const hasFailed = outcome.retryLater || code === CODE.timeout || code === CODE.internal
+    if (hasFailed) this.#countFailure(kind.method, endMs)
     else if (this.#failures.size > 0) this.#failures.delete(kind.method)
   }
 
@@ -77,22 +88,30 @@ export class CallMetrics {
     this.#failures.set(method, { calls: (this.#failures.get(method)?.calls ?? 0) + 1, atMs })
   }
 
-  /** Lists the methods that keep failing. A share of all requests would hide a wallet's few calls among the reads. */
+  /**
+   * Lists the methods that keep failing. Failures are counted by method, because an overall error rate would
+   * hide a wallet's few calls among the many reads.
+   */
   failingMethods(nowMs: number): string[] {
-    return [...this.#failures].flatMap(([method, { calls, atMs }]) =>
-      calls >= FAILING.calls && nowMs - atMs < FAILING.withinMs ? method : [],
-    )
+    return [...this.#failures]
+      .filter(([, { calls, atMs }]) => calls >= FAILING.calls && nowMs - atMs < FAILING.withinMs)
+      .map(([method]) => method)
   }
 
   recentReads(nowMs: number): ReadsSummary {
     return this.#reads.summary(nowMs)
   }
 
+  /**
+   * Returns the labels for a call, and creates them if its method, source and reason have not occurred together
+   * yet.
+   */
   #kindOf(name: string, { origin }: Settled): CallKind {
     const source = origin?.source ?? 'gateway'
     const reason = origin?.reason
     const kinds = this.#kinds.get(name) ?? (this.#kinds.get(OTHER) as CallKind[])
     for (const kind of kinds) if (kind.source === source && kind.reason === reason) return kind
+
     const method = METHOD_LABELS.has(name) ? name : OTHER
     const kind = {
       method,

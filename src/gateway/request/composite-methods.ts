@@ -28,13 +28,13 @@ export interface CompositeContext {
   readonly forwarder: Forwarder
   readonly transactions: Transactions
   readonly masters: readonly Link[]
-  /** Those of the gateway, and of the caller's API key. */
+  /** The method lists of the gateway, and of the caller's API key. */
   readonly lists: readonly ForwardLists[]
   readonly logsMax: number
   readonly preconfirmations?: boolean | undefined
 }
 
-/** Resolves to undefined if it needs a node, and none has responded. */
+/** Serves one method. Resolves to undefined if the call needs a node, and none has responded. */
 type Composite = (route: CallRoute, context: CompositeContext) => Promise<Served | undefined>
 
 /** Serves a read that is valid, and that no replica has served. */
@@ -45,27 +45,36 @@ export const compose: Composite = (route, context) => {
   return route.fromAnyone({ search: transactions.planPoolSearch(call, limits.caller.callerKey) })
 }
 
+/**
+ * Serves a call that depends on an account's next nonce. That nonce is determined from all nodes' pools and from the
+ * transactions that this gateway tracks, instead of by a single node.
+ */
 const withNextNonce: Composite = async (route, { transactions, limits }) => {
   const request = nonceRequestOf(route.call)
   if (request === undefined) return route.fromAnyone()
+
   route.forwardedFor = 'pending'
   const nonce = await transactions.pendingNonce(request.address, limits)
   if (request.withNonce === undefined || nonce?.kind !== 'result') return nonce
 
+  // The call is an `eth_fillTransaction`. Add the nonce, and try a replica before a node.
   const params = request.withNonce(JSON.parse(nonce.json) as string)
   const local = await fillAtReplica(route, params)
   if (local !== undefined) return { ...nonce, json: local }
 
   const served = await route.fromAnyone({ params })
   if (!isForwarded(served) || served.isOwn) return served
-  // The response depends on the later of the two nodes' heads.
+
+  // Report the later of the two nodes' heads, because the response depends on both.
   const isLater = (nonce.clientHead?.number ?? -1) > (served.clientHead?.number ?? -1)
   return isLater ? { ...served, clientHead: nonce.clientHead } : served
 }
 
 /**
- * Returns the JSON of a transaction that a replica has filled, now that it has its nonce. Wallets such as viem never send
- * one, so the node would otherwise estimate all their transactions. It still words every error.
+ * Lets a replica fill a transaction now that it has a nonce, and returns the result as JSON. Wallets such as
+ * viem never send a nonce, so the node would otherwise estimate all their transactions.
+ *
+ * Returns undefined if the replica fails, so that every error comes from the node and has its wording.
  */
 async function fillAtReplica(route: CallRoute, params: unknown): Promise<string | undefined> {
   if (route.lack?.reason !== 'pending') return undefined
@@ -80,7 +89,8 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   eth_fillTransaction: withNextNonce,
   eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
   async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
-    // With preconfirmations, the node may have a receipt from after the served head.
+    // Return null without asking a node if the masters can prove that the transaction is not mined. Skip that
+    // with preconfirmations, because the node may then have a receipt from after the served head.
     const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
     return isUnmined ? gatewayResult(null) : route.fromAnyone()
@@ -88,10 +98,11 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   async drover_transactionStatus(route, { transactions, limits }) {
     route.forwardedFor = 'pending'
     const status = await transactions.status((route.call.params as [string])[0], route.searched, limits)
-    // geth does not find the transactions that are older than its index.
-    return status === UNKNOWN && route.hasUnheardReplica()
-      ? gatewayError(retryError('no_replica_with_data'))
-      : status
+    // Do not report `unknown` while a replica that may have the transaction has not responded, because geth
+    // does not find transactions that are older than its index.
+    if (status === UNKNOWN && route.hasUnheardReplica())
+      return gatewayError(retryError('no_replica_with_data'))
+    return status
   },
   async eth_capabilities({ fallback, head }, { masters }) {
     return clusterCapabilities(fallback ? JSON.parse(fallback.json) : { head: toCheck(head.head) }, masters)

@@ -1,4 +1,8 @@
-/** Assembles the dispatcher (`dispatcher.ts`) with the response cache and, in a gateway group, the reads without a lease. */
+/**
+ * Assembles the dispatcher (`dispatcher.ts`) with the response cache. In a gateway group, it adds a second
+ * dispatcher, which reads finalized blocks without a read lease (`finalized-reads.ts`).
+ */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { ResponseCache } from '#gateway/cache/cache.ts'
 import type { Environment, GatewaySettings } from '#gateway/deps.ts'
 import { NodeHead } from '#gateway/forward/node-head.ts'
@@ -22,33 +26,48 @@ interface Deps
 }
 
 export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher {
-  const { head, group, devNodeOverride, methodLists, clock } = deps
+  const { head, group, filters, transactions, devNodeOverride, syncStatus, methodLists, clock } = deps
   const { links, masters, settings } = deps.members
   const { served, local, responses } = deps.reads
+
   const preferNode = () => methodLists?.().preferNode ?? NO_METHODS
-  const dispatcherOf = ({ sources, openHold }: typeof served, cache?: ResponseCache, nodeHead?: NodeHead) =>
-    createDispatcher({ ...deps, sources, openHold, cache, nodeHead, links, preferNode, options })
-  const leased = dispatcherOf(
-    served,
-    new ResponseCache(responses, { router: served.router, head }),
-    new NodeHead({ masters, head, clock }),
-  )
+  const common = { options, links, filters, transactions, devNodeOverride, syncStatus, preferNode, clock }
+
+  const leased = createDispatcher({
+    ...common,
+    sources: served.sources,
+    openHold: served.openHold,
+    cache: new ResponseCache(responses, { router: served.router, head }),
+    nodeHead: new NodeHead({ masters, head, clock }),
+  })
   if (group === undefined) return leased
+
+  const withoutLease = createDispatcher({
+    ...common,
+    sources: local.sources,
+    openHold: local.openHold,
+    cache: undefined,
+    nodeHead: undefined,
+  })
+
+  /** Returns the newest block that may be read without a lease, if there is one. */
+  const finalized = (): BlockRef | undefined => {
+    // A dev node can change or revert any block, so none is final.
+    if (devNodeOverride.isActive()) return undefined
+
+    // Use the older of the two, because the replicas may be behind a head that came from a node.
+    const ofGroup = group.lastKnown()?.finalized
+    const ofReplicas = head.local.served()?.finalized
+    if (ofReplicas && ofGroup && ofReplicas.number < ofGroup.number) return ofReplicas
+    return ofGroup
+  }
+
   return withFinalizedReads({
     head,
-    finalized() {
-      const leased = group.lastKnown()?.finalized
-      const own = head.local.served()?.finalized
-      // A dev node can change or revert any block, and replicas may be behind a node head.
-      return devNodeOverride.isActive()
-        ? undefined
-        : own && leased && own.number < leased.number
-          ? own
-          : leased
-    },
+    finalized,
     batchCallsMax: () => settings().batchRequestLimit,
     leased,
-    local: dispatcherOf(local),
+    local: withoutLease,
     clock,
   })
 }

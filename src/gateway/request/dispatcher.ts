@@ -58,8 +58,9 @@ export interface DispatchResult {
   /** Call it after the responses were written to the caller's connection, and only then. */
   readonly sent?: (() => void) | undefined
   /**
-   * True if nothing refers to the request's body any more. That is certain only if it was sent once, and a replica has
-   * responded to it: a link may still be writing the body of a hedged or abandoned attempt.
+   * True if nothing refers to the request's body any more, so that its buffer may be reused. That is certain
+   * only if the body was sent once and a replica has responded, because a link may still be writing the body
+   * of a hedged or abandoned attempt.
    */
   readonly isBodyUnused?: boolean
 }
@@ -67,7 +68,10 @@ export interface DispatchResult {
 export interface DispatcherDeps extends BatchDeps {
   /** Undefined if responses are not cached. */
   readonly cache: Pick<ResponseCache, 'route'> | undefined
-  /** Undefined if only finalized blocks are read. */
+  /**
+   * Checks "not found" responses against the nodes' head. Undefined if the dispatcher reads only finalized
+   * blocks.
+   */
   readonly nodeHead: NodeHead | undefined
 }
 
@@ -83,14 +87,18 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
   return {
     dispatch(input, limits) {
       const isRestricted = deniesServedMethod(deps.options) || deniesServedMethod(limits.caller.forwardLists)
-      if (input.kind === 'calls')
-        return (
-          (isRestricted ? undefined : serveAtOnce(deps, input, limits)) ??
-          dispatchCalls(deps, input, { limits })
-        )
+      if (input.kind === 'calls') {
+        const immediate = isRestricted ? undefined : serveAtOnce(deps, input, limits)
+        return immediate ?? dispatchCalls(deps, input, { limits })
+      }
+
+      // The body was only scanned for its method names. Parse it if any call may need a decision of its own.
       const mayPreferNode = input.methods.some((method) => mayBeListed(method, deps.preferNode()))
-      if (isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart)
-        return parseAndDispatch(deps, input, { limits })
+      const needsParsing =
+        isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart
+      if (needsParsing) return parseAndDispatch(deps, input, { limits })
+
+      // Fast path: send the body to a replica unparsed, and parse it only if the response cannot be passed through.
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         const passed = confirmsScan(routed) ? passThrough(deps, input, routed) : undefined
         return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
@@ -112,11 +120,14 @@ function serveAtOnce(
   limits: RequestLimits,
 ): DispatchResult | undefined {
   if (batch || call === undefined || isSettled(call)) return undefined
+
   const identity = deps.links.identity()
-  const head =
-    identity && call.method === 'eth_blockNumber' ? deps.sources.router.boundNow(limits) : undefined
-  const value = identity && call.method === 'eth_chainId' ? BigInt(identity.chainId) : head?.head.number
+  if (identity === undefined) return undefined
+
+  const head = call.method === 'eth_blockNumber' ? deps.sources.router.boundNow(limits) : undefined
+  const value = call.method === 'eth_chainId' ? BigInt(identity.chainId) : head?.head.number
   if (value === undefined) return undefined
+
   const rejected = validateLocalCall(call, limits)
   const { json, retryLater = false } = rejected ?? result(call, value)
   const jsons = json === undefined ? [] : [json]
@@ -124,8 +135,9 @@ function serveAtOnce(
 }
 
 /**
- * Returns false if a replica has found no calls in a scanned body, or a method that it does not serve. The scan then
- * took another name for the method, such as the first of two.
+ * Returns true if a replica's response is consistent with the scan of the body. It is not if the replica has
+ * found no calls, or a method that it does not serve. The scan has then mistaken another name for the method,
+ * such as the first of two `method` fields.
  */
 function confirmsScan(routed: RouteResult): boolean {
   if (routed.kind !== 'response' || routed.response.block === undefined) return false
@@ -149,14 +161,22 @@ interface DispatchOptions {
   readonly early?: RouteResult
 }
 
+/**
+ * Applies the policies to parsed calls, and sends them to one replica if all are reads, or else each to its own
+ * role.
+ */
 async function dispatchCalls(
   deps: DispatcherDeps,
   given: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
   let calls = applyPolicy(given, [deps.options, limits.caller.forwardLists ?? {}], deps.sources.coverage)
+
+  // Rewrite each `eth_getFilterLogs` as an `eth_getLogs`, and start over with the new body.
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
+
+  // Apply the API key's limit on block ranges, which needs the head to resolve tags.
   if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange)) {
     const head = await deps.sources.router.head(0, limits.caller, limits.untilMs)
     calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, {
@@ -164,39 +184,42 @@ async function dispatchCalls(
       traceFormat: deps.sources.settings().traceFormat,
     })
   }
+
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
-  const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
+
+  const needsDevNode = toReplicas.some(deps.devNodeOverride.isActive)
   const routed = early ?? (await routeCalls(deps, { ...calls, toReplicas }, limits))
-  const passed = isConfirmed ? undefined : passThrough(deps, calls, routed)
+  const passed = needsDevNode ? undefined : passThrough(deps, calls, routed)
   return passed ?? dispatchEach(deps, calls, { limits, early: routed })
 }
 
+/** Binds a body of reads to a head, and sends it to a replica unless one of its calls prefers a node. */
 async function routeCalls(
   deps: DispatcherDeps,
   { body, toReplicas }: { readonly body: Uint8Array; readonly toReplicas: readonly Call[] },
   limits: RequestLimits,
 ): Promise<RouteResult> {
-  const {
-    sources: { router },
-    devNodeOverride,
-  } = deps
-  const isConfirmed = toReplicas.some(devNodeOverride.isActive)
-  // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
-  const newest = isConfirmed ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
-  // Such a body is only bound to a head, and its calls are routed one by one.
+  const { devNodeOverride } = deps
+  const { router } = deps.sources
+
+  // With a dev node, wait until its newest block is served, and use that as `minBlock`. This also releases the body
+  // from an older head to which other WebSocket messages of the same burst were bound.
+  const needsDevNode = toReplicas.some(devNodeOverride.isActive)
+  const newest = needsDevNode ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
+
+  // If `--prefer-node` lists one of the calls, only bind the body to a head. Its calls are then routed one by one.
   if (toReplicas.some((call) => prefersNode(call, deps))) {
     const head = await router.head(Math.max(newest, limits.minBlock), limits.caller, limits.untilMs)
-    return head === undefined
-      ? { kind: 'unavailable' }
-      : { kind: 'standIn', head, silences: [], failures: [] }
+    if (head === undefined) return { kind: 'unavailable' }
+    return { kind: 'standIn', head, silences: [], failures: [] }
   }
-  return router.route(
-    body,
-    optionsFor(toReplicas, newest > limits.minBlock ? { ...limits, minBlock: newest } : limits),
-  )
+
+  const withMinBlock = newest > limits.minBlock ? { ...limits, minBlock: newest } : limits
+  return router.route(body, optionsFor(toReplicas, withMinBlock))
 }
 
+/** Replaces each `eth_getFilterLogs` of a body with an `eth_getLogs` that has the filter's criteria. */
 async function withLogCalls(
   { filters }: DispatcherDeps,
   calls: Calls,
@@ -227,21 +250,25 @@ function passThrough(
 ): DispatchResult | undefined {
   const { batch, count, methods } = input
   if (routed.kind !== 'response' || routed.response.items.length !== count) return undefined
+
   const jsons: ResponseText[] = []
   const outcomes: Settled[] = []
   for (const item of routed.response.items) {
     if (item.kind === 'forward' || item.kind === 'retry' || mayBePreconfirmed(item, deps)) return undefined
+
+    // Do not pass "not found" through if a later block may change it. Only the parameters show that, so for a scanned
+    // body, any such response counts. The body is then parsed, and this function is called again.
     const json = item.kind === 'silent' ? undefined : textOf(item)
     const i = outcomes.length
-    // Only the parameters tell whether a later block matters, so a scanned body comes back here once it is parsed.
-    if (
+    const mayChange =
       mayDeny(methods[i] ?? '', json) &&
       (input.kind !== 'calls' || deniedBy(input.items[i] as Call, json, routed.head))
-    )
-      return undefined
+    if (mayChange) return undefined
+
     outcomes.push({ json, origin: originOfItem(item, routed.isCached) })
     if (json !== undefined) jsons.push(json)
   }
+
   const { verifiedNumber, free } = routed.response
   return {
     batch,
@@ -252,7 +279,7 @@ function passThrough(
     head: routed.head,
     verifiedNumber,
     free,
-    // The body of parsed calls may have replaced one that was also sent.
+    // Only a scanned body counts, because a parsed one may be a rewrite of an original that was sent too.
     isBodyUnused: input.kind === 'scan' && routed.wasSentOnce === true,
   }
 }
@@ -266,12 +293,15 @@ async function dispatchEach(
   const limits = { ...given, ownCalls: new OwnCalls(calls.items.length) }
   const execution = new BatchExecution(calls, limits, deps)
 
+  // Use the response that a replica has already given for the first routing, and send the calls again for
+  // later ones.
   let unused = early
   const route = async (toReplicas: readonly Call[]): Promise<RouteResult> => {
     const routed = unused
     unused = undefined
     return routed ?? routeCalls(deps, { body: bodyOf(toReplicas, calls.batch), toReplicas }, limits)
   }
+
   const { sources, devNodeOverride, nodeHead } = deps
   const { settled, head: released } = await runInOrder(calls.items, {
     execution,
@@ -281,6 +311,7 @@ async function dispatchEach(
     devNodeOverride,
     nodeHead,
   })
+
   const responses = settled.filter((one) => one.json !== undefined)
   const withSentCallback = settled.filter(({ sent }) => sent !== undefined)
   const { head, verifiedNumber } = await execution.boundTo()

@@ -5,8 +5,8 @@
  * about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash of the block or
  * of one of its transactions. It is read at the local head (`head/local-head.ts`), which the response does not reveal.
  *
- * Invariant: a call that is served here has no tag, and its response never says that something is absent. All other
- * calls of the body wait for a lease as usual.
+ * Invariant: a call that is served here has no block tag, and its response never reports something as absent.
+ * All other calls of the body wait for a lease as usual.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
@@ -33,7 +33,7 @@ import { WAIT_MS } from '#gateway/routing/router.ts'
 export interface FinalizedReadsDeps {
   /** The group's head. */
   readonly head: HeadView
-  /** Returns the finalized block of the group's last known head, or undefined if no read can do without a lease. */
+  /** Returns the finalized block of the group's last known head, or undefined if every read needs a lease. */
   readonly finalized: () => BlockRef | undefined
   /** Dispatches at the group's head. */
   readonly leased: Dispatcher
@@ -50,10 +50,12 @@ export function withFinalizedReads(deps: FinalizedReadsDeps): Dispatcher {
     dispatch(input, limits) {
       const arrivedMs = clock.nowMs()
       const finalized = deps.finalized()
-      if (finalized === undefined || head.bind(arrivedMs, 0, limits.caller.burst) !== undefined)
-        return leased.dispatch(input, limits)
+      const usesLease = finalized === undefined || head.bind(arrivedMs, 0, limits.caller.burst) !== undefined
+      if (usesLease) return leased.dispatch(input, limits)
+
       const calls = input.kind === 'calls' ? input : readCalls(input.body, deps.batchCallsMax())
       if (typeof calls === 'string') return leased.dispatch(input, limits)
+
       const candidates = calls.items.flatMap((item) => candidateOf(item, finalized) ?? [])
       if (candidates.length === 0) return leased.dispatch(input, limits)
       return dispatchWithoutLease({ input, calls, candidates, finalized, arrivedMs }, limits, deps)
@@ -61,16 +63,21 @@ export function withFinalizedReads(deps: FinalizedReadsDeps): Dispatcher {
   }
 }
 
-/** A call that qualifies if each of its hashes belongs to a finalized block. */
+/**
+ * A call that can be served without a lease, provided that each of its hashes belongs to a finalized block.
+ */
 interface Candidate {
   readonly call: Call
   readonly hashes: readonly NamedHash[]
 }
 
+/** Returns undefined if a call needs a lease, whichever blocks its hashes belong to. */
 function candidateOf(item: Call | Settled, finalized: BlockRef): Candidate | undefined {
   if (isSettled(item) || item.where !== 'replica' || item.notification) return undefined
-  // Libraries call these when they connect.
+
+  // Serve methods with a constant result too, because libraries call them when they connect.
   if (hasTrait(item.method, 'constant')) return { call: item, hashes: [] }
+
   const need = needOf(item)
   if (!isExplicit(need) || need.blocks.some(({ number = 0 }) => number > finalized.number)) return undefined
   return { call: item, hashes: need.blocks.flatMap(({ named }) => named ?? []) }
@@ -84,38 +91,47 @@ interface Body {
   readonly arrivedMs: number
 }
 
+/** Serves the calls about finalized blocks at the local head, and leaves the others to wait for a lease. */
 async function dispatchWithoutLease(
   { input, calls, candidates, finalized, arrivedMs }: Body,
   limits: RequestLimits,
   { head, leased, local }: FinalizedReadsDeps,
 ): Promise<DispatchResult | string> {
-  // A head switch ends within a round trip, and the response can then name its head as usual.
+  // First wait briefly for a lease. If the group is only switching heads, the lease arrives within a round
+  // trip, and the response can then name its head as usual.
   const untilMs = Math.min(limits.untilMs, arrivedMs + WAIT_MS - (head.withoutLeaseMs?.() ?? 0))
   if (await head.wait(() => head.bind(arrivedMs, 0), untilMs, limits.caller.signal))
     return leased.dispatch(input, limits)
 
+  // Find the calls whose hashes all belong to finalized blocks.
   const isFinalized = createFinalityCheck(finalized, local, limits)
   const qualified = await mapInChunks(candidates, async ({ call, hashes }) =>
     (await Promise.all(hashes.map(isFinalized))).every(Boolean) ? [call] : [],
   )
   const items = qualified.flat()
   if (items.length === 0) return leased.dispatch(input, limits)
+
   limits.caller.explain?.(
     `no read lease: served calls about blocks up to finalized block ${finalized.number}`,
   )
-  // The results hold at every later head too, and meeting a minimum would reveal the local head.
+
+  // Ignore `minBlock`, because the results hold at every later head too, and enforcing it would reveal the local head.
   const read = await local.dispatch(subsetOf(calls, items), { ...limits, minBlock: 0 })
   if (typeof read === 'string') return read
+
   const answers = new Map<Call | Settled, Settled>()
   for (const [i, call] of items.entries()) {
     const outcome = read.outcomes?.[i]
     if (outcome !== undefined && holdsAtEveryHead(call, outcome)) answers.set(call, outcome)
   }
+
+  // Dispatch the body as usual, with those calls already settled.
   const rest = await leased.dispatch(
     { ...calls, items: calls.items.map((item) => answers.get(item) ?? item) },
     limits,
   )
   if (typeof rest === 'string') return rest
+
   const free = (): void => [read, rest].forEach((one) => one.free?.())
   return { ...rest, forwarded: rest.forwarded || read.forwarded, free }
 }
@@ -125,27 +141,37 @@ function subsetOf({ batch }: Calls, items: readonly Call[]): Calls {
   return { kind: 'calls', body: bodyOf(items, batch), batch, count: items.length, methods, items }
 }
 
-/** Returns the test of whether a hash belongs to a block up to `finalized`. The calls of a body share its lookups. */
+/**
+ * Returns a function that checks whether a hash belongs to a block up to `finalized`. It looks up each hash
+ * only once.
+ */
 function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, caller }: RequestLimits) {
   const lookups = new Map<string, Promise<boolean>>()
+
   const readField = async (method: string, param: string, field: string): Promise<unknown> => {
     const call = readCalls(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))) as Calls
     const { signal, callerKey } = caller
     const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, callerKey } })
+
     if (typeof found === 'string' || found.jsons[0] === undefined) return undefined
     const bytes = await collectBody({ body: found.jsons[0] }).catch(() => undefined) // the replica failed midway
     const value: unknown = bytes && JSON.parse(fromUtf8(bytes)).result?.[field]
     found.free?.()
     return value
   }
+
   const lookUp = async ({ hash, by }: NamedHash): Promise<boolean> => {
     const [method, field] =
       by === 'block' ? ['eth_getHeaderByHash', 'number'] : ['eth_getTransactionReceipt', 'blockNumber']
     const number = await readField(method, hash, field)
     if (typeof number !== 'string' || !(Number(number) <= finalized.number)) return false
-    // A block that a reorg has removed is found by its hash too, but its transactions are not.
-    return by !== 'block' || (await readField('eth_getHeaderByNumber', number, 'hash')) === hash.toLowerCase()
+    if (by !== 'block') return true
+
+    // Check that the block is canonical, because one that a reorg has removed is still found by its hash. That does not
+    // apply to the transactions of such a block.
+    return (await readField('eth_getHeaderByNumber', number, 'hash')) === hash.toLowerCase()
   }
+
   return (named: NamedHash): Promise<boolean> => {
     const key = `${named.by} ${named.hash}`
     const lookup = lookups.get(key) ?? lookUp(named)
@@ -154,9 +180,14 @@ function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, 
   }
 }
 
-/** Returns false for a response that reports something as absent or unavailable, which may also name the local head. */
+/**
+ * Returns true if a response that was read at the local head is the same at every later head. A response that
+ * reports something as absent or unavailable is not, and it may also name the local head.
+ */
 function holdsAtEveryHead({ method }: Call, { json, retryLater, isMissing }: Settled): boolean {
   if (json === undefined || retryLater || isMissing || hasNullResult(json)) return false
-  // Only a call that may be forwarded is passed on if its data is missing. Any other gets an error at once.
+
+  // Trust an error only for a method that can be forwarded, where missing data sets `isMissing`. For any other method,
+  // the replica reports missing data as an ordinary error.
   return methodOf(method)?.forwarded === true || errorCodeIn(json) === undefined
 }

@@ -36,7 +36,10 @@ export interface Handlers {
   takeUsageSamples(): UsageCounts
   /** Lists the contracts, functions and API keys whose calls needed a node most often in the last minute. */
   nodeConsumers(): readonly NodeConsumer[]
-  /** Applies the primary's grants to the limits on requests in flight, and returns how much of them is used. */
+  /**
+   * Applies the capacities that the primary process has granted this worker to its limits on requests in
+   * flight, and returns the current demand. See `routing/shared-slots.ts`.
+   */
   resizeSlots(grants: SlotGrants): SlotDemand
 }
 
@@ -51,16 +54,14 @@ interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' |
 
 /** Creates the handlers, and a function that summarizes their traffic for the status. */
 export function createHandlers(options: GatewaySettings, deps: Deps) {
-  const { metrics, isShort, clock, random, log } = deps
+  const { dispatcher, health, pins, status, shutdown, metrics, isShort, clock, random, log } = deps
   const { settings, publicCondition } = deps.members
   const { responses, served } = deps.reads
+
+  // Create the limits. The gate applies those per caller, and admission control those on all callers
+  // together.
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
   const admission = new Admission(limits, clock)
-  const calls = new CallMetrics(deps.meter, deps.load)
-  const consumers = new NodeConsumers()
-  const rate = createRate(clock)
-  const failures = createRate(clock)
-  const topics = new UsageSampler(random)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
     isShort,
@@ -70,23 +71,42 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
       if (reason === 'memory') responses.clear()
     },
   })
+
+  // Create the statistics that the handler updates for each request.
+  const calls = new CallMetrics(deps.meter, deps.load)
+  const consumers = new NodeConsumers()
+  const rate = createRate(clock)
+  const failures = createRate(clock)
+  const topics = new UsageSampler(random)
+
   const rewrite = options.lenientParams ? canonicalBody : undefined
   const rpcHandler = createRpcHandler(options, {
-    ...deps,
+    dispatcher,
     admission,
+    shutdown,
+    pins,
+    rewrite,
+    settings,
+    callerKeyOf: gate.callerKeyOf,
     calls,
     consumers,
     rate,
     failures,
     topics,
+    health,
+    status,
     refreshStatus: deps.worker?.refreshTotals,
-    rewrite,
-    settings,
     condition: publicCondition.now,
-    callerKeyOf: gate.callerKeyOf,
+    clock,
+    metrics,
+    meter: deps.meter,
+    tracer: deps.tracer,
   })
+
+  /** Waits until requests can be bound to a head, and returns false if that does not happen in time. */
   const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
     (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
+
   const handlers: Handlers = {
     handle: logErrors(rpcHandler.http, log),
     sockets: {
@@ -96,7 +116,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
       settings,
       rewrite,
       denialOf: (call, ofKey) => denialOf(call, [options, ofKey]),
-      watchSyncStatus: deps.health.watch,
+      watchSyncStatus: health.watch,
       gate,
       clock,
       random,
@@ -106,6 +126,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     takeUsageSamples: () => topics.take(),
     nodeConsumers: () => consumers.top(clock.nowMs()),
     resizeSlots(grants) {
+      // In both maps, the key `undefined` means all callers together.
       admission.resize(grants.get(undefined) ?? options.requestsInFlightMax)
       const callers: Map<string | undefined, SlotUse> = gate.resize(grants)
       const wanted = [...callers.values()].reduce((sum, use) => sum + use.wanted, 0)
@@ -116,6 +137,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
       log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })
     },
   }
+
   const traffic = () => ({
     requests: rate.total(),
     inFlight: admission.inFlight(),

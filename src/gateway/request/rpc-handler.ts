@@ -19,7 +19,7 @@ import {
   withHeader,
 } from '#ethereum/rpc/server/http.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
-import type { Admission } from './admission.ts'
+import type { Admission, AdmissionOutcome } from './admission.ts'
 import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/calls/calls.ts'
 import { type MethodScan, scanMethods } from '#gateway/calls/method-scan.ts'
 import { toCallSource } from '#gateway/forward/origin.ts'
@@ -50,6 +50,7 @@ export interface RpcHandlerDeps {
   /** Rewrites the body of an HTTP request before it is read. A WebSocket's session does so itself. */
   readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
   readonly settings: () => GatewayEnforced
+  /** Enforces the freshness that a request demands with `X-Session` or `X-Max-Lag`, which is called its pin. */
   readonly pins: FreshnessChecker
   readonly dispatcher: Dispatcher
   readonly admission: Admission
@@ -58,10 +59,14 @@ export interface RpcHandlerDeps {
   readonly calls: CallMetrics
   readonly consumers: NodeConsumers
   readonly meter: ScrapableMeter
+  /** Counts all requests. */
   readonly rate: Rate
+  /** Counts the requests that were rejected, timed out or must be retried. */
   readonly failures: Rate
+  /** Samples the methods and contracts that callers request. */
   readonly topics: UsageSampler
   readonly callerKeyOf: (request: HttpRequest) => CallerKey
+  /** Returns the condition that responses report to callers, if there is one. */
   readonly condition?: () => string | undefined
   readonly health: Pick<Health, 'ready'>
   readonly shutdown: Shutdown
@@ -90,6 +95,7 @@ export function createRpcHandler(
       input.body,
       (result) => finish(result, request.caller),
     )
+
   const status = (): RpcHttpResponse => json(200, JSON.stringify(deps.status()))
   const pages: Endpoints<HttpRequest> = {
     post: createPostHandler(dispatch, deps),
@@ -97,6 +103,7 @@ export function createRpcHandler(
     metrics: () => deps.meter.render(),
     more: { '/status': () => deps.refreshStatus?.().then(status) ?? status() },
   }
+
   return {
     http: (request) => handleHttp(request, options.bodyBytesMax, pages),
     async socket(body, caller: Caller) {
@@ -116,19 +123,20 @@ function readInput(
   deps: RpcHandlerDeps,
 ): MethodScan | Calls | string {
   const { batchRequestLimit } = deps.settings()
-  // A crafted body can mislead the scan, so it is of no use where a key has limits.
+
+  // Always parse the body if the API key has size limits, because a crafted body can mislead the scan.
   if (ofKey?.batchCalls || ofKey?.rangeBlocks)
     return readCalls(body, lowestLimit([batchRequestLimit, ofKey.batchCalls ?? 0]))
+
   const scan = scanMethods(body)
-  return scan === undefined || exceeds(scan.count, batchRequestLimit)
-    ? readCalls(body, batchRequestLimit)
-    : scan
+  if (scan === undefined || exceeds(scan.count, batchRequestLimit)) return readCalls(body, batchRequestLimit)
+  return scan
 }
 
 type PinnedCaller = Caller &
   Pick<HttpRequest, 'waitedMs' | 'releaseBody'> & { readonly pin?: Pin | undefined }
 
-/** Converts the result of a dispatch. */
+/** Converts the result of a dispatch into the response for HTTP or for a WebSocket. */
 type Finish<T> = (result: DispatchResult | string, caller: PinnedCaller) => T
 
 /**
@@ -153,22 +161,30 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
       caller,
       bodyBytes: input.body.length,
     }
-    let result: DispatchResult | string
-    // Proxies judge a backend by this call, so it waits neither in the queue nor for a fresher head.
+
+    // A health check bypasses admission control and the wait for a fresher head, because proxies judge a backend by it.
     const isHealthCheck = isSyncingCall(input)
-    const entry = isHealthCheck ? 'admitted' : waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
-    const admission = typeof entry === 'string' ? entry : await entry
-    if (isHealthCheck) result = await deps.dispatcher.dispatch(input, limits)
-    else if (admission === 'late') result = failAll(input, TIMED_OUT)
-    else if (admission === 'full') result = failAll(input, TOO_MANY)
-    else
+    let admission: AdmissionOutcome = 'admitted'
+    if (!isHealthCheck) {
+      const entry = waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
+      admission = typeof entry === 'string' ? entry : await entry
+    }
+
+    let result: DispatchResult | string
+    if (isHealthCheck) {
+      result = await deps.dispatcher.dispatch(input, limits)
+    } else if (admission !== 'admitted') {
+      result = failAll(input, admission === 'late' ? TIMED_OUT : TOO_MANY)
+    } else {
       try {
-        result = await (caller.pin === undefined
-          ? deps.dispatcher.dispatch(input, limits)
-          : dispatchPinned(input, { ...limits, pin: caller.pin }, deps))
+        if (caller.pin === undefined) result = await deps.dispatcher.dispatch(input, limits)
+        else result = await dispatchPinned(input, { ...limits, pin: caller.pin }, deps)
       } finally {
         deps.admission.release(limits)
       }
+    }
+
+    // Record the latency, and the outcome of each call.
     const endMs = clock.nowMs()
     metrics.requestDuration.observe((endMs - startMs) / 1_000)
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
@@ -176,11 +192,13 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
       deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
     deps.consumers.record(input, outcomes, recorded)
+
+    // Record the outcome of the request as a whole.
+    const mustRetry = typeof result === 'object' && result.retryLater
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
-    else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
-    const isLate = endMs >= limits.untilMs
-    if (admission !== 'admitted' || isLate || (typeof result === 'object' && result.retryLater))
-      deps.failures.count()
+    else if (typeof result === 'object') metrics.requests.add(1, mustRetry ? UNAVAILABLE : SERVED)
+    if (admission !== 'admitted' || endMs >= limits.untilMs || mustRetry) deps.failures.count()
+
     return finish(result, caller)
   }
 }
@@ -190,14 +208,14 @@ function isSyncingCall(input: MethodScan | Calls): boolean {
 }
 
 function outcomeAt(result: DispatchResult | string, index: number): Settled {
-  return typeof result === 'string'
-    ? { json: result }
-    : (result.outcomes?.[index] ?? { json: result.jsons[0] })
+  if (typeof result === 'string') return { json: result }
+  return result.outcomes?.[index] ?? { json: result.jsons[0] }
 }
 
 /** Creates the handler of JSON-RPC over HTTP, which also reads the freshness, tracing and explain headers. */
 function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<HttpRequest>['post'] {
   const render = createRenderer(deps)
+
   const dispatchTraced = async (
     span: Span,
     input: MethodScan | Calls,
@@ -206,34 +224,39 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
   ): Promise<RpcHttpResponse> => {
     const name = spanNameOf(input.body)
     const response = await dispatch(input, { minBlock, caller }, render)
+
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
     span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
     return response
   }
+
   return (request, minBlock) => {
     deps.rate.count()
     const body = deps.rewrite?.(request.body) ?? request.body
     const input = readInput(body, request instanceof AdmittedRequest ? request.sizes : undefined, deps)
     if (typeof input === 'string') return json(200, input)
+
     const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
     if (typeof pin === 'string')
       return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
+
     const span = deps.tracer?.begin(request.headers['traceparent'])
     const caller = new HttpCaller(request, deps.callerKeyOf(request), span?.traceparent)
     caller.pin = pin
     const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
     caller.explain = explanation?.add
+
     const response =
       span === undefined
         ? dispatch(input, { minBlock, caller }, render)
         : dispatchTraced(span, input, minBlock, caller)
-    return explanation
-      ? response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
-      : response
+    if (explanation === undefined) return response
+    return response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
   }
 }
 
+/** Returns the function that turns the result of a dispatch into an HTTP response with its headers. */
 function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
   const renderResponse = createResponseRenderer(deps.condition, deps.metrics.countRetry)
   return (result, caller) => {
@@ -261,6 +284,7 @@ function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
   }
 }
 
+/** Dispatches a body once the head is as fresh as its pin demands. Calls that all go to masters do not wait. */
 async function dispatchPinned(
   input: MethodScan | Calls,
   limits: RequestLimits & { readonly pin: Pin },
@@ -270,14 +294,17 @@ async function dispatchPinned(
     input.kind === 'calls' && input.items.every((item) => isSettled(item) || item.where === 'master')
   if (isPoolOnly || (await pins.waitFor(limits.pin, limits.caller.signal)))
     return dispatcher.dispatch(input, limits)
-  // A transaction in a batch of reads is rejected too: ethers requests the head in the same batch, and would
-  // report a failure.
+
+  // Reject the whole batch, including a transaction in it. ethers requests the head in the same batch, and would
+  // otherwise report a failure for a transaction that was sent.
   return failAll(input, TOO_OLD)
 }
 
+/** Responds to every valid call of a body with the same error. */
 function failAll(input: MethodScan | Calls, error: RpcError): DispatchResult | string {
   const calls = readCalls(input.body)
   if (typeof calls === 'string') return calls
+
   const rejections = calls.items.map((item) => (isSettled(item) ? item : failure(item, error)).json)
   return {
     batch: calls.batch,
@@ -287,6 +314,10 @@ function failAll(input: MethodScan | Calls, error: RpcError): DispatchResult | s
   }
 }
 
+/**
+ * The caller of an HTTP request. Its getters read from the request, which has a policy only if it came with an
+ * API key.
+ */
 class HttpCaller implements Caller {
   pin: Pin | undefined
   explain: Caller['explain']
@@ -328,7 +359,7 @@ class HttpCaller implements Caller {
     return this.#request instanceof AdmittedRequest ? this.#request.caller.account?.usage : undefined
   }
 
-  /** A getter, because the signal is expensive to create. */
+  /** The request's abort signal. It is read on demand, because it is expensive to create. */
   get signal(): AbortSignal {
     return this.#request.signal
   }
@@ -343,10 +374,12 @@ class HttpCaller implements Caller {
  * members by name, never by address.
  */
 class Explanation {
-  /** A set, because the calls of a batch repeat the same steps. */
+  /** The steps so far. A set removes the duplicates that the calls of a batch produce. */
   readonly #steps = new Set<string>()
 
-  readonly add = (step: string): void => void this.#steps.add(step)
+  readonly add = (step: string): void => {
+    this.#steps.add(step)
+  }
 
   text(): string {
     const all = [...this.#steps].join('; ') || 'served by the gateway'

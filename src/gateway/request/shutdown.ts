@@ -1,8 +1,9 @@
 /**
- * The end of a gateway's drain: gives an answer to every request that is still waiting, whatever it waits for.
+ * The end of a gateway's drain, which sends a response to every request that is still waiting.
  *
- * First, calls that wait for a receipt return their transaction's hash. A moment later the remaining requests fail.
- * A call that may have had an effect gets geth's timeout error, because "try again" would imply that it had none.
+ * First, calls that wait for a receipt return their transaction's hash. A moment later the remaining requests
+ * fail. A call that may have had an effect gets geth's timeout error, because "try again" would imply that it
+ * had none.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
@@ -17,6 +18,7 @@ const TIMED_OUT = { code: CODE.timeout, message: 'request timed out' }
 export class Shutdown {
   readonly #clock: Clock
   readonly #stopping = new AbortController()
+  /** For each request in progress, the function that rejects its calls. */
   readonly #waiting = new Set<() => void>()
   #isOver = false
 
@@ -29,44 +31,61 @@ export class Shutdown {
     return this.#stopping.signal
   }
 
-  /** Resolves like `run`, unless the shutdown comes first and `finish` renders a rejection of the calls in `body`. */
+  /**
+   * Runs a request, and resolves to its result. If the shutdown ends it first, it resolves to a rejection of
+   * the calls in `body` instead, which `finish` renders.
+   */
   track<T>(
     run: () => Promise<T>,
     body: Uint8Array,
     finish: (rejection: DispatchResult | string) => T,
   ): Promise<T> {
-    // This request has been waiting at the gate or in a WebSocket's queue.
+    // Do not start a request after the shutdown. It may have been waiting at the HTTP gate or in a
+    // WebSocket's queue.
     if (this.#isOver) return Promise.resolve(finish(rejectionOf(body, 'unstarted')))
+
     const work = run()
     return new Promise((resolve, reject) => {
       const answer = (): void => resolve(finish(rejectionOf(body, 'started')))
       this.#waiting.add(answer)
       work.then(
-        (result) => (this.#waiting.delete(answer), resolve(result)),
-        (error: unknown) => (this.#waiting.delete(answer), reject(error)),
+        (result) => {
+          this.#waiting.delete(answer)
+          resolve(result)
+        },
+        (error: unknown) => {
+          this.#waiting.delete(answer)
+          reject(error)
+        },
       )
     })
   }
 
-  /** Answers all waiting requests. Call it once the listeners accept no more. */
+  /** Responds to all waiting requests. Call it once the listeners accept no more. */
   async answerAll(): Promise<void> {
     this.#stopping.abort()
     if (this.#waiting.size > 0) await this.#clock.sleep(FINISH_MS)
+
     this.#isOver = true
     for (const answer of this.#waiting) answer()
     this.#waiting.clear()
   }
 }
 
+/** Builds the response that rejects the calls of a body. Only a call that cannot have had an effect may be retried. */
 function rejectionOf(body: Uint8Array, state: 'started' | 'unstarted'): DispatchResult | string {
   const calls = readCalls(body)
   if (typeof calls === 'string') return calls
+
   const error = retryError('shutting_down')
   const responses = calls.items
-    .map((item) =>
-      isSettled(item) ? item : failure(item, item.repeatable || state === 'unstarted' ? error : TIMED_OUT),
-    )
+    .map((item) => {
+      if (isSettled(item)) return item
+      const mayRetry = item.repeatable || state === 'unstarted'
+      return failure(item, mayRetry ? error : TIMED_OUT)
+    })
     .filter(({ json }) => json !== undefined)
+
   return {
     batch: calls.batch,
     jsons: responses.map(({ json }) => json as string),

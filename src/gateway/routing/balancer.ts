@@ -1,11 +1,14 @@
 /**
- * Load balancer over the holders of the served head, the replica streams that can serve it. Among the nearest
- * holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two Choices in Randomized
- * Load Balancing", 2001), because the least loaded of all would get the requests of all gateways at once. The
- * request spills over to a farther holder if that should respond sooner, because of the queue at the near one.
+ * Load balancer over the replica streams that can serve the served head, which the code calls its *holders*.
  *
- * A holder without the full state receives the requests that suit it, and others only while the rest are saturated.
- * It makes up for the heavy requests that it has been spared by taking more of those that suit it.
+ * Among the nearest holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two
+ * Choices in Randomized Load Balancing", 2001), because the least loaded of all would get the requests of all
+ * gateways at once. A request spills over to a farther holder if that should respond sooner, because of the
+ * queue at the near one.
+ *
+ * A holder without the full state receives the requests that suit it, and others only while the complete
+ * replicas are saturated. To even out the load, it gets a larger share of the heavy requests that suit it.
+ *
  * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
@@ -21,16 +24,23 @@ import type { Requirements } from './requirements.ts'
 
 type Lane = Requirements['lane']
 
-/** A round trip across a LAN or a zone adds less than this to one within a host, and one between zones usually more. */
+/**
+ * How much longer a round trip within a LAN or a zone may be than one within a host. Between zones it is
+ * usually more.
+ */
 const SAME_ZONE_MS = 0.3
+/** The initial estimate of a service time, and its lower bound. */
 const SERVICE_MS_FIRST = 0.1
 const SERVICE_MS_MIN = 0.001
 /** The factor by which one response moves the estimate of a service time. */
 const SERVICE_STEP = 1.25
-/** The most turns that holders without the full state make up for, so that only recent traffic counts. */
-const SKIPPED_TURNS_MAX = 64
+/** The limit of `#heavyDeficit`, so that only recent traffic counts. */
+const HEAVY_DEFICIT_MAX = 64
 
-/** One stream to a replica, with this gateway's circuit breaker and load count for it. */
+/**
+ * One stream to a replica that has the served head, with this gateway's circuit breaker and load count for
+ * it.
+ */
 export interface Holder {
   readonly link: Link
   readonly breaker: CircuitBreaker
@@ -48,13 +58,17 @@ export interface BalancerDeps {
 
 export class Balancer {
   readonly #deps: BalancerDeps
+
+  /** The state of each stream, which is kept while the stream is temporarily without the served head. */
   readonly #known = new WeakMap<Link, Holder>()
-  /** Cache, derived from `#addresses`. */
+  /** The holders of each part, cached until `#addresses` changes. */
   readonly #byPart = new Map<NeededPart, readonly Holder[]>()
   #addresses: readonly string[] = []
+
+  /** The round-robin counter. */
   #turn = 0
-  /** The heavy requests that holders without the full state would have had in an even spread, and have not. */
-  #skippedTurns = 0
+  /** How many fewer heavy requests the holders without the full state have received than in an even spread. */
+  #heavyDeficit = 0
   /** True if a holder lacked the full state when the holders were last listed. */
   hasOnDemand = false
 
@@ -71,21 +85,26 @@ export class Balancer {
     const all = this.holding(this.partFor(needs.part))
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
     if (able.length === 0) return undefined
+
     const chosen = this.#choose(able, needs)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen
+
+    // The chosen holder's circuit breaker is open, so choose another one if there is any.
     const closed = able.filter(({ breaker }) => !breaker.isOpen)
     return closed.length === 0 ? chosen : this.#choose(closed, needs)
   }
 
   /**
-   * Returns the part by which a body is routed. Replicas that each store one part share a body that needs both. It
-   * goes to the index first, because only that can check a transaction hash.
+   * Returns the part of the chain by which a body is routed. If the body needs all parts and no replica
+   * stores them all, it goes to a replica with the index first, because only that can check a transaction
+   * hash.
    */
   partFor(needed: NeededPart): NeededPart {
     if (needed !== 'all' || this.holding('all').length > 0) return needed
     return this.holding('index').length > 0 ? 'index' : 'headers'
   }
 
+  /** Returns the holders that store a part of the chain. */
   holding(part: NeededPart): readonly Holder[] {
     const addresses = this.#deps.head.holders()
     if (addresses !== this.#addresses) {
@@ -97,20 +116,24 @@ export class Balancer {
   }
 
   #list(part: NeededPart): readonly Holder[] {
-    const holders = this.#addresses.flatMap((address) => {
+    const holders: Holder[] = []
+    for (const address of this.#addresses) {
       const link = this.#deps.links.get(address)
-      if (link === undefined || !covers(link.member.holds ?? 'all', part)) return []
+      if (link === undefined || !covers(link.member.holds ?? 'all', part)) continue
+
       const holder = this.#known.get(link) ?? createHolder(link)
       this.#known.set(link, holder)
-      return holder
-    })
+      holders.push(holder)
+    }
+
     this.#byPart.set(part, holders)
     return holders
   }
 
-  /** A choice of one takes no turn, or retries and hedges would skew the round-robin. */
   #choose(holders: readonly Holder[], needs: Requirements): Holder {
+    // Do not advance the counter for a single candidate, or retries and hedges would skew the round-robin.
     if (holders.length === 1) return holders[0] as Holder
+
     this.#turn = (this.#turn + 1) & 0xfffffff
     const chosen = this.hasOnDemand
       ? this.#chooseByState(holders, needs)
@@ -121,8 +144,8 @@ export class Balancer {
   /** Chooses between the holders that have the full state and those that fetch it. */
   #chooseByState(holders: readonly Holder[], { lane, suitsOnDemand, needsComplete }: Requirements): Holder {
     const turn = this.#turn
-    const makesUp = lane === 'heavy' && this.#skippedTurns >= 1
-    if (suitsOnDemand && !makesUp) return soonest(holders, lane, turn)
+    const reducesDeficit = lane === 'heavy' && this.#heavyDeficit >= 1
+    if (suitsOnDemand && !reducesDeficit) return soonest(holders, lane, turn)
 
     const { complete, fetching } = Object.groupBy(holders, ({ link }) =>
       fetchesState(link) ? 'fetching' : 'complete',
@@ -131,9 +154,11 @@ export class Balancer {
 
     const withState = soonest(complete, lane, turn)
     const onDemand = soonest(fetching, lane, turn)
+
+    // Reduce the deficit with a request that suits an on-demand replica, unless that replica would be slower.
     if (suitsOnDemand) {
       if (delayMs(onDemand, lane) > delayMs(withState, lane) + SAME_ZONE_MS) return withState
-      this.#skippedTurns--
+      this.#heavyDeficit--
       return onDemand
     }
 
@@ -142,18 +167,20 @@ export class Balancer {
     if (!needsComplete && excess > routingLimits.completeExcessLoadMax.value) return onDemand
 
     const skipped = lane === 'heavy' ? fetching.length / complete.length : 0
-    this.#skippedTurns = Math.min(SKIPPED_TURNS_MAX, this.#skippedTurns + skipped)
+    this.#heavyDeficit = Math.min(HEAVY_DEFICIT_MAX, this.#heavyDeficit + skipped)
     return withState
   }
 }
 
 /**
- * Picks the nearest complete replica with the lowest name, unless it is much busier than `other`. A gateway does not
- * know the block of a transaction, but with this rule all gateways of a zone fill the same trace cache.
+ * Picks the holder for a trace: the nearest complete replica with the lowest name, unless it is much busier
+ * than `other`. All gateways of a zone then fill the same trace cache. They cannot distribute traces by block
+ * instead, because a gateway does not know the block of a transaction.
  */
 function tracingFirst(holders: readonly Holder[], other: Holder, turn: number): Holder {
   const complete = holders.filter(({ link }) => !fetchesState(link))
   if (complete.length === 0) return other
+
   const [near] = splitByZone(complete)
   const [name] = near.map(({ link }) => link.member.name).sort()
   const chosen = ofTwo(
@@ -161,6 +188,7 @@ function tracingFirst(holders: readonly Holder[], other: Holder, turn: number): 
     'heavy',
     turn,
   )
+
   const excess = loadOf(chosen, 'heavy') - loadOf(other, 'heavy')
   return excess > routingLimits.tracingExcessLoadMax.value ? other : chosen
 }
@@ -175,38 +203,48 @@ function soonest(holders: readonly Holder[], lane: Lane, turn: number): Holder {
   const [near, far] = splitByZone(holders)
   const chosen = ofTwo(near, lane, turn)
   if (far.length === 0) return chosen
+
   const other = soonest(far, lane, turn)
   return delayMs(other, lane) < delayMs(chosen, lane) ? other : chosen
 }
 
 /**
- * Splits holders into the nearest ones and the rest. Round trips alone cannot rank the zones of one region, because
- * jitter exceeds their differences. A holder on this host is known to be the nearest, so jitter cannot mislead there.
+ * Splits holders into the nearest ones and the rest.
+ *
+ * Round trips alone cannot rank the zones of one region, because jitter exceeds their differences. So the
+ * near holders are narrowed down further only if one of them is on this host, and therefore known to be the
+ * nearest.
  */
 function splitByZone(holders: readonly Holder[]): readonly [near: readonly Holder[], far: readonly Holder[]] {
   const [near, far] = splitByDistance(holders, roundTripOf)
+
   let limitMs = Number.POSITIVE_INFINITY
   for (const { link } of near)
     if (link.isSameHost) limitMs = Math.min(limitMs, distanceMs(link.roundTrip) + SAME_ZONE_MS)
+
   const isOutside = ({ link }: Holder): boolean => !link.isSameHost && distanceMs(link.roundTrip) > limitMs
   if (!near.some(isOutside)) return [near, far]
   return [near.filter((holder) => !isOutside(holder)), [...near.filter(isOutside), ...far]]
 }
 
 /**
- * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that idle holders take
- * turns, and the second by Fibonacci hashing.
+ * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that requests are
+ * spread over idle holders, and the second by Fibonacci hashing.
  */
 function ofTwo(holders: readonly Holder[], lane: Lane, turn: number): Holder {
   const { length } = holders
   if (length === 1) return holders[0] as Holder
+
   const offset = 1 + ((Math.imul(turn, 0x9e3779b1) >>> 16) % (length - 1))
   const first = holders[turn % length] as Holder
   const second = holders[(turn + offset) % length] as Holder
   return loadOf(second, lane) < loadOf(first, lane) ? second : first
 }
 
-/** Estimates what the network and the queue add to a response time. An idle holder is never avoided as slow. */
+/**
+ * Estimates what the network and the queue add to a response time. The service time counts only for queued
+ * requests, so a slow holder is not avoided while it is idle.
+ */
 function delayMs(holder: Holder, lane: Lane): number {
   return distanceMs(holder.link.roundTrip) + loadOf(holder, lane) * holder.serviceMs[lane]
 }
@@ -216,9 +254,9 @@ export function roundTripOf({ link }: Holder): RoundTripView {
 }
 
 /**
- * Updates a holder's service time with a response that took `tookMs`, to a request that found `load` there.
- * The estimate takes one step towards each sample, so it follows the median, and a long trace or a pause
- * moves it no more than any other response.
+ * Updates a holder's service time with a response that took `tookMs`, and whose request was sent at the given
+ * `load`. The estimate takes one step towards each sample, so it follows the median, and a long trace or a
+ * pause moves it no more than any other response.
  */
 export function observeResponse(
   { link, serviceMs }: Holder,
@@ -230,8 +268,8 @@ export function observeResponse(
 }
 
 /**
- * Estimates a holder's load. Heavy calls give way to light reads, so they do not count for light reads. For
- * heavy calls, the load that the replica reports from all gateways is added.
+ * Estimates a holder's load. A replica runs light reads before heavy calls, so heavy calls do not count for a
+ * light read. For a heavy call, the load that the replica reports from all gateways is added.
  */
 export function loadOf({ link, heavy }: Holder, lane: Lane): number {
   if (lane === 'light') return link.inFlight() - heavy

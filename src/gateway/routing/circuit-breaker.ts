@@ -26,6 +26,7 @@ export class CircuitBreaker {
   admits(nowMs: number): boolean {
     if (!this.isOpen) return true
     if (nowMs < this.#probeAtMs) return false
+
     this.#pause(nowMs, 2 * this.#pauseMs)
     return true
   }
@@ -36,7 +37,9 @@ export class CircuitBreaker {
 
   /** Records a failure, and returns whether it opened the breaker. */
   failed(nowMs: number): boolean {
-    if (++this.#failures !== FAILURES_MAX) return false
+    this.#failures++
+    if (this.#failures !== FAILURES_MAX) return false
+
     this.#pause(nowMs, PAUSE_MS_FIRST)
     return true
   }

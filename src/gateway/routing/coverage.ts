@@ -5,8 +5,9 @@
  *
  * Members that are discovered by gossip can join at any time, so with gossip the errors stay retryable.
  *
- * Replicas do not serve state either once the masters of their feed differ about a block (decision 103). Every member
- * that has read as far reports that, and the last status of a member counts while it is down.
+ * It also detects when the replicas' state is *suspect*, because the masters of their feed disagree about a
+ * block (decision 103). Replicas must not serve state then. Every member that has read the feed that far
+ * reports the disagreement, and the last status of a member still counts while it is down.
  */
 import { covers } from '#ethereum/chain/part.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -40,27 +41,44 @@ export class Coverage {
 
   /** Updates the conditions. Call it whenever a member sends its status. */
   check(): void {
-    const { links, clock, conditions, usesGossip } = this.#deps
+    const { links, clock, conditions } = this.#deps
     this.#suspectFeeds = (['replica', 'master'] as const)
       .flatMap((role) => [...links.all(role), ...links.lost(role)])
       .filter((link) => link.lastStatus()?.status.conditions?.includes('feed/masters-differ'))
       .map(({ member }) => feedOf(member))
+
     const nowMs = clock.nowMs()
     if (nowMs < this.#nextCheckMs) return
     this.#nextCheckMs = nowMs + CHECK_INTERVAL_MS
-    // A replica that has never connected may store anything.
-    const held = links.members('replica').map((address) => links.memberAt(address)?.holds ?? 'all')
+
+    this.#checkParts()
+    this.#checkFullState()
+    conditions.set('gateway/no-masters', links.members('master').length === 0)
+  }
+
+  /** Looks for a part of the chain that no replica stores. A replica that has never connected counts as storing all. */
+  #checkParts(): void {
+    const { links, conditions, usesGossip } = this.#deps
+    const stored = links.members('replica').map((address) => links.memberAt(address)?.holds ?? 'all')
     const part = (['state', 'index'] as const).find(
-      (needed) => held.length > 0 && !held.some((own) => covers(own, needed)),
+      (needed) => stored.length > 0 && !stored.some((own) => covers(own, needed)),
     )
+
     this.#missingPart = usesGossip ? undefined : part
     conditions.set('gateway/part-missing', part !== undefined, { part })
+  }
+
+  /**
+   * Reports a condition if only replicas without the full state are left. It does so only once a complete replica
+   * has been seen, because a cluster's first state sync may take days.
+   */
+  #checkFullState(): void {
+    const { links, conditions } = this.#deps
     const ready = links.all('replica').filter((link) => link.lastStatus()?.status.phase === 'ready')
-    const isHeld = ready.some(hasFullState)
-    // A cluster's first state sync may take days, and is no fault.
-    this.#hadFullState ||= isHeld
-    conditions.set('gateway/no-full-state', this.#hadFullState && !isHeld && ready.some(fetchesState))
-    conditions.set('gateway/no-masters', links.members('master').length === 0)
+    const hasComplete = ready.some(hasFullState)
+
+    this.#hadFullState ||= hasComplete
+    conditions.set('gateway/no-full-state', this.#hadFullState && !hasComplete && ready.some(fetchesState))
   }
 
   /** Returns true if the replicas' state at this head may be wrong. */
@@ -68,7 +86,7 @@ export class Coverage {
     return feed === undefined ? this.#suspectFeeds.length > 0 : this.#suspectFeeds.includes(feed)
   }
 
-  /** True if some methods have a `partError`. */
+  /** True if no replica stores some part of the chain, so that `partError` rejects some methods. */
   get lacksPart(): boolean {
     return this.#missingPart !== undefined
   }
@@ -81,7 +99,7 @@ export class Coverage {
     return { code: CODE.server, message }
   }
 
-  /** Returns false if no master can come without a change of the configuration. */
+  /** Returns false if no master can connect without a change of the configuration. */
   expectsMaster(): boolean {
     return this.#deps.usesGossip || this.#deps.links.members('master').length > 0
   }

@@ -18,11 +18,15 @@ const LIMITS = [
   'logsMax',
   'traceFilterBlocksMax',
 ] as const
+
 export type GatewayEnforced = Pick<
   RpcSettings,
   (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
 > & {
-  /** Undefined until a member has reported it. It changes once no replica has it any more. */
+  /**
+   * The format of `trace_*` results. It is undefined until a member has reported one, and changes only when
+   * no replica uses it any more.
+   */
   readonly traceFormat: TraceFormat | undefined
 }
 
@@ -31,11 +35,14 @@ export class EndpointSettings {
   readonly #reported = new Map<string, string>()
   #settings: GatewayEnforced = { ...DEFAULT_SETTINGS, traceFormat: undefined }
 
+  /** Returns the settings that are in effect. */
   readonly now = (): GatewayEnforced => this.#settings
 
   onStatus({ address }: Link, status: Status): void {
+    // Use a master's trace format until a replica has reported its own.
     if (status.kind === 'masterStatus' && status.traceFormat && this.#settings.traceFormat === undefined)
       this.#settings = { ...this.#settings, traceFormat: status.traceFormat }
+
     if (status.kind !== 'status' || status.phase !== 'ready') return
     const { settings = '' } = status
     if (this.#reported.get(address) === settings) return
@@ -47,13 +54,16 @@ export class EndpointSettings {
     if (this.#reported.delete(address)) this.#combine()
   }
 
+  /** Derives the settings from the replicas' reports, which are lists of `name=value`. */
   #combine(): void {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
     if (all.length === 0) return
+
     const valuesOf = (name: keyof GatewayEnforced): number[] =>
       all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
     const limits = LIMITS.map((name) => [name, lowestLimit(valuesOf(name)) ?? this.#settings[name]])
     const formats = [...this.#reported.values()].map(traceFormatIn)
+
     this.#settings = {
       ...Object.fromEntries(limits),
       traceFormat: formats.find((format) => format === this.#settings.traceFormat) ?? formats[0],

@@ -1,8 +1,11 @@
 /**
- * The links to all replicas and masters in the directory. The connection manager keeps them connected, and this
- * module validates each handshake. A member's first stream is at its address in the
- * directory, and its handshake reports how many more it has. A draining stream is retired at once, because
- * its replacement listens at the same address; requests in flight may still finish on it.
+ * The links to all replicas and masters in the directory. The connection manager keeps them connected, and
+ * this module validates each handshake.
+ *
+ * A member may have several *streams*: one connection for each of its RPC threads. The first is at the
+ * member's address in the directory, and its handshake reports how many there are. A draining stream is
+ * retired at once, because its replacement listens at the same address; requests in flight may still finish
+ * on it.
  *
  * The first member determines the cluster, chain, genesis and generation. Members of another cluster are
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
@@ -25,7 +28,10 @@ import type { SharedChoice } from '#gateway/shared-choice.ts'
 /** How long a draining member may take to finish its requests. Longer than a replica's own drain. */
 const DRAIN_TIMEOUT_MS = 30_000
 const DRAIN_CHECK_MS = 1_000
-/** A member's first start on a busy machine takes up to eight seconds. */
+/**
+ * How long a member may be unreachable before that is logged. Its first start on a busy machine takes up to
+ * eight seconds.
+ */
 const WARN_AFTER_MS = 10_000
 const FEED_ID_CHARACTERS = 8
 
@@ -46,11 +52,13 @@ export interface LinksOptions {
   /** The gateway's name in handshakes. */
   readonly gateway: string
   readonly secret: string | undefined
+  /** Whether members of several feeds are accepted, as in a gateway group. Default: `one`. */
   readonly feeds?: 'one' | 'several'
 }
 
 export interface LinksEvents extends Omit<LinkEvents, 'onOpen'> {
   readonly onLost: (link: Link) => void
+  /** Called when a request on any link has become slow. See `RequestDeps.onWaiting`. */
   readonly onWaiting?: (waitedMs: number) => void
 }
 
@@ -80,17 +88,22 @@ export class Links {
   readonly #deps: LinksDeps
   readonly #scope: Scope
   readonly #isOneFeed: boolean
+
+  /** The connected streams, by address. */
   readonly #links = new Map<string, Link>()
   /**
-   * By member address: the abort controller of each stream, in stream order. An address may change its role.
+   * The abort controller of each stream, by member address and in stream order. There is a map for each role,
+   * because an address may change its role.
    */
   readonly #streams: Record<MemberRole, Map<string, AbortController[]>> = {
     replica: new Map(),
     master: new Map(),
   }
+  /** The addresses in the directory. */
   readonly #members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
   /** The last link to each member, by address. It may be closed. */
   readonly #lastLinks = new Map<string, Link>()
+
   #identity: Identity | undefined
   #events!: LinksEvents
 
@@ -127,7 +140,9 @@ export class Links {
   /** Returns the last link to each member that is in the directory, but no longer connected. */
   lost(role: MemberRole): Link[] {
     const connected = new Set(this.all(role).map(({ group }) => group))
-    return this.#members[role].flatMap((group) => (!connected.has(group) && this.#lastLinks.get(group)) || [])
+    return this.#members[role]
+      .filter((group) => !connected.has(group))
+      .flatMap((group) => this.#lastLinks.get(group) ?? [])
   }
 
   /** Returns the addresses that are currently in the directory. */
@@ -165,14 +180,17 @@ export class Links {
     }
   }
 
+  /** Applies a change of the directory: disconnects the members that have left, and connects to the new ones. */
   #follow(role: MemberRole, next: readonly string[]): void {
     const before = this.#members[role]
     this.#members[role] = next
+
     for (const address of before) {
       if (next.includes(address)) continue
       this.#keepStreams(role, address, 0)
       this.#lastLinks.delete(address)
     }
+
     for (const address of next) if (!before.includes(address)) this.#keepStreams(role, address, 1)
   }
 
@@ -180,8 +198,10 @@ export class Links {
   #keepStreams(role: MemberRole, group: string, count: number): void {
     const kept = this.#streams[role].get(group) ?? []
     this.#streams[role].set(group, kept)
+
     while (kept.length > count) kept.pop()?.abort()
     if (count === 0) this.#streams[role].delete(group)
+
     while (kept.length < count) {
       const address = threadAddress(group, kept.length)
       const leave = new AbortController()
@@ -191,11 +211,13 @@ export class Links {
     }
   }
 
+  /** Connects a stream, and reconnects it until it is removed. Each kind of failure is logged only once in a row. */
   #keepConnected(stream: Stream, signal: AbortSignal): Promise<void> {
     const { role, address, left } = stream
     const { gateway: name, secret } = this.#options
     const { log } = this.#deps
     let logged: string | undefined
+
     return keepConnected(
       () => {
         const cluster = this.#isOneFeed ? this.#identity?.cluster : undefined
@@ -210,7 +232,8 @@ export class Links {
           return ended
         },
         onFailure({ code, message: error }, failingMs) {
-          if (/^(gateway|handshake)\//.test(code)) {
+          const isRejected = /^(gateway|handshake)\//.test(code)
+          if (isRejected) {
             if (error !== logged) log.error(`${role} rejected`, { address, error })
             logged = error
           } else if (failingMs >= WARN_AFTER_MS && logged !== 'unreachable') {
@@ -239,8 +262,12 @@ export class Links {
     const { role, address, group, left } = stream
     const retired = Promise.withResolvers<'retired'>()
     const leave = (): void => retired.resolve('retired')
-    // A retired link only finishes its requests. Its events would recreate state that `onLost` has dropped.
+
+    // Ignore the events of a retired link, because they would recreate state that `onLost` has dropped.
     const isCurrent = (from: Link): boolean => this.#links.get(address) === from
+    const onMove: LinkEvents['onMove'] = (move, from) => {
+      if (isCurrent(from)) events.onMove?.(move, from)
+    }
     const link = createLink(
       connection,
       host,
@@ -254,11 +281,16 @@ export class Links {
           events.onStatus(from, status)
           if (status.phase === 'draining') leave()
         },
-        onFeedEnd: (nonce, next, from) => isCurrent(from) && events.onFeedEnd(nonce, next, from),
-        onPending: (from, batch) => isCurrent(from) && events.onPending?.(from, batch),
-        ...(events.onMove && { onMove: (move, from) => isCurrent(from) && events.onMove?.(move, from) }),
+        onFeedEnd: (nonce, next, from) => {
+          if (isCurrent(from)) events.onFeedEnd(nonce, next, from)
+        },
+        onPending: (from, batch) => {
+          if (isCurrent(from)) events.onPending?.(from, batch)
+        },
+        ...(events.onMove && { onMove }),
       },
     )
+
     if (left.aborted) leave()
     left.addEventListener('abort', leave)
     return Promise.race([link.ended, retired.promise]).then((cause) => {
@@ -270,38 +302,57 @@ export class Links {
           name: link.member.name,
           cause: cause === undefined ? 'connection closed' : messageOf(cause),
         })
+
       if (!isCurrent(link)) return
       this.#links.delete(address)
       events.onLost(link)
     })
   }
 
-  /** @throws Fault gateway/foreign-member if the member does not match the others */
+  /**
+   * Validates the handshake of a new link, and adds the link to those in use.
+   *
+   * @throws Fault gateway/foreign-member if the member does not match the others
+   */
   #accept(link: Link, { role, left }: Stream): void {
     const ours = this.#identity ?? this.#firstMember(link.member)
     const reason =
       foreign(link.member, ours, role) ?? (this.#isOneFeed ? otherFeed(link.member, ours) : undefined)
     if (reason !== undefined)
       throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${reason}`)
-    if (left.aborted) return // the address may have another stream already
+
+    // Do not use the link if its stream was removed during the handshake, because the address may have a new
+    // one by now.
+    if (left.aborted) return
+
     if (this.#isOneFeed && link.member.feed !== ours.feed)
       this.#deps.log.warn(
         'member follows a new feed: restart this gateway, unless that feed is a copy of the old one',
         { address: link.address, name: link.member.name },
       )
+
     this.#identity = ours
     this.#links.set(link.address, link)
     this.#lastLinks.set(link.group, link)
     this.#deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
+
+    // A member's first stream reports how many streams there are.
     if (link.address === link.group) this.#keepStreams(role, link.group, link.member.streams)
   }
 
-  /** @throws Fault net/unreachable until the primary has chosen, so that the stream reconnects */
+  /**
+   * Returns the identity that all members must share, when the first member connects. With several processes,
+   * the primary chooses it.
+   *
+   * @throws Fault net/unreachable until the primary has chosen, so that the stream reconnects
+   */
   #firstMember(member: Identity): Identity {
     const { chain } = this.#deps
     if (chain === undefined) return member
+
     const chosen = chain.get()
     if (chosen !== undefined) return chosen
+
     chain.propose(member)
     throw new Fault('net/unreachable', "the gateway's primary has not chosen a chain yet")
   }
@@ -319,6 +370,7 @@ async function retire(link: Link, { clock, log }: LinksDeps, signal: AbortSignal
   link.close()
 }
 
+/** Returns why a member is rejected if it has the wrong role or is on another chain, and otherwise undefined. */
 function foreign(member: Member, ours: Identity, role: MemberRole): string | undefined {
   if (member.role !== role) return `is a ${member.role}: list it among the ${member.role}s`
   if (member.chainId !== ours.chainId)
@@ -327,6 +379,7 @@ function foreign(member: Member, ours: Identity, role: MemberRole): string | und
   return undefined
 }
 
+/** Returns why a member is rejected if it belongs to another cluster or generation, and otherwise undefined. */
 function otherFeed(member: Member, ours: Identity): string | undefined {
   if (member.cluster !== ours.cluster)
     return `belongs to cluster ${member.cluster}, but the other members belong to ${ours.cluster}`

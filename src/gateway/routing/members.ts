@@ -17,45 +17,55 @@ export function clientOf(link: Link | undefined): ClientStatus | undefined {
 }
 
 /**
- * Returns true if a master's node is on a branch that the served head can never follow: one that forks below the
- * finalized block, or an invalid one that the feed has passed by. A dev node is exempt, because its users may revert
- * any block, and it then serves reads at its own head.
+ * Returns true if a master's node is on a branch that the served head can never follow: one that forks below
+ * the finalized block, or an invalid one beside which the feed has continued. A dev node is exempt, because
+ * its users may revert any block, and it then serves reads at its own head.
  */
 export function hasForked(link: Link): boolean {
   const status = link.lastStatus()?.status
   if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
   if (status.conditions?.includes('master/reorg-too-deep')) return true
+
   const { chain, number } = status.client
   const decided = status.head?.head
   if (!chain?.isDisproved || decided === undefined) return false
+
+  // The node's chain is invalid above `provenNumber`. Check whether the feed has another block at one of
+  // those heights.
   return decided.number > chain.provenNumber && decided.number <= number && hasBlock(chain, decided) !== true
 }
 
 /**
- * Returns the highest block of the nodes, or undefined without a master. A stalled master or node may
- * have missed a reorg to a shorter branch, so its block counts only while no other has the served head. The same
- * holds for a node that has forked.
+ * Returns the highest block number of the nodes, or undefined without a master.
+ *
+ * A stalled master or node may have missed a reorg to a shorter branch, and a forked node is on another
+ * chain. Their blocks therefore count only while no healthy node has reached the `served` block number.
  */
 export function highestAtClients(members: readonly Link[], served: number, clock: Clock): number | undefined {
   const numbersOf = (links: readonly Link[]): number[] =>
     links.flatMap((link) => clientOf(link)?.number ?? [])
-  const current = members.filter(
+  const healthy = members.filter(
     (link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock) && !hasForked(link),
   )
-  const numbers = numbersOf(numbersOf(current).some((number) => number >= served) ? current : members)
+
+  const hasHealthyAtHead = numbersOf(healthy).some((number) => number >= served)
+  const numbers = numbersOf(hasHealthyAtHead ? healthy : members)
   return numbers.length === 0 ? undefined : Math.max(...numbers)
 }
 
 /**
- * Returns the highest block that is on its way. An announcement counts only without a master to ask, and a replica's
- * head only if it is not older than the served one, because both outlive a reorg to a shorter branch.
+ * Returns the highest block number that some member has, and that can therefore be expected to be served.
+ *
+ * A block that was announced to a replica counts only if there is no master, and a replica's head only if it
+ * is not older than the served head. Both may be left over from before a reorg to a shorter branch.
  */
 export function highestKnown(members: readonly Link[], served: FeedHead, clock: Clock): number {
   const atClients = highestAtClients(members, served.head.number, clock)
   const atReplicas = members.flatMap(({ lastStatus, member }) => {
     const status = lastStatus()?.status
     if (status?.kind !== 'status') return []
-    // The positions of two feeds are unrelated.
+
+    // Compare positions only within one feed, because those of two feeds are unrelated.
     const isSameFeed = served.feed === undefined || served.feed === feedOf(member)
     const isOlder = isSameFeed && status.head.position < feedPositionOf(served)
     return [isOlder ? 0 : status.head.head.number, atClients ?? status.announcedNumber ?? 0]
@@ -63,7 +73,7 @@ export function highestKnown(members: readonly Link[], served: FeedHead, clock: 
   return Math.max(atClients ?? 0, ...atReplicas)
 }
 
-/** A head names its feed only in a gateway group. */
+/** A head with the name of its feed, which is set only in a gateway group. */
 export type FeedHead = HeadContext & { readonly feed?: string }
 
 /** Returns true for an on-demand replica, and for one that is still copying the state. */
@@ -93,8 +103,8 @@ export function silentSinceMs(link: Link): number {
 }
 
 /**
- * Returns when a member stops receiving requests, unless it sends another status. Distance alone does not
- * widen the gap between two statuses, but one that TCP has to retransmit is late by a round trip and 200 ms.
+ * Returns when a member stops receiving requests, unless it sends another status. The timeout includes the
+ * network's, because a status that TCP has to retransmit is late by a round trip and 200 ms.
  */
 export function statusDueMs(link: Link): number {
   const timeoutMs = 2 * STATUS_INTERVAL_MS.fast + link.roundTrip.timeoutMs()

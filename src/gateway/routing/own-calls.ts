@@ -1,9 +1,11 @@
 /**
- * Tells a body's own calls from the extra requests that they cause at a node (P12 in docs/internals/promises.md).
+ * Distinguishes a body's own calls from the extra requests that they cause at a node (P12 in
+ * docs/internals/promises.md).
  *
- * Without Drover, a node would get each call once. So a body may send each node as many requests as it has calls,
- * and the master pays for any further one from its budget (master/forwarding/extra-requests.ts). Counting them here
- * covers retries, lookups, polls and derived calls alike, and a request without a body is always an extra one.
+ * Without Drover, a node would get each call once. So a body may send each node as many requests as it has
+ * calls, and any further request is charged to the master's budget (master/forwarding/extra-requests.ts).
+ * Counting them here covers retries, lookups, polls and derived calls alike. A request that belongs to no
+ * body is always an extra one.
  */
 import type { Link } from '#cluster/link/client.ts'
 
@@ -17,7 +19,10 @@ export class OwnCalls {
     this.#count = count
   }
 
-  /** Counts a request to this master's node, and returns false if the body has had all of its own there. */
+  /**
+   * Counts a request to this master's node. Returns false if it is an extra one, because the body has already
+   * sent that node as many requests as it has calls.
+   */
   take(master: Link): boolean {
     const sent = this.#sent?.get(master) ?? 0
     if (sent >= this.#count) return false

@@ -4,20 +4,22 @@
  *
  * The first rule that matches decides:
  *
- * 1. An answer reveals no unserved block: respond with it.
+ * 1. A source has answered, and the answer reveals no unserved block: respond with it.
  * 2. The deadline has passed, or a call with side effects may have run without an answer: time out. If only
- *    optional sources were unheard at the deadline, rule 10 applies instead.
- * 3. An answer reveals an unserved block: wait for that block.
+ *    optional sources have not responded at the deadline, rule 10 applies instead.
+ * 3. The answer reveals an unserved block: wait for that block.
  * 4. The request has no head: wait while one can be expected.
  * 5. The request seems to bring down replicas: fail.
  * 6. A candidate is due: send the request there.
  * 7. A source has left the request's head, and another head is served: rebind.
  * 8. A response or a candidate is worth waiting for: wait.
- * 9. A candidate remains unheard: fail as unavailable.
- * 10. Nobody has the data: report it as missing.
+ * 9. A candidate that is needed has not responded: fail as unavailable.
+ * 10. No source has the data: report it as missing.
  *
- * A node's verdict counts only if it could have known. One that lacks the served head remains unheard, and one that
- * lacks the data does not speak for a node that keeps more. Once a verdict counts, worse nodes have half a second.
+ * A *report* is a response that the data is absent, and a *candidate* is a source that has not reported yet.
+ * A node's report counts only if that node could have known. So a node that lacks the served head remains a
+ * candidate, and a report of missing data does not rule out a node that keeps more history. Once a report
+ * counts, lagging or slow nodes get only half a second more.
  */
 import { BUSY_BACKOFF } from '#cluster/link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -31,20 +33,30 @@ export type Tier = (typeof TIERS)[number]
 export interface Source {
   readonly id: unknown
   readonly tier: Tier
-  readonly state: keyof typeof PATIENCE_MS
-  /** Since when it has been up, or has not been. Statuses set this, and requests never do. */
+  readonly state: keyof typeof WAIT_MS_BY_STATE
+  /**
+   * When it last became available, or unavailable. This is derived from its statuses, and never from
+   * requests.
+   */
   readonly sinceMs: number
   /** Set if the request has a valid response without this source. */
   readonly isOptional?: boolean | undefined
-  /** Set while a better source of its tier is about to be ready. */
+  /**
+   * The earliest time at which it gets the request. Set while a better source of its tier is about to be
+   * ready.
+   */
   readonly notBeforeMs?: number | undefined
-  /** How long it may take before another source of its tier gets the request too. Default: while it is not silent. */
+  /**
+   * How long it may take before another source of its tier gets the request too. Default: until it falls
+   * silent.
+   */
   readonly hedgeAfterMs?: number | undefined
   /** Set if only replicas may get the request while this source has it, even if it falls silent. */
   readonly isExclusive?: boolean | undefined
   /**
-   * Set if it keeps older data than the nodes that have reported, whose reports then count only once it has been asked.
-   * That data surely includes the blocks of a range, but only `perhaps` a hash.
+   * Set if it keeps older data than the nodes that have reported, so that it must be asked before their
+   * reports count. The value says whether that data includes what the request reads: `surely` for a range of
+   * blocks, and `perhaps` for a hash.
    */
   readonly hasMore?: 'surely' | 'perhaps' | undefined
 }
@@ -56,17 +68,19 @@ export interface Outcome {
     | 'answer'
     /** A node's answer that a replica or another pool may improve on, such as null for a transaction. */
     | 'tentative'
-    /** The source says that it lacks the data or the method. */
+    /** The source reports that it lacks the data or the method. */
     | 'lacks'
     /** A node's report that counts only if all nodes agree, such as logs that may leave out pruned ones. */
     | 'partial'
     /** The source is not on the chain of the request's head. */
     | 'left'
-    /** A node could not have known, because it lacks the served head. It is asked again once it has that. */
+    /**
+     * A node could not have known, because it lacks the served head. It is asked again once it has that head.
+     */
     | 'uninformed'
-    /** It had no effect, and the source may take it later. */
+    /** The request had no effect, and the source may accept it later. */
     | 'deferred'
-    /** It had no effect, and the source is not asked again. */
+    /** The request had no effect, and the source is not asked again. */
     | 'refused'
     /** There is no response, and the call may have run. */
     | 'lost'
@@ -88,25 +102,34 @@ export interface Request<A extends Attempt = Attempt> {
   readonly untilMs: number
   /** False if the call may have side effects. */
   readonly isRepeatable: boolean
-  /** Set if every node's pool is searched: how long the others have after the first tentative answer. */
+  /**
+   * Set if every node's pool is searched: how long the other nodes may take after the first tentative answer.
+   */
   readonly searchMs?: number | undefined
-  /** When the request stops waiting for each reason, because too many others do, or to leave time for a last attempt. */
+  /**
+   * For each reason, a time at which the request stops waiting before its deadline. That happens if too many
+   * other requests are waiting, or to leave time for a last attempt.
+   */
   readonly waitsUntilMs: Readonly<Partial<Record<WaitReason, number>>>
   readonly attempts: readonly A[]
 }
 
+/** The current state of the gateway, as far as it concerns one request. */
 export interface View<S extends Source = Source> {
   readonly nowMs: number
   readonly served: { readonly position: number; readonly head: { readonly number: number } } | undefined
-  /** Best first. */
+  /** The request's sources, best first. */
   readonly sources: readonly S[]
-  /** What is missing, and since when, if the request cannot be bound to a head. */
-  readonly awaited?: { readonly what: keyof typeof HEAD_PATIENCE_MS; readonly sinceMs: number }
+  /** Set if the request cannot be bound to a head: what it is waiting for, and since when. */
+  readonly awaited?: { readonly what: keyof typeof WAIT_MS_BY_AWAITED; readonly sinceMs: number }
   /** A replica's id for each time that it fell silent with this request, unless the network was the cause. */
   readonly stalled?: readonly unknown[]
 }
 
-/** `turn` is for a response, a backoff or a busy source, and `recovery` for a source that is away. */
+/**
+ * What a request waits for. `turn`: a response, the end of a backoff, or a busy source. `recovery`: a source
+ * that is unavailable. `head`: another served head.
+ */
 export type WaitReason = 'turn' | 'recovery' | 'head'
 
 export type Step<S extends Source = Source, A extends Attempt = Attempt> =
@@ -115,25 +138,36 @@ export type Step<S extends Source = Source, A extends Attempt = Attempt> =
   /** A wait also ends when an attempt does, or when the view changes. */
   | { readonly kind: 'wait'; readonly untilMs: number; readonly reasons: readonly WaitReason[] }
   | { readonly kind: 'respond'; readonly attempt: A }
-  /** Without a source, it is the head that is unavailable, or rule 5 has matched. */
+  /**
+   * `source` is the one that has not responded. It is absent if there is no head, or if rule 5 has matched.
+   */
   | { readonly kind: 'unavailable'; readonly source?: S }
   | { readonly kind: 'rebind' }
   | { readonly kind: 'missing' }
   | { readonly kind: 'timeout' }
 
-/** 5 s. */
+/** How long an unavailable source is waited for (5 s). */
 const OUTAGE_MS = gatewayLimits.outageWaitMaxMs.value
-/** 400 ms: how long a source that is away keeps a request from the later tiers. */
+/** How long an unavailable source keeps a request from going to the later tiers (400 ms). */
 const FAILOVER_MS = gatewayLimits.standInDelayMs.value
-/** 500 ms: the shortest wait for a head, and the longest for a node that is worse than one that has reported. */
+/**
+ * The shortest wait for a head, and the longest for a lagging or slow node after another has reported (500
+ * ms).
+ */
 const HEAD_WAIT_MS = gatewayLimits.headWaitMaxMs.value
 
-/** How long a source in each state is worth waiting for, from `sinceMs`. Only the first two get requests. */
-const PATIENCE_MS = {
+/**
+ * How long a source in each state is waited for, from its `sinceMs`. Only `ready` and `lagging` sources get
+ * requests.
+ */
+const WAIT_MS_BY_STATE = {
   ready: Infinity,
   /** A node that lacks the served head, but may have the blocks that the request reads. */
   lagging: OUTAGE_MS,
-  /** Replicas that fell silent under load, or a complete one that is briefly away while another lacks the state. */
+  /**
+   * Replicas that fell silent under load, or a complete replica that is briefly unavailable while another
+   * lacks the state.
+   */
   busy: Infinity,
   /** Connected, but its status or its node is overdue. */
   silent: Infinity,
@@ -142,9 +176,10 @@ const PATIENCE_MS = {
   down: OUTAGE_MS,
 }
 
-const HEAD_PATIENCE_MS = {
+/** How long a request without a head waits, depending on what it is waiting for. */
+const WAIT_MS_BY_AWAITED = {
   firstHead: OUTAGE_MS,
-  /** 10 s. */
+  /** The next read lease (10 s). */
   lease: gatewayLimits.leaseWaitMaxMs.value,
   /** A member has the block, or the gateway group is switching to a new head. */
   knownBlock: Infinity,
@@ -154,12 +189,16 @@ const HEAD_PATIENCE_MS = {
 /** The delay before a source gets a request again. It doubles each time. */
 const BACKOFF = {
   replica: { deferred: BUSY_BACKOFF, left: { minMs: 500, maxMs: 500 } },
-  // A node may return to the served chain, but these retries compete with its master's calls for the new branch.
+  // Retry a node that has left the head only slowly, because retries compete with its master's calls for the
+  // new branch.
   node: { deferred: { minMs: 100, maxMs: 250 }, left: { minMs: 1_000, maxMs: 8_000 } },
   upstream: { deferred: { minMs: 250, maxMs: 250 }, left: { minMs: 250, maxMs: 250 } },
 }
 const UPSTREAM_ATTEMPTS_MAX = 3
-/** A call may be what brings its source down, so each source loses it at most twice. */
+/**
+ * How often a call may be lost, by each source and by all together. The call itself may be what brings a
+ * source down.
+ */
 const LOSSES_MAX = { each: 2, all: 16 }
 /** How soon after a lost call a status shows whether its source went down. */
 const STATUS_DELAY_MS = 200
@@ -170,46 +209,63 @@ const STALLS_MAX = 2
 export function plan<S extends Source, A extends Attempt>(request: Request<A>, view: View<S>): Step<S, A> {
   const { nowMs, served, awaited } = view
   const [answer] = attemptsWith(request, 'answer')
-  // 1
+
+  // Rule 1: respond with an answer that reveals no unserved block.
   if (answer !== undefined && (answer.outcome.reveals ?? -1) <= (served?.head.number ?? -1))
     return { kind: 'respond', attempt: answer }
-  // 2
+
+  // Rule 2: time out.
   if (!request.isRepeatable && attemptsWith(request, 'lost', 'left').length > 0) return { kind: 'timeout' }
   if (nowMs >= request.untilMs) return { kind: isMissing(request, view) ? 'missing' : 'timeout' }
-  // 3
+
+  // Rule 3: wait for the block that the answer reveals.
   if (answer !== undefined) return waitFor([['head', Infinity]], request, view) ?? { kind: 'unavailable' }
-  // 4
+
+  // Rule 4: wait for a head.
   if (awaited !== undefined && attemptsWith(request, 'inFlight').length === 0) {
-    const untilMs = Math.max(request.startMs + HEAD_WAIT_MS, awaited.sinceMs + HEAD_PATIENCE_MS[awaited.what])
+    const untilMs = Math.max(
+      request.startMs + HEAD_WAIT_MS,
+      awaited.sinceMs + WAIT_MS_BY_AWAITED[awaited.what],
+    )
     return waitFor([['head', untilMs]], request, view) ?? { kind: 'unavailable' }
   }
-  // 5
-  return isPoison(request, view) ? { kind: 'unavailable' } : planAmongCandidates(request, view)
+
+  // Rule 5: stop a request that brings down replicas.
+  if (isPoison(request, view)) return { kind: 'unavailable' }
+
+  return planAmongCandidates(request, view)
 }
 
 function planAmongCandidates<S extends Source>(request: Request, view: View<S>): Step<S, never> {
   const candidates = candidatesOf(request, view)
   const dueMs = (candidate: Candidate): number => dueMsOf(candidate, candidates, request)
-  // 6
+
+  // Rule 6: send the request to the first tier that has a candidate which is due.
   const due = candidates.filter((one) => dueMs(one) <= view.nowMs).map(({ source }) => source)
   const tier = TIERS.find((name) => due.some((source) => source.tier === name))
   if (tier !== undefined) return { kind: 'send', to: due.filter((source) => source.tier === tier) }
-  // 7
+
+  // Rule 7: rebind if a source has left an outdated head, and no responsive source is still working on the request.
   const isWorking = ({ last, source }: Candidate) =>
     last?.outcome.kind === 'inFlight' && source.state !== 'silent'
   const isOutdated = ({ last }: Candidate) =>
     last?.outcome.kind === 'left' && last.outcome.left !== headId(view.served)
   if (candidates.some(isOutdated) && !candidates.some(isWorking)) return { kind: 'rebind' }
-  // 8
+
+  // Rule 8: wait.
   const waits = candidates.map((one) => waitOf(one, dueMs(one)))
   const wait = waitFor(waits, request, view)
   if (wait !== undefined) return wait
-  // 9 and 10
-  const unheard = candidates.find(({ isNeeded }) => isNeeded)
-  return unheard === undefined ? { kind: 'missing' } : { kind: 'unavailable', source: unheard.source }
+
+  // Rules 9 and 10: give up.
+  const needed = candidates.find(({ isNeeded }) => isNeeded)
+  return needed === undefined ? { kind: 'missing' } : { kind: 'unavailable', source: needed.source }
 }
 
-/** Returns true if a request has stalled or has been lost by so many sources that it is probably the cause. */
+/**
+ * Returns true if so many sources have stalled on a request, or have lost it, that the request is probably
+ * the cause.
+ */
 export function isPoison(
   request: Pick<Request, 'attempts'>,
   { stalled = [] }: Pick<View, 'stalled'>,
@@ -217,15 +273,16 @@ export function isPoison(
   return stalled.length >= 2 * STALLS_MAX || attemptsWith(request, 'lost').length >= LOSSES_MAX.all
 }
 
-/** Returns true if only optional sources are still unheard. */
+/** Returns true if the data can be reported as missing, because every source that is needed has reported that. */
 function isMissing(request: Request, view: View): boolean {
-  const isOpen = view.awaited !== undefined || attemptsWith(request, 'answer').length > 0
-  return !isOpen && !candidatesOf(request, view).some(({ isNeeded }) => isNeeded)
+  const awaitsHead = view.awaited !== undefined || attemptsWith(request, 'answer').length > 0
+  return !awaitsHead && !candidatesOf(request, view).some(({ isNeeded }) => isNeeded)
 }
 
 /** A source that has not reported on the data yet. */
 interface Candidate<S extends Source = Source> {
   readonly source: S
+  /** The request's last attempt at this source. */
   readonly last: Attempt | undefined
   /** False if the data can be reported as missing without it. */
   readonly isNeeded: boolean
@@ -235,49 +292,74 @@ interface Candidate<S extends Source = Source> {
   readonly expectedUntilMs: number
 }
 
+/** Lists the sources that have not reported on the data yet, and that still matter. */
 function candidatesOf<S extends Source>(request: Request, view: View<S>): Candidate<S>[] {
   const reports = attemptsWith(request, 'tentative', 'lacks', 'partial')
-  const verdict = reports.find(({ source }) => source.tier === 'node')
-  // A source that has left the view, as in a drain, still finishes its requests.
-  const leaving = attemptsWith(request, 'inFlight').flatMap(({ source }) =>
-    view.sources.some(({ id }) => id === source.id) ? [] : (source as S),
-  )
-  return [...view.sources, ...leaving].flatMap((source): Candidate<S> | [] => {
-    if (reports.some((report) => report.source.id === source.id)) return []
-    const candidate = assess(isSpared(source, view) ? { ...source, state: 'busy' } : source, request)
-    if (source.tier === 'replica' || verdict === undefined) return candidate
-    const worth = worthOf(candidate, verdict, { request, view })
-    if (typeof worth !== 'number') return { ...candidate, ...worth }
-    return view.nowMs < worth ? { ...candidate, isNeeded: false, expectedUntilMs: worth } : []
-  })
+  const nodeReport = reports.find(({ source }) => source.tier === 'node')
+
+  // Include a source that has left the view with the request in flight, as in a drain, because it may still respond.
+  const leaving = attemptsWith(request, 'inFlight')
+    .map(({ source }) => source as S)
+    .filter((source) => !view.sources.some(({ id }) => id === source.id))
+
+  const candidates: Candidate<S>[] = []
+  for (const source of [...view.sources, ...leaving]) {
+    if (reports.some((report) => report.source.id === source.id)) continue
+
+    const candidate = assess(isProtected(source, view) ? { ...source, state: 'busy' } : source, request)
+    if (source.tier === 'replica' || nodeReport === undefined) {
+      candidates.push(candidate)
+      continue
+    }
+
+    const weighed = weighAgainstReport(candidate, nodeReport, { request, view })
+    if (typeof weighed !== 'number') candidates.push({ ...candidate, ...weighed })
+    else if (view.nowMs < weighed)
+      candidates.push({ ...candidate, isNeeded: false, expectedUntilMs: weighed })
+  }
+  return candidates
 }
 
 /**
- * Weighs a node or an upstream against the first report of a node.
+ * Decides whether a node or an upstream is still needed, now that a node has reported the data as absent.
  *
- * @returns until when it is waited for if the report can do without it, or else what changes about it
+ * @returns a time if the candidate is no longer needed, and is only waited for until then. Otherwise it returns the
+ *   fields of the candidate that change, which may be none.
  */
-function worthOf(
+function weighAgainstReport(
   { source, last }: Candidate,
-  verdict: Attempt,
+  report: Attempt,
   { request, view }: { readonly request: Request; readonly view: View },
 ): number | Partial<Omit<Candidate, 'source'>> {
   const { state, sinceMs } = source
   const kind = last?.outcome.kind
-  const isOpen = kind === undefined ? isUp(source) : kind === 'inFlight'
+  const mayRespondSoon = kind === undefined ? isUp(source) : kind === 'inFlight'
   const lacksHead = ['lagging', 'behind'].includes(state)
-  if (source.hasMore && state === 'silent') return { expectedUntilMs: sinceMs + OUTAGE_MS }
-  if (source.hasMore)
-    return source.hasMore === 'perhaps' && lacksHead && !isOpen ? sinceMs + HEAD_WAIT_MS : {}
-  const [tentative] = attemptsWith(request, 'tentative')
-  if (tentative)
-    return source.tier === 'node' && isOpen ? tentative.endedMs + (request.searchMs ?? 0) : -Infinity
-  if (kind === 'lost' || state === 'ready' || (kind === 'inFlight' && blocksOthers(source, request, view)))
+
+  // A source with more history is still needed, unless it only perhaps has the data and must first catch up.
+  if (source.hasMore) {
+    if (state === 'silent') return { expectedUntilMs: sinceMs + OUTAGE_MS }
+    if (source.hasMore === 'perhaps' && lacksHead && !mayRespondSoon) return sinceMs + HEAD_WAIT_MS
     return {}
-  if (isOpen) return Math.max(sinceMs, verdict.endedMs) + HEAD_WAIT_MS
+  }
+
+  // After a tentative answer, only the other nodes are waited for, and only while their pools are searched.
+  const [tentative] = attemptsWith(request, 'tentative')
+  if (tentative) {
+    const isSearched = source.tier === 'node' && mayRespondSoon
+    return isSearched ? tentative.endedMs + (request.searchMs ?? 0) : -Infinity
+  }
+
+  // A source is still needed if it is ready, may have run the call, or has a call that no other source may get.
+  if (kind === 'lost' || state === 'ready') return {}
+  if (kind === 'inFlight' && blocksOthers(source, request, view)) return {}
+
+  // A lagging or slow source gets half a second.
+  if (mayRespondSoon) return Math.max(sinceMs, report.endedMs) + HEAD_WAIT_MS
   if (lacksHead) return sinceMs + HEAD_WAIT_MS
-  // A node's error is what the caller would get without Drover, so it waits for no node that is away. A partial one
-  // does not either, but it may be wrong, so the request fails instead.
+
+  // Do not wait for an unavailable source, because the report is what the caller would get without Drover. A partial
+  // report may be wrong, however, so the source then stays needed, which makes the request fail.
   const isPartial = attemptsWith(request, 'partial').length > 0
   return isPartial ? { last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : -Infinity
 }
@@ -287,7 +369,8 @@ function blocksOthers({ isExclusive }: Source, { isRepeatable }: Request, { sour
   return !isRepeatable || (isExclusive === true && sources.some(({ tier }) => tier === 'upstream'))
 }
 
-function isSpared({ id, tier, state }: Source, { stalled = [] }: View): boolean {
+/** Returns true for a healthy replica that must not get the request, because the request has stalled other replicas. */
+function isProtected({ id, tier, state }: Source, { stalled = [] }: View): boolean {
   return tier === 'replica' && state === 'ready' && stalled.length >= STALLS_MAX && !stalled.includes(id)
 }
 
@@ -295,63 +378,84 @@ function isSpared({ id, tier, state }: Source, { stalled = [] }: View): boolean 
 function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S> {
   const own = attempts.filter((attempt) => attempt.source.id === source.id)
   const last = own.at(-1)
-  const patienceMs = source.isOptional && !isUp(source) ? FAILOVER_MS : PATIENCE_MS[source.state]
-  const expectedUntilMs = patienceMs === Infinity ? Infinity : source.sinceMs + patienceMs
-  const open = { source, last, isNeeded: source.isOptional !== true, retryMs: -Infinity, expectedUntilMs }
-  const givenUp = { ...open, retryMs: Infinity, expectedUntilMs: -Infinity }
-  if (last === undefined) return open
+  const waitMs = source.isOptional && !isUp(source) ? FAILOVER_MS : WAIT_MS_BY_STATE[source.state]
+  const expectedUntilMs = waitMs === Infinity ? Infinity : source.sinceMs + waitMs
+
+  const eligible = { source, last, isNeeded: source.isOptional !== true, retryMs: -Infinity, expectedUntilMs }
+  const givenUp = { ...eligible, retryMs: Infinity, expectedUntilMs: -Infinity }
+  if (last === undefined) return eligible
+
   const { kind } = last.outcome
   const times = own.filter(({ outcome }) => outcome.kind === kind).length
   if (kind === 'inFlight') return { ...givenUp, expectedUntilMs: Infinity }
   if (source.isOptional && kind !== 'deferred') return givenUp
-  if (kind === 'uninformed' && source.state !== 'ready') return { ...open, retryMs: Infinity }
+  if (kind === 'uninformed' && source.state !== 'ready') return { ...eligible, retryMs: Infinity }
+
+  // Retry a lost call only if its source went down, because otherwise the source would probably lose it again. Wait
+  // briefly for the status that would show that.
   if (kind === 'lost' && times < LOSSES_MAX.each) {
-    // A source that has lost the call without going down would probably do so again.
     const wentDown = !isUp(source) || source.sinceMs > last.sentMs
-    return wentDown ? open : { ...givenUp, expectedUntilMs: last.endedMs + STATUS_DELAY_MS }
+    return wentDown ? eligible : { ...givenUp, expectedUntilMs: last.endedMs + STATUS_DELAY_MS }
   }
-  if (kind !== 'deferred' && kind !== 'left' && kind !== 'uninformed') return givenUp
+
+  // Retry after a transient failure, with exponential backoff.
+  const isTransient = kind === 'deferred' || kind === 'left' || kind === 'uninformed'
+  if (!isTransient) return givenUp
   if (source.tier === 'upstream' && own.length >= UPSTREAM_ATTEMPTS_MAX) return givenUp
   const { minMs, maxMs } = BACKOFF[source.tier][kind === 'left' ? kind : 'deferred']
-  return { ...open, retryMs: last.endedMs + Math.min(maxMs, minMs * 2 ** (times - 1)) }
+  return { ...eligible, retryMs: last.endedMs + Math.min(maxMs, minMs * 2 ** (times - 1)) }
 }
 
-/** Returns when a candidate is due if nothing changes, or Infinity. */
+/** Returns when a candidate should get the request if nothing changes, or Infinity if it should not. */
 function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable }: Request): number {
   const { source, retryMs } = candidate
   if (!isUp(source)) return Infinity
-  const place = all.indexOf(candidate)
+
+  // Work out until when each candidate holds this one back.
+  const rank = all.indexOf(candidate)
   const delays = all.map((other, i) => {
+    // Wait for an attempt in flight that must not be duplicated. That includes any attempt at a replica: if the replica
+    // falls silent, the gateway abandons its requests anyway, and they then count as deferred.
     const sent = other.last?.outcome.kind === 'inFlight' ? other.last : undefined
-    // The gateway abandons the requests of a silent replica by itself, and they then count as deferred.
     if (sent !== undefined && (!isRepeatable || other.source.tier === 'replica')) return Infinity
     if (sent?.source.isExclusive && source.tier !== 'replica') return Infinity
-    const order = TIERS.indexOf(other.source.tier) - TIERS.indexOf(source.tier)
-    // The operator has ranked the upstreams.
-    if (order < 0 || (source.tier === 'upstream' && i < place)) return failoverMsOf(other)
-    if (order > 0 || sent === undefined || other.source.state === 'silent') return -Infinity
+
+    // Wait for a preferred source: one of an earlier tier, or an upstream that the operator has listed first.
+    const tierOrder = TIERS.indexOf(other.source.tier) - TIERS.indexOf(source.tier)
+    if (tierOrder < 0 || (source.tier === 'upstream' && i < rank)) return failoverMsOf(other)
+
+    // Within a tier, wait for a responsive source with the request in flight until it is time to hedge.
+    if (tierOrder > 0 || sent === undefined || other.source.state === 'silent') return -Infinity
     return sent.sentMs + (other.source.hedgeAfterMs ?? Infinity)
   })
+
   return Math.max(retryMs, source.notBeforeMs ?? -Infinity, ...delays)
 }
 
-/** Returns until when a candidate keeps the request from later tiers. Load alone never moves a request there. */
+/**
+ * Returns until when a candidate keeps the request from going to later tiers. A busy candidate does so for as
+ * long as it is waited for, so that load alone never moves a request to a node.
+ */
 function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
   const hasFailed = ['left', 'uninformed', 'lost'].includes(last?.outcome.kind ?? '')
   if (source.tier === 'node' && hasFailed) return -Infinity
-  const isAway = !isUp(source) && source.state !== 'busy'
-  return Math.min(expectedUntilMs, isAway ? source.sinceMs + FAILOVER_MS : Infinity)
+
+  const isUnavailable = !isUp(source) && source.state !== 'busy'
+  return Math.min(expectedUntilMs, isUnavailable ? source.sinceMs + FAILOVER_MS : Infinity)
 }
 
 type Wait = readonly [reason: WaitReason, untilMs: number]
 
+/** Returns why, and until when, the request waits for a candidate. */
 function waitOf({ source, last, retryMs, expectedUntilMs }: Candidate, dueMs: number): Wait {
   const kind = last?.outcome.kind
   if (kind === 'uninformed' && source.state !== 'ready') return ['recovery', expectedUntilMs]
   if (retryMs === Infinity || source.state === 'busy') return ['turn', expectedUntilMs]
   if (!isUp(source)) return ['recovery', expectedUntilMs]
-  // A candidate that is not due at any time is no reason to wait. The one that holds it back may be.
-  return [kind === 'left' || kind === 'uninformed' ? 'head' : 'turn', dueMs === Infinity ? -Infinity : dueMs]
+
+  // Do not wait for a candidate that is never due. The candidate that holds it back has a wait of its own.
+  const reason = kind === 'left' || kind === 'uninformed' ? 'head' : 'turn'
+  return [reason, dueMs === Infinity ? -Infinity : dueMs]
 }
 
 /** Returns the step that waits for the first of these times, or undefined if all have passed. */
@@ -360,11 +464,12 @@ function waitFor(waits: readonly Wait[], request: Request, { nowMs }: View): Ste
     Math.min(untilMs, request.waitsUntilMs[reason] ?? Infinity)
   const open = waits.filter((wait) => endOf(wait) > nowMs)
   if (open.length === 0) return undefined
+
   const untilMs = Math.min(request.untilMs, ...open.map(endOf))
   return { kind: 'wait', untilMs, reasons: open.map(([reason]) => reason) }
 }
 
-/** Returns true if a source gets requests. */
+/** Returns true if a source is in a state in which it gets requests. */
 export function isUp({ state }: Source): boolean {
   return state === 'ready' || state === 'lagging'
 }

@@ -43,20 +43,24 @@ export interface ReplicaResponse {
   readonly wasSentOnce?: boolean
 }
 
-/** A stream fell silent while it had the request. */
+/** A replica's stream that fell silent while it had the request. */
 export interface Silence {
   readonly link: Link
-  /** The status that preceded it. */
+  /** The last status before the silence. */
   readonly last: ReturnType<Link['lastStatus']>
 }
 
+/** A replica's stream as a source. `holder` is set if it has the served head, and can therefore get the request. */
 type ReplicaSource = Source & { readonly id: Link; readonly holder: Holder | undefined }
 
 export class ReplicaSources {
   readonly silences: Silence[]
   readonly #needs: Requirements
   readonly #deps: ReplicaDeps
-  /** The replica that was last found silent. Its other streams are probably about to be. */
+  /**
+   * The replica that was last found silent. Its other streams are avoided, because they are probably stalled
+   * too.
+   */
   #silentGroup: string | undefined
 
   constructor(needs: Requirements, silences: readonly Silence[], deps: ReplicaDeps) {
@@ -66,9 +70,10 @@ export class ReplicaSources {
   }
 
   /**
-   * Lists the connected streams of a head's feed that store a part.
+   * Lists the connected streams of a head's feed that store a part of the chain, each with its state.
    *
-   * @param reason why a replica has passed the call on. Missing state waits for a complete replica that is briefly away.
+   * @param reason why a replica could not serve the call. If it lacked the state, the call waits for a
+   * complete replica that has only just lost the served head.
    */
   list(at: FeedHead, part: NeededPart, reason?: ForwardReason): ReplicaSource[] {
     const { links, balancer, head, clock } = this.#deps
@@ -77,14 +82,18 @@ export class ReplicaSources {
       const holder = holders.find((one) => one.link === link)
       const source = { id: link, tier: 'replica', holder, sinceMs: -Infinity } as const
       if (holder !== undefined) return { ...source, state: 'ready' }
+
       const { member, address } = link
-      if (!covers(member.holds ?? 'all', part) || (at.feed !== undefined && at.feed !== feedOf(member)))
-        return []
+      const isOtherFeed = at.feed !== undefined && at.feed !== feedOf(member)
+      if (!covers(member.holds ?? 'all', part) || isOtherFeed) return []
+
+      // The stream lacks the served head. Its state and `sinceMs` decide how long the request waits for it.
       const sinceMs = head.outages.lastHeldMs(address)
       const isRecent = clock.nowMs() < sinceMs + routingLimits.completeWaitMaxMs.value
       if (reason === 'missing_state' && isRecent && hasFullState(link)) return { ...source, state: 'busy' }
       if (isStalled(link, clock)) return { ...source, state: 'silent', sinceMs }
-      return { ...source, state: 'behind', ...(isWithin(NEAR_BLOCKS, link, at, clock) && { sinceMs }) }
+      if (isWithin(NEAR_BLOCKS, link, at, clock)) return { ...source, state: 'behind', sinceMs }
+      return { ...source, state: 'behind' }
     })
   }
 
@@ -98,15 +107,19 @@ export class ReplicaSources {
     })
   }
 
-  /** Returns a source that stands for all replicas of a part while none has the served head. They may be restarting. */
+  /**
+   * Returns a placeholder source for all replicas of a part while none has the served head, so that the
+   * request waits in case they are restarting. Otherwise the list is empty.
+   */
   absent(part: NeededPart): Source[] {
     const { balancer, head, silentLoad, clock } = this.#deps
     if (balancer.holding(part).length > 0) return []
+
     const sinceMs = Math.min(head.outages.sinceMs(part), clock.nowMs())
     return [{ id: part, tier: 'replica', state: silentLoad.isBusy() ? 'busy' : 'down', sinceMs }]
   }
 
-  /** See `View.stalled`. */
+  /** Lists a replica's stream for each time that it stalled with this request. See `View.stalled`. */
   stalled(): Link[] {
     return this.silences.filter(mayBeStall).map(({ link }) => this.#deps.links.get(link.address) ?? link)
   }
@@ -120,11 +133,13 @@ export class ReplicaSources {
     const needs = { ...this.#needs, part: 'headers' } as const
     const pick = (fits: (link: Link) => boolean): Holder | undefined =>
       this.#deps.balancer.pick(needs, (link) => due.some(({ id }) => id === link) && fits(link))
+
     const holder =
       pick((link) => link.group !== this.#silentGroup && !avoided.includes(link)) ?? pick(() => true)
     return holder && due.find(({ id }) => id === holder.link)
   }
 
+  /** Sends a body to a replica, and resolves to the outcome for the planner. */
   send(
     body: Uint8Array,
     { holder, head, how }: Pick<Attempt, 'holder' | 'head'> & { readonly how: 'hedged' | 'unhedged' },
@@ -138,24 +153,22 @@ export class ReplicaSources {
   /** Classifies the outcome of an attempt that has ended. If it has failed, its hedge may still succeed. */
   async replyTo(attempt: Attempt, outcome: Outcome): Promise<Reply<ReplicaResponse>> {
     const { head, holder, hedge, request, sentMs } = attempt
-    if (outcome.kind === 'response')
-      return {
-        kind: 'answer',
-        value: {
-          kind: 'response',
-          response: this.#deps.attempts.resumable(attempt, outcome.response),
-          head,
-          from: holder.link,
-        },
-      }
+    if (outcome.kind === 'response') {
+      const response = this.#deps.attempts.resumable(attempt, outcome.response)
+      return { kind: 'answer', value: { kind: 'response', response, head, from: holder.link } }
+    }
+
     if (outcome.kind === 'late' || request.caller.signal.aborted) {
       hedge?.cancel(outcome)
       return { kind: 'lost' }
     }
+
     this.#deps.metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
     if (outcome.kind === 'silent') this.#noteSilence(holder.link, sentMs)
+
     const second = hedge && (await this.#finish(hedge.attempt))
     if (second?.kind === 'answer') return second
+
     if (outcome.kind === 'notHeld') return { kind: 'left', left: headId(head) }
     if (outcome.kind === 'lost') return { kind: 'lost' }
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'failed' ? 'refused' : 'deferred' }
@@ -167,19 +180,25 @@ export class ReplicaSources {
     return this.replyTo(attempt, outcome)
   }
 
-  /** A request cannot have caused a silence that began before it was sent. */
+  /**
+   * Records that a stream fell silent with this request. It does not count towards `stalled` if the silence
+   * began before the request was sent, because the request cannot have caused it then.
+   */
   #noteSilence(link: Link, sentMs: number): void {
     this.#silentGroup = link.group
+
+    // For the first silence, allow for slow heartbeats, which leave open when it began. After that, heartbeats
+    // are fast, so any other replica that was alive has sent a recent status.
     const last = link.lastStatus()
-    // Slow heartbeats leave open when the first silence began. Any other live replica has sent a status since.
     const sinceMs = this.silences.length === 0 ? silentSinceMs(link) : (last?.atMs ?? sentMs)
     if (sentMs - sinceMs <= 2 * STATUS_INTERVAL_MS.fast) this.silences.push({ link, last })
   }
 }
 
 /**
- * Returns false once the network is known to have caused a silence: the host is unreachable, or the replica is back
- * and has not stalled. A request can cause neither.
+ * Returns true if a silence may have been a stall, which the request could have caused. It returns false once
+ * the network is known to be the cause: the host is unreachable, or the replica is back and reports no new
+ * stall.
  */
 function mayBeStall({ link, last }: Silence): boolean {
   const now = link.lastStatus()

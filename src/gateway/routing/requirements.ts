@@ -13,15 +13,22 @@ export interface Requirements {
   readonly lane: 'light' | 'heavy'
   /** Set if a replica without the full state and old blocks serves it well. Otherwise complete replicas come first. */
   readonly suitsOnDemand?: boolean
-  /** Set if such a replica gets it only while no complete one can, however busy those are. */
+  /**
+   * Set if a replica without the full state gets it only while no complete replica is available, however busy
+   * those are.
+   */
   readonly needsComplete?: boolean
   /** Set if a replica's trace cache may serve it. All gateways then prefer the same replica. */
   readonly usesTraceCache?: boolean
 }
 
-/** A replica does not pass these calls on if it lacks their blocks. It asks a node, and takes those blocks for final. */
+/**
+ * The methods for which a replica that lacks the blocks asks a node itself, and treats those blocks as final,
+ * instead of returning the call to the gateway. They therefore need a complete replica.
+ */
 const ASKS_NODE = /^(trace_|drover_getLogs$)/
 
+/** The methods that trace mined transactions, whose results a replica may cache. */
 const TRACES_MINED = /^(debug_trace(Transaction|BlockBy)|trace_(?!call))/
 
 /** How far into a body the gateway looks for a hint about its first call. */
@@ -31,18 +38,24 @@ const BLOCK_NUMBER = /(?:"params": ?\[|"fromBlock": ?)"(0x[\da-f]{1,13})"/i
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
 export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy', needsComplete: true }
 
+/** Returns the requirements of a call, judging only by its method. */
 export function requirementsOf(method: string): Requirements {
   const info = methodOf(method)
   const lane = info?.costClass === 'light' ? 'light' : 'heavy'
   const part = partReadBy(method)
   const usesTraceCache = TRACES_MINED.test(method)
+
   if (ASKS_NODE.test(method)) return { part, lane, usesTraceCache, needsComplete: true }
   return { part, lane, usesTraceCache, suitsOnDemand: info !== undefined && suitsOnDemand(info) }
 }
 
 /**
- * Many EVM calls read the same keys (cold-call-table.ts finds the others), and most reads of a block are of a recent one. But a read of one account would
- * cost a complete replica almost as much as a fetch, and logs, fees and lookups by hash need older blocks.
+ * Returns true if a replica without the full state serves a method well.
+ *
+ * That holds for EVM calls, because many read the same keys (cold-call-table.ts finds those that do not), and
+ * for reads of one block, because most are of a recent one. It does not hold for a read of one account, whose
+ * fetch would cost a complete replica almost as much as the read itself, or for logs, fees and lookups by
+ * hash, which need older blocks.
  */
 function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean {
   if (calls !== undefined) return !traits.includes('needsTrie')
@@ -71,11 +84,14 @@ export function partToCheck({
   readonly params?: unknown
 }): NeededPart {
   const part = partReadBy(method, params)
-  return part !== 'all' ? part : hasTrait(method, 'byTransaction') ? 'index' : 'headers'
+  if (part !== 'all') return part
+  return hasTrait(method, 'byTransaction') ? 'index' : 'headers'
 }
 
+/** Returns the requirements of a body that contains both calls. */
 export function mergeRequirements(a: Requirements, b: Requirements): Requirements {
   if (a === b) return a
+
   const lane = a.lane === 'heavy' ? a.lane : b.lane
   return {
     part: unionOf(a.part, b.part),

@@ -21,7 +21,10 @@ import {
   type WaitReason,
 } from './plan.ts'
 
-/** Some changes of the view, such as the silence of all members, come with no event. */
+/**
+ * The longest wait before the planner runs again. Some changes, such as the silence of all members, cause no
+ * event.
+ */
 const POLL_MS = 250
 
 export interface CallLimits {
@@ -31,15 +34,18 @@ export interface CallLimits {
   readonly ownCalls?: OwnCalls | undefined
 }
 
+/** The outcome of an attempt, with the response if there is one. */
 export interface Reply<T> extends Outcome {
   readonly value?: T | undefined
 }
 
+/** A source together with the function that sends the request to it. */
 export interface Server<T> extends Source {
-  /** Absent for a source that stands for a member without a connection, which is never up. */
+  /** Absent if the source is a member without a connection, which never gets the request. */
   readonly send?: ((limits: CallLimits) => Promise<Reply<T>>) | undefined
 }
 
+/** An attempt, which the loop updates when its reply arrives. */
 export interface Sent<T> extends Attempt {
   endedMs: number
   outcome: Reply<T>
@@ -49,11 +55,14 @@ export interface Sent<T> extends Attempt {
 export interface HoldBudget {
   /** Starts the hold if it has not started, and returns its end. */
   enter(): number
+  /** Aborted when the gateway shuts down. */
   readonly stopping: AbortSignal
 }
 
+/** One request for the loop to run. See `Request` and `View` in plan.ts for the fields that it shares with them. */
 export interface Task<T> {
   readonly limits: CallLimits
+  /** Returns the current state of the sources. It is called before each step. */
   readonly view: () => Pick<View<Server<T>>, 'sources' | 'awaited' | 'stalled'>
   /** The attempts so far, to which the loop adds. */
   readonly attempts?: Sent<T>[]
@@ -61,7 +70,10 @@ export interface Task<T> {
   readonly isRepeatable?: boolean
   readonly searchMs?: number | undefined
   readonly head?: Pick<HeadView, 'served' | 'watch'>
-  /** Set if each attempt is at the newest head, so that the task rebinds by itself. Such a task is a whole body. */
+  /**
+   * Set if each attempt uses the newest head, so that the loop continues after a `rebind` step instead of
+   * ending. Such a task is a whole body, and not a single call.
+   */
   readonly followsHead?: true
   readonly hold?: HoldBudget | undefined
   /** Picks one of the sources that are due. Default: the first. */
@@ -72,6 +84,7 @@ export interface Task<T> {
   readonly discard?: (answer: T) => void
 }
 
+/** The step with which a task has ended. */
 export type End<T> = Exclude<Step<Server<T>, Sent<T>>, { kind: 'send' | 'wait' }>
 
 interface Deps {
@@ -82,8 +95,11 @@ interface Deps {
 
 export class RouteLoop {
   readonly #deps: Deps
-  /** Calls that wait for a source that is away would otherwise take all request slots from those that can be served. */
-  readonly #places = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
+  /**
+   * Limits the calls that wait for an unavailable source. They would otherwise take all request slots from
+   * the calls that can be served.
+   */
+  readonly #recoverySlots = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
 
   constructor(deps: Deps) {
     this.#deps = deps
@@ -91,7 +107,7 @@ export class RouteLoop {
 
   /** Runs a task until the planner ends it. If the caller disconnects, it times out. */
   async run<T>(task: Task<T>): Promise<End<T>> {
-    const run = new Run(task, this.#places, this.#deps)
+    const run = new Run(task, this.#recoverySlots, this.#deps)
     try {
       for (;;) {
         const step = run.next()
@@ -116,29 +132,38 @@ export function answerOf<T>(end: End<T>): T | undefined {
 /** The state of one task while it runs. */
 class Run<T> {
   readonly #task: Task<T>
-  readonly #places: Semaphore
+  readonly #recoverySlots: Semaphore
   readonly #deps: Deps
+
   readonly #attempts: Sent<T>[]
   readonly #startMs: number
   readonly #waitsUntilMs: Partial<Record<WaitReason, number>> = {}
   /** Cancels the attempts that are in flight. */
   readonly #cancels = new Set<AbortController>()
+
+  /** Resolved to end the current wait. */
   #woken: PromiseWithResolvers<void> | undefined
-  #hasPlace = false
+  #hasRecoverySlot = false
   #isClosed = false
+  /** An exception from an attempt, which the next step rethrows. */
   #bug: { readonly error: unknown } | undefined
 
-  constructor(task: Task<T>, places: Semaphore, deps: Deps) {
+  constructor(task: Task<T>, recoverySlots: Semaphore, deps: Deps) {
     this.#task = task
-    this.#places = places
+    this.#recoverySlots = recoverySlots
     this.#deps = deps
     this.#attempts = task.attempts ?? []
     this.#startMs = deps.clock.nowMs()
   }
 
-  /** @throws whatever an attempt has thrown */
+  /**
+   * Asks the planner for the next step.
+   *
+   * @throws whatever an attempt has thrown
+   */
   next(): Step<Server<T>, Sent<T>> {
     if (this.#bug !== undefined) throw this.#bug.error
+
     const { limits, isRepeatable = true, searchMs, head, view } = this.#task
     const untilMs = limits.caller.signal.aborted ? -Infinity : limits.untilMs
     const startMs = this.#startMs
@@ -150,15 +175,18 @@ class Run<T> {
     )
   }
 
+  /** Starts an attempt. Its reply is recorded when it arrives, or discarded if the task has an answer by then. */
   send(source: Server<T>): void {
     assert(source.send !== undefined, 'a source that is up has a connection')
     const { untilMs, caller, ownCalls } = this.#task.limits
     const { callerKey, explain, traceparent, isShared, surcharge } = caller
+
     const sentMs = this.#deps.clock.nowMs()
     const attempt: Sent<T> = { source, sentMs, endedMs: sentMs, outcome: { kind: 'inFlight' } }
     const cancel = new AbortController()
     this.#attempts.push(attempt)
     this.#cancels.add(cancel)
+
     source
       .send({
         untilMs,
@@ -186,25 +214,30 @@ class Run<T> {
     this.#wake()
   }
 
+  /** Removes the attempts whose sources had left an earlier head, so that those sources are tried at the new head. */
   forgetLeft(): void {
     this.#attempts.splice(0, Infinity, ...this.#attempts.filter(({ outcome }) => outcome.kind !== 'left'))
   }
 
+  /** Waits until the step's time, or until an attempt ends, a node or the head changes, or the request is aborted. */
   async wait({ untilMs, reasons }: Step & { readonly kind: 'wait' }): Promise<void> {
     const { clock, watchNodes } = this.#deps
     const { limits, head, hold } = this.#task
+
+    // The limits on waiting requests do not apply while one of the sources is working on the request, or is only busy.
     const endMs = Math.min(untilMs, reasons.includes('turn') ? Infinity : this.#enterQueues(reasons))
-    const signals = [limits.caller.signal, ...(hold && reasons.includes('head') ? [hold.stopping] : [])]
+    const signals = [limits.caller.signal]
+    if (hold && reasons.includes('head')) signals.push(hold.stopping)
+
+    // Round the delay up, because a timer may fire a fraction of a millisecond early.
     this.#woken = Promise.withResolvers()
-    // A timer may fire a fraction of a millisecond early.
-    const timer = afterGrace(
-      clock,
-      Math.ceil(Math.max(0, Math.min(POLL_MS, endMs - clock.nowMs()))),
-      this.#wake,
-    )
+    const delayMs = Math.ceil(Math.max(0, Math.min(POLL_MS, endMs - clock.nowMs())))
+    const timer = afterGrace(clock, delayMs, this.#wake)
     const watches = [watchNodes(this.#wake), head?.watch(this.#wake)]
     for (const signal of signals) signal.addEventListener('abort', this.#wake)
+
     await this.#woken.promise
+
     for (const signal of signals) signal.removeEventListener('abort', this.#wake)
     for (const stop of watches) stop?.()
     timer.cancel()
@@ -213,22 +246,24 @@ class Run<T> {
   close(): void {
     this.#isClosed = true
     for (const cancel of this.#cancels) cancel.abort()
-    if (this.#hasPlace) this.#places.release(this.#task.limits.caller.callerKey)
+    if (this.#hasRecoverySlot) this.#recoverySlots.release(this.#task.limits.caller.callerKey)
   }
 
   readonly #wake = (): void => this.#woken?.resolve()
 
-  /** Counts the request among those that wait for these reasons, and returns until when it may. */
+  /** Counts the request against the limits on waits for these reasons, and returns until when it may wait. */
   #enterQueues(reasons: readonly WaitReason[]): number {
     const { limits, hold, followsHead } = this.#task
     const until = this.#waitsUntilMs
     if (hold !== undefined && reasons.includes('head')) until.head = hold.enter()
+
+    // A call that gets no slot may wait for a recovery only briefly.
     if (!followsHead && reasons.includes('recovery')) {
-      this.#hasPlace ||= this.#places.tryAcquire(limits.caller.callerKey)
-      until.recovery = this.#hasPlace
-        ? Infinity
-        : (until.recovery ?? this.#deps.clock.nowMs() + OVERFLOW_WAIT_MS)
+      this.#hasRecoverySlot ||= this.#recoverySlots.tryAcquire(limits.caller.callerKey)
+      if (this.#hasRecoverySlot) until.recovery = Infinity
+      else until.recovery ??= this.#deps.clock.nowMs() + OVERFLOW_WAIT_MS
     }
+
     return Math.min(...reasons.map((reason) => until[reason] ?? Infinity))
   }
 }

@@ -1,8 +1,9 @@
 /**
  * Binds a body of calls to one served head, and sends it, unparsed, to a replica that has that head.
  *
- * Nearly every body succeeds at its first attempt, and only the others reach the planner (plan.ts). If that turns to
- * a node or an upstream, the calls go on one by one (forward/call-route.ts), as do those that the replica cannot serve.
+ * Nearly every body succeeds at its first attempt, and only the others reach the planner (plan.ts). If the
+ * planner chooses a node or an upstream, the calls continue one by one (forward/call-route.ts), as do the
+ * calls that the replica cannot serve.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
@@ -39,10 +40,14 @@ export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** A body that is bound to a head. */
 export type Routed =
   | ReplicaResponse
-  /** No replica is available, and a node or an upstream is. Or the body reads state that may be wrong at the replicas. */
+  /**
+   * The calls must go to a node or an upstream, because no replica is available, or because they read state
+   * that may be wrong at the replicas.
+   */
   | {
       readonly kind: 'standIn'
       readonly head: HeadContext
+      /** The replicas that fell silent with the body, which also count for each call. */
       readonly silences: readonly Silence[]
       /** The attempts that replicas have refused or lost, which also count for each call. */
       readonly failures: readonly Sent<never>[]
@@ -59,7 +64,7 @@ export interface RouteOptions extends CallLimits {
   readonly minBlock: number
   /** Undefined for the gateway's internal block reads. */
   readonly needs?: Requirements | undefined
-  /** Links to use only if no other holder is available. */
+  /** Links to use only if no other replica is available. */
   readonly avoided?: readonly Link[] | undefined
 }
 
@@ -71,12 +76,24 @@ interface Deps extends AttemptDeps, Pick<ReplicaDeps, 'links' | 'silentLoad'> {
   readonly standIns: () => readonly Source[]
 }
 
+/** The state of a body that has reached the planner. */
+interface PlannedBody {
+  readonly body: Uint8Array
+  readonly needs: Requirements
+  readonly caller: Caller
+  readonly replicas: ReplicaSources
+  readonly binding: Binding
+  readonly attempts: readonly Sent<Routed>[]
+}
+
 export class Router {
   readonly #deps: Deps
   readonly #replicas: ReplicaDeps
   readonly #startedMs: number
   readonly #coldCalls = new ColdCallTable()
-  /** When a request for this position was first about to go to a far replica. */
+  /**
+   * The feed position of the newest head for which a far replica was chosen, and when that first happened.
+   */
   #sentFar = { position: -1, sinceMs: 0 }
 
   constructor(deps: Deps) {
@@ -100,36 +117,43 @@ export class Router {
     const { balancer, attempts, clock } = this.#replicas
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, given.minBlock, given.caller.burst)
+
+    // Adjust the requirements by what the start of the body shows: a cold call, or the trace of an old block.
     const mayBeCold = balancer.hasOnDemand && given.needs?.suitsOnDemand && covers(given.needs.part, 'state')
     const kind = mayBeCold ? kindOf(body) : undefined
     const options = this.#avoidOnDemandIfCold(spreadIfBackfill(given, body, head), kind)
 
+    // Use the planner unless a replica can get the body right away.
     const { needs = BLOCK_READS, caller, untilMs } = options
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
     const holder = isDirect ? balancer.pick(needs) : undefined
     if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
       return this.#plan(body, options, { arrivedMs })
+
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
     const outcome = await attempt.outcome
     attempts.end(attempt, outcome)
     if (kind !== undefined && outcome.kind === 'response' && fetchesState(attempt.holder.link))
       this.#coldCalls.record(kind, outcome.response.items)
 
-    return outcome.kind === 'response' && !outcome.response.items.some(isRetry)
-      ? {
-          kind: 'response',
-          response: attempts.resumable(attempt, outcome.response),
-          head,
-          from: attempt.holder.link,
-          wasSentOnce: attempt.hedge === undefined,
-        }
-      : this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
+    if (outcome.kind !== 'response' || outcome.response.items.some(isRetry))
+      return this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
+
+    return {
+      kind: 'response',
+      response: attempts.resumable(attempt, outcome.response),
+      head,
+      from: attempt.holder.link,
+      wasSentOnce: attempt.hedge === undefined,
+    }
   }
 
   /**
-   * Returns true if no replica may serve such a body at this head, because its state may be wrong.
+   * Returns true if no replica may serve a body at this head, because it reads state, and that of the
+   * replicas may be wrong.
    *
-   * @param body is parsed while that is so, because its requirements may be from a scan that has missed a method
+   * @param body is parsed as well while the state is suspect, because its requirements may come from a scan
+   * that has missed a method
    */
   isSuspect(head: HeadContext, { part }: Requirements, body?: Uint8Array): boolean {
     if (!this.#deps.coverage.isSuspect(head)) return false
@@ -155,6 +179,8 @@ export class Router {
     const { head, loop, clock } = this.#deps
     const arrivedMs = clock.nowMs()
     let bound = head.bind(arrivedMs, minBlock, caller.burst)
+
+    // Run the loop without sources, so that it only waits, and ends as soon as the request can be bound.
     const view = () => {
       bound = head.bind(arrivedMs, minBlock, caller.burst)
       return bound === undefined ? this.#withoutHead(minBlock, arrivedMs) : { sources: [] }
@@ -169,12 +195,18 @@ export class Router {
     return new ReplicaSources(needs, silences, this.#replicas)
   }
 
+  /** Steers a body to the complete replicas if on-demand replicas have recently handed over most of its kind. */
   #avoidOnDemandIfCold(options: RouteOptions, kind: string | undefined): RouteOptions {
     const { needs } = options
     if (needs === undefined || kind === undefined || this.#coldCalls.suitsOnDemand(kind)) return options
     return { ...options, needs: { ...needs, suitsOnDemand: false } }
   }
 
+  /**
+   * Routes a body with the planner, which waits, retries and falls back to the nodes.
+   *
+   * @param first the attempt that `route` has made, if any, with its outcome
+   */
   async #plan(
     body: Uint8Array,
     options: RouteOptions,
@@ -184,6 +216,7 @@ export class Router {
     const { needs = BLOCK_READS, caller } = options
     const replicas = this.replicasFor(needs)
     const binding = new Binding(options)
+
     const attempts: Sent<Routed>[] = []
     if (first !== undefined) {
       const [{ holder, sentMs }] = first
@@ -191,43 +224,58 @@ export class Router {
       const source = { id: holder.link, tier: 'replica', state: 'ready', sinceMs: sentMs } as const
       attempts.push({ source, sentMs, endedMs: clock.nowMs(), outcome })
     }
-    const sourcesAt = (at: HeadContext): Server<Routed>[] => {
-      const part = this.#replicas.balancer.partFor(needs.part)
-      const how = attempts.length === 0 ? 'hedged' : 'unhedged'
-      const connected = replicas.list(at, part).map(({ holder, ...source }): Server<Routed> => {
-        if (holder === undefined) return source
-        const notBeforeMs = attempts.length === 0 ? this.#nearerUntilMs(holder.link, at, part) : undefined
-        if (notBeforeMs !== undefined) caller.explain?.('waited for a nearer replica to reach the new head')
-        const send = (limits: CallLimits) =>
-          replicas.send(body, { holder, head: at, how }, limits).then(binding.note)
-        return { ...source, notBeforeMs, send }
-      })
-      const failures = attempts.filter((one): one is Sent<never> =>
-        ['refused', 'lost'].includes(one.outcome.kind),
-      )
-      const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
-      const send = async () => ({ kind: 'answer', value }) as const
-      if (this.isSuspect(at, needs, body))
-        return [{ id: 'nodes', tier: 'node', state: 'ready', sinceMs: 0, send }]
-      const others = this.#deps.standIns().map((source) => ({ ...source, send }))
-      return [...connected, ...replicas.absent(part), ...others]
-    }
+
+    const planned = { body, needs, caller, replicas, binding, attempts }
     const view = () => {
       const at = head.bind(arrivedMs, binding.minBlock, binding.burst)
       if (at === undefined) return this.#withoutHead(binding.minBlock, arrivedMs)
-      // A replica that is no longer a holder spoke only for itself.
+
+      // Wait for a later head if a replica has asked for one. If that replica no longer has this head, try the other
+      // replicas instead.
       const isTooEarly =
         headId(at) === binding.tooEarly && head.holders().includes(binding.unfinished?.from.address ?? '')
-      if (!isTooEarly) return { sources: sourcesAt(at), stalled: replicas.stalled() }
-      return { sources: [], awaited: { what: 'unknownBlock', sinceMs: arrivedMs } as const }
+      if (isTooEarly) return { sources: [], awaited: { what: 'unknownBlock', sinceMs: arrivedMs } as const }
+      return { sources: this.#sourcesAt(at, planned), stalled: replicas.stalled() }
     }
     const choose = (due: readonly Server<Routed>[]) => replicas.choose(due, options.avoided)
     const end = await loop.run({ limits: options, attempts, head, followsHead: true, view, choose })
+
     if (isPoison({ attempts }, { stalled: replicas.stalled() })) metrics.poisonRequests.add(1)
     const routed = answerOf(end) ?? binding.unfinished
     if (routed?.kind !== 'response')
       caller.explain?.(`no replica with ${needs.part} responded at the served head`)
     return routed ?? { kind: end.kind === 'timeout' ? 'late' : 'unavailable' }
+  }
+
+  /** Lists the sources of a body at a head: the replicas, and then the nodes and upstreams. */
+  #sourcesAt(at: HeadContext, planned: PlannedBody): Server<Routed>[] {
+    const { body, needs, caller, replicas, binding, attempts } = planned
+    const part = this.#replicas.balancer.partFor(needs.part)
+
+    // Only the first attempt is hedged, and only that one waits for a nearer replica.
+    const isFirst = attempts.length === 0
+    const how = isFirst ? 'hedged' : 'unhedged'
+    const connected = replicas.list(at, part).map(({ holder, ...source }): Server<Routed> => {
+      if (holder === undefined) return source
+
+      const notBeforeMs = isFirst ? this.#nearerUntilMs(holder.link, at, part) : undefined
+      if (notBeforeMs !== undefined) caller.explain?.('waited for a nearer replica to reach the new head')
+      const send = (limits: CallLimits) =>
+        replicas.send(body, { holder, head: at, how }, limits).then(binding.note)
+      return { ...source, notBeforeMs, send }
+    })
+
+    // A node or an upstream never gets the whole body. Choosing one only ends the routing with `standIn`.
+    const failures = attempts.filter((attempt): attempt is Sent<never> =>
+      ['refused', 'lost'].includes(attempt.outcome.kind),
+    )
+    const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
+    const send = async () => ({ kind: 'answer', value }) as const
+    if (this.isSuspect(at, needs, body))
+      return [{ id: 'nodes', tier: 'node', state: 'ready', sinceMs: 0, send }]
+
+    const others = this.#deps.standIns().map((source) => ({ ...source, send }))
+    return [...connected, ...replicas.absent(part), ...others]
   }
 
   /** Returns the view of a request that cannot be bound to a head. */
@@ -238,28 +286,36 @@ export class Router {
       sources: [],
       awaited: { what, sinceMs },
     })
+
     if (head.isSwitching?.(arrivedMs + WAIT_MS)) return awaiting('knownBlock')
     if (served === undefined) return awaiting('firstHead', this.#startedMs)
     if (served.head.number >= minBlock)
       return awaiting('lease', clock.nowMs() - (head.withoutLeaseMs?.() ?? 0))
+
+    // The served head is below `minBlock`. The request waits longer if a member already has that block.
     const highest = highestKnown([...links.all('master'), ...links.all('replica')], served, clock)
     return awaiting(highest >= minBlock ? 'knownBlock' : 'unknownBlock')
   }
 
   /**
    * Returns until when a request should wait for a nearer replica to reach a new head, instead of going to
-   * `chosen`, or undefined if it should not. The wait ends once it has cost as much as the detour would have.
+   * `chosen`, or undefined if it should not wait. The wait ends once it has lasted as long as the extra round
+   * trip time to `chosen`.
    */
   #nearerUntilMs(chosen: Link, at: HeadContext, part: NeededPart): number | undefined {
     const { links, balancer, clock } = this.#replicas
     const farMs = distanceMs(chosen.roundTrip)
     if (farMs <= SAME_DISTANCE_MS) return undefined
+
     const nowMs = clock.nowMs()
     if (this.#sentFar.position !== at.position) this.#sentFar = { position: at.position, sinceMs: nowMs }
+
     const isNearer = ({ roundTrip }: Link): boolean => isFarther(chosen.roundTrip, roundTrip)
     const { sinceMs } = this.#sentFar
     if (nowMs >= sinceMs + farMs || balancer.holding(part).some(({ link }) => isNearer(link)))
       return undefined
+
+    // Wait only for a nearer replica that could serve the request, and is at most one block behind.
     const nearer = links
       .all('replica')
       .filter((link) => isNearer(link) && covers(link.member.holds ?? 'all', part))
@@ -269,11 +325,11 @@ export class Router {
   }
 }
 
-/** Which heads a body may be bound to, given what replicas have said of the earlier ones. */
+/** Tracks which heads a body may be bound to, given the replicas' replies at earlier heads. */
 class Binding {
   minBlock: number
   burst: Caller['burst']
-  /** The `headId` of a head at which a call needed a later one. */
+  /** The `headId` of a head at which a replica has replied that the calls need a later head. */
   tooEarly: number | undefined
   /** The last response with `retry` items. Its other items are still good if no better head comes. */
   unfinished: ReplicaResponse | undefined
@@ -283,13 +339,18 @@ class Binding {
     this.burst = caller.burst
   }
 
-  /** Takes note of a replica's reply, and returns its outcome for the body as a whole. */
+  /**
+   * Records a replica's reply, and returns its outcome for the body as a whole. If any call must be retried,
+   * that outcome is `left`, so that the body is sent again.
+   */
   readonly note = (reply: Reply<ReplicaResponse>): Reply<Routed> => {
     const { kind, value } = reply
     const retries = value?.response.items.filter(isRetry) ?? []
-    // Another attempt needs a later head than the one that the burst is bound to.
+
+    // Release the body from the head of its burst of WebSocket messages, because the next attempt needs a later head.
     if (kind === 'left' || retries.length > 0) this.burst = undefined
     if (value === undefined || retries.length === 0) return reply
+
     const left = headId(value.head)
     this.unfinished = value
     this.minBlock = Math.max(this.minBlock, ...retries.map(({ block = 0 }) => block))
@@ -298,6 +359,7 @@ class Binding {
   }
 }
 
+/** Parses a body, and returns true if any of its calls reads state. */
 function readsState(body: Uint8Array): boolean {
   const read = readBody(body, 0)
   if (read.kind === 'rejected') return false
@@ -308,7 +370,7 @@ function isRetry(item: ResponseItem): item is RetryItem {
   return item.kind === 'retry'
 }
 
-/** The trace of an old block is not cached, so any replica serves it equally well. */
+/** Lets any replica serve the trace of an old block, because such traces are not cached. */
 function spreadIfBackfill(
   options: RouteOptions,
   body: Uint8Array,

@@ -1,15 +1,17 @@
 /**
- * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers (docs/reference/gateway-processes.md). Each worker
- * can always use an equal share, without asking. At each heartbeat, the primary lends a busy worker what the others
- * leave unused, so that a single connection can reach the whole limit.
+ * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers
+ * (docs/reference/gateway-processes.md). Each worker can always use an equal share, without asking. At each
+ * heartbeat, the primary grants a busy worker what the others leave unused, so that a single connection can
+ * reach the whole limit.
  *
- * A loan is not taken from the others' shares. If they start to use those, the limit is exceeded by that much until the
- * next heartbeats have reduced the loan and the borrower's requests have finished.
+ * A grant does not reduce the other workers' shares. If they start to use those, the limit is exceeded by
+ * that much until the next heartbeats have reduced the grant, and the busy worker's requests have finished.
  */
 import type { SlotUse } from '#ethereum/rpc/server/request-slots.ts'
 
 /** A value for each caller by name, and for all callers together under `undefined`. */
 type ByCaller<T> = ReadonlyMap<string | undefined, T>
+/** The slots that a worker holds and wants. */
 export type SlotDemand = ByCaller<SlotUse>
 /** The capacities that exceed a worker's share. */
 export type SlotGrants = ByCaller<number>
@@ -19,7 +21,7 @@ export function shareOf(limit: number, processes: number): number {
   return Math.ceil(limit / processes)
 }
 
-/** The primary's side. Workers are identified by their index. */
+/** Computes the grants in the primary process. Workers are identified by their index. */
 export class SlotAllocator {
   readonly #workers = new Map<number, { demand: SlotDemand; grants?: SlotGrants }>()
   readonly #limits
@@ -38,19 +40,25 @@ export class SlotAllocator {
     const grants = new Map<string | undefined, number>()
     const own = this.#workers.get(worker)
     if (own === undefined) return grants
+
     for (const [caller, { held, wanted }] of own.demand) {
       const limit = caller === undefined ? requestsInFlightMax : callerRequestsMax
       const share = shareOf(limit, processes)
-      if (2 * wanted <= share) continue
-      // How much a waiting caller needs is unknown, because the gateway has stopped reading from it.
+      const usesLittle = 2 * wanted <= share
+      if (usesLittle) continue
+
+      // Grant twice the current use. If requests are waiting, grant as much as possible: the gateway has
+      // stopped reading from their caller, so its demand is unknown.
       const needed = wanted > held ? limit : 2 * held
-      let left = limit
+      let unused = limit
       for (const other of this.#workers.values())
         if (other !== own)
-          left -= Math.max(other.demand.get(caller)?.held ?? 0, other.grants?.get(caller) ?? 0)
-      if (left > share) grants.set(caller, Math.min(needed, left))
+          unused -= Math.max(other.demand.get(caller)?.held ?? 0, other.grants?.get(caller) ?? 0)
+      if (unused > share) grants.set(caller, Math.min(needed, unused))
     }
-    return (own.grants = grants)
+
+    own.grants = grants
+    return grants
   }
 
   workerExited(worker: number): void {

@@ -1,11 +1,14 @@
 /**
- * Tells busy replicas from stalled ones. A burst can delay a replica's status too, and must not move to the node, so
- * replicas that fall silent with many requests in flight count as busy for a few seconds.
+ * Distinguishes busy replicas from stalled ones. A burst of requests can delay a replica's status too, and
+ * that load must not move to the node. So replicas that fall silent with many requests in flight count as
+ * busy for a few seconds.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
 
+/** The number of abandoned requests from which silent replicas count as busy. */
 export const BUSY_REQUESTS_MIN = 64
+/** How long they count as busy, from the first abandoned request. */
 const BUSY_MS = 3_000
 
 export class SilentLoad {
@@ -20,7 +23,10 @@ export class SilentLoad {
   /** Counts the requests in flight at a silent replica, and abandons them, so that they are planned again. */
   abandon(link: Link | undefined): void {
     if (link?.member.role === 'replica' && link.inFlight() > 0) {
-      if (!this.#isRecent()) [this.#count, this.#sinceMs] = [0, this.#clock.nowMs()]
+      if (!this.#isRecent()) {
+        this.#count = 0
+        this.#sinceMs = this.#clock.nowMs()
+      }
       this.#count += link.inFlight()
     }
     link?.abortRequests()

@@ -9,13 +9,13 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { Pace } from '#cluster/link/codec/link.ts'
 
-/** Heartbeats stay fast for this long after the last reason. */
+/** How long heartbeats stay fast after the last call of `speedUp`. */
 const FAST_MS_MIN = 500
 
 export interface StatusPaceDeps {
   readonly clock: Pick<Clock, 'nowMs'>
   readonly links: () => readonly Link[]
-  /** Returns true if every member is well, and the served head is current. */
+  /** Returns true if every member is healthy, and the served head is current. */
   readonly isHealthy: () => boolean
   /** Called after the deadline of a link's next status has moved closer. */
   readonly onFast: (link: Link) => void
@@ -30,11 +30,14 @@ export class StatusPace {
     this.#deps = deps
   }
 
-  /** Requests fast heartbeats from all members. Their silence counts from `waitedMs` ago. */
+  /**
+   * Requests fast heartbeats from all members. The timeout for their next status counts from `waitedMs` ago.
+   */
   speedUp(waitedMs = 0): void {
     const { clock, links, onFast } = this.#deps
     this.#fastUntilMs = clock.nowMs() + FAST_MS_MIN
     if (this.pace === 'fast') return
+
     this.pace = 'fast'
     for (const link of links()) {
       link.setPace?.('fast', waitedMs)
@@ -42,12 +45,20 @@ export class StatusPace {
     }
   }
 
-  /** Reviews the pace. Call it for each status, before the deadline of the next one is read. */
+  /**
+   * Slows a member's heartbeats down if nothing needs them to be fast, or speeds all up if the cluster is
+   * unhealthy. Call it for each status, before the deadline of the next one is read.
+   */
   onStatus(link: Link): void {
     const { clock, links, isHealthy } = this.#deps
     if (clock.nowMs() < this.#fastUntilMs) return
+
     const isWaiting = this.pace === 'fast' && links().some((one) => one.inFlight() > 0)
-    if (isWaiting || !isHealthy()) return this.speedUp()
+    if (isWaiting || !isHealthy()) {
+      this.speedUp()
+      return
+    }
+
     this.pace = 'slow'
     link.setPace?.('slow')
   }

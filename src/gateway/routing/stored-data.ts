@@ -11,17 +11,23 @@ import type { Need } from '#ethereum/rpc/methods/need.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import { feedOf } from './links.ts'
 
-/** Replicas with the same history window prune at slightly different times. */
+/**
+ * How far the oldest blocks of replicas with the same history window may differ, because they prune at
+ * different times.
+ */
 const PRUNING_SKEW_BLOCKS = 8
 
-/** A replica that has passed a call on, with what its `ForwardItem` says. */
+/** A replica that could not serve a call, with the details from its `ForwardItem`. */
 interface Lacking {
   readonly from: Link
   readonly reason?: ForwardReason
   readonly prunedBelow?: number
 }
 
-/** Returns true if a replica of the part that a call reads may have what the replica `lacking` does not. */
+/**
+ * Returns true if the replica at `link`, which stores the part that a call reads, may have data that another
+ * one lacked.
+ */
 export function mayHaveMore(
   link: Link,
   { from: lacking, reason, prunedBelow }: Lacking,
@@ -31,13 +37,19 @@ export function mayHaveMore(
   const own = coverageOf(lacking, prunedBelow)
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
+
+  // Any replica may have a branch that a reorg has removed. Old state, however, needs a longer state history.
   if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block')
     return reason !== 'old_state' || other.historyFrom < own.historyFrom
+
+  // No replica has more for a read of `pending`, or for a call that reads no stored block.
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
   if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
-  // A fee history ends at the block that it selects.
+
+  // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  // Without the skew, each poll for a receipt could visit every replica whose status is a block old.
+  // Allow for pruning skew in a lookup, or each poll for a receipt could visit every replica whose status is a
+  // block old.
   const chainSkew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
   return reachesFurther(other, own, { part, block, chainSkew })
 }
@@ -50,26 +62,33 @@ function reachesFurther(
   own: Coverage,
   { part, block, chainSkew }: { part: NeededPart; block: number | undefined; chainSkew: number },
 ): boolean {
-  const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
-    block === undefined
-      ? other[from] + skew < own[from]
-      : other[from] < own[from] && other[from] <= block && block <= own[from]
+  const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean => {
+    if (block === undefined) return other[from] + skew < own[from]
+    return other[from] < own[from] && other[from] <= block && block <= own[from]
+  }
   if (part !== 'state' && reaches('chainFrom', chainSkew)) return true
+
   const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
   return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
 }
 
-/** Returns false if a replica has older data than `own` only because it has stopped, and will prune it on resuming. */
-export function storesMore(link: Link, { from: own, prunedBelow }: Lacking): boolean {
-  const a = coverageOf(link)
-  const b = coverageOf(own)
+/**
+ * Returns true if the replica at `link` is set up to store data that another one lacked. It compares the lengths of
+ * their history windows, so a replica does not count if it has older data only because it has stopped.
+ */
+export function storesMore(link: Link, { from: lacking, prunedBelow }: Lacking): boolean {
+  const other = coverageOf(link)
+  const own = coverageOf(lacking)
+
   const windowOf = ({ lastStatus }: Link, from: number): number =>
     (lastStatus()?.status.head?.head.number ?? 0) - from
   const isLonger = (from: 'chainFrom' | 'historyFrom'): boolean =>
-    windowOf(link, a[from]) > windowOf(own, b[from]) + PRUNING_SKEW_BLOCKS
-  const isOther = a.holds !== b.holds || a.keepsTrie !== b.keepsTrie || a.isWhole !== b.isWhole
-  const hasOlderBlocks = prunedBelow === undefined ? a.chainFrom < b.chainFrom : isLonger('chainFrom')
-  return isLonger('historyFrom') || isOther || hasOlderBlocks
+    windowOf(link, other[from]) > windowOf(lacking, own[from]) + PRUNING_SKEW_BLOCKS
+
+  const isOtherKind =
+    other.holds !== own.holds || other.keepsTrie !== own.keepsTrie || other.isWhole !== own.isWhole
+  const hasOlderBlocks = prunedBelow === undefined ? other.chainFrom < own.chainFrom : isLonger('chainFrom')
+  return isLonger('historyFrom') || isOtherKind || hasOlderBlocks
 }
 
 /** Returns the oldest block whose logs one of these replicas has, or Infinity. */
@@ -87,17 +106,22 @@ export function firstBlockOf({ lastStatus }: Link, prunedBelow = 0): number {
   return status?.kind === 'status' ? Math.max(status.chainFrom, prunedBelow) : Infinity
 }
 
+/**
+ * Describes what a replica stores: its part of the chain (`holds`), whether it has a trie and the full state
+ * (`isWhole`), and the oldest blocks of its state history (`historyFrom`) and of its block history
+ * (`chainFrom`).
+ */
 function coverageOf(
   { member: { holds = 'all', keepsTrie = false }, lastStatus }: Link,
   prunedBelow?: number,
 ) {
   const reported = lastStatus()?.status
   const status = reported?.kind === 'status' ? reported : undefined
-  const permilleOf = (wanted: string) => status?.syncProgress?.find(({ what }) => what === wanted)?.permille
-  const triePermille = permilleOf('trie')
+
+  // Prefer the trie's sync progress to the handshake, because a replica may build or lose its trie long afterwards.
+  const triePermille = status?.syncProgress?.find(({ what }) => what === 'trie')?.permille
   return {
     holds,
-    // A replica may build its trie, or lose it, long after the handshake.
     keepsTrie: triePermille === undefined ? keepsTrie : triePermille === 1_000,
     isWhole: !lacksState(status ?? {}),
     historyFrom: status?.historyFrom ?? Infinity,

@@ -8,6 +8,7 @@ import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 /** The sampling interval doubles after this many samples. */
 const SAMPLES_PER_STRIDE = 64
 const READ_BYTES_MAX = 1_024
+/** Matches the name of a method, or the address of a contract. */
 const TOPIC = /"method"\s*:\s*"(\w{1,64})"|"(?:to|address)"[\s:[]*"(0x[\da-fA-F]{40})"/g
 
 export type UsageCounts = Record<'methods' | 'contracts', Map<string, number>>
@@ -29,7 +30,10 @@ export class UsageSampler {
   }
 
   observe(body: Uint8Array): void {
-    if (this.#left > 0 && --this.#left === 0) this.#sample(body)
+    if (this.#left === 0) return
+
+    this.#left--
+    if (this.#left === 0) this.#sample(body)
   }
 
   /** Returns the counts since the last call and resets them. Sampling starts with the first call. */
@@ -37,21 +41,24 @@ export class UsageSampler {
     const counts = this.#counts
     this.#counts = { methods: new Map(), contracts: new Map() }
     this.#samples = 0
-    this.#left = this.#stride = 1
+    this.#stride = 1
+    this.#left = 1
     return counts
   }
 
   #sample(body: Uint8Array): void {
     const count = (all: Map<string, number>, name: string) =>
       all.set(name, (all.get(name) ?? 0) + this.#stride)
-    for (const [, method = '', contract] of this.#decoder
-      .decode(body.subarray(0, READ_BYTES_MAX))
-      .matchAll(TOPIC)) {
+    const start = this.#decoder.decode(body.subarray(0, READ_BYTES_MAX))
+    for (const [, method = '', contract] of start.matchAll(TOPIC)) {
       if (contract !== undefined) count(this.#counts.contracts, contract.toLowerCase())
       else count(this.#counts.methods, Object.hasOwn(METHODS, method) ? method : 'other')
     }
-    // Randomize the interval: a fixed one would always hit the same request in a caller's loop.
-    const most = 2 ** Math.floor(++this.#samples / SAMPLES_PER_STRIDE)
-    this.#left = this.#stride = 1 + Math.floor(this.#random.unit() * most)
+
+    // Randomize the interval, because a fixed one would always hit the same request in a caller's loop.
+    this.#samples++
+    const strideMax = 2 ** Math.floor(this.#samples / SAMPLES_PER_STRIDE)
+    this.#stride = 1 + Math.floor(this.#random.unit() * strideMax)
+    this.#left = this.#stride
   }
 }

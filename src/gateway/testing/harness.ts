@@ -23,8 +23,8 @@ import type { SendOptions } from '#gateway/transactions/send.ts'
 import { GATEWAY_DEFAULTS } from './defaults.ts'
 
 /**
- * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
- * server fail.
+ * Handles a call at a stub. If it returns undefined, a replica reports that it lacks the block, and any other
+ * server fails.
  */
 export type StubHandler = StubMaster['respond']
 
@@ -80,6 +80,7 @@ export function rpc(method: string, params: readonly unknown[] = [], id: unknown
   return { jsonrpc: '2.0', id, method, params }
 }
 
+/** Builds an HTTP request. Its body is overwritten when the gateway releases it, which exposes any later use. */
 export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpRequest {
   const bytes = utf8(typeof body === 'string' ? body : JSON.stringify(body))
   return {
@@ -94,34 +95,36 @@ export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpR
   }
 }
 
+/** Starts the stubs and a gateway, and waits until they are connected. The replicas start at block 105. */
 export async function openHarness(config: HarnessOptions) {
   const clock = createVirtualClock()
   const deps = { clock, transport: createMemoryTransport(clock) }
   const scope = openScope('stage')
+
   const replicas: StubReplica[] = []
   for (const [i, { respond, ...options }] of config.replicas.entries()) {
     const replica = await startStubReplica({ address: `r${i}:1`, at: headAt(5), ...options }, deps)
     replicas.push(Object.assign(replica, { respond: asReplica(respond) }))
   }
+
   const masters: StubMaster[] = []
-  for (const [i, response] of (config.masters ?? []).entries())
-    masters.push(
-      Object.assign(
-        await startStubMaster(`m${i}:1`, {
-          ...deps,
-          subscribe: config.subscribeAt?.(i, clock),
-          clientAgeMs: config.clientAgeAt?.(i, clock),
-          isDevNode: config.isDevNode ?? false,
-        }),
-        { respond: response },
-      ),
-    )
+  for (const [i, respond] of (config.masters ?? []).entries()) {
+    const master = await startStubMaster(`m${i}:1`, {
+      ...deps,
+      subscribe: config.subscribeAt?.(i, clock),
+      clientAgeMs: config.clientAgeAt?.(i, clock),
+      isDevNode: config.isDevNode ?? false,
+    })
+    masters.push(Object.assign(master, { respond }))
+  }
+
   const members = {
     replica: replicas.map((_, i) => `r${i}:1`),
     master: masters.map((_, i) => `m${i}:1`),
   }
   const directory = createDirectory(members)
-  const own = {
+  const gatewayDeps = {
+    ...deps,
     directory,
     random: createPrng(1),
     log: config.log ?? silent,
@@ -129,56 +132,39 @@ export async function openHarness(config: HarnessOptions) {
     outside: outsideOf(config),
     memory: { isShort: config.isShort ?? (() => false) },
   }
+  /** Returns the dependencies of a further gateway, which has its own directory and metrics. */
+  const depsOfAnother = () => ({
+    ...gatewayDeps,
+    directory: createDirectory(members),
+    meter: createMeterRegistry(),
+  })
+
+  // In a group, start another gateway first, and give it time to become the coordinator.
   const group = createGroup(deps.transport, config.failoverMs)
   if (config.isInGroup) {
     const sharing = group.sharing(COORDINATOR)
-    const others = {
-      ...own,
-      directory: createDirectory(members),
-      random: createPrng(2),
-      meter: createMeterRegistry(),
-      sharing,
-    }
-    startGateway(
-      { ...GATEWAY_DEFAULTS, id: 'coordinator', secret: SECRET, ...LIMITS },
-      { ...deps, ...others },
-      scope,
-    )
+    startGateway(settingsOf('coordinator'), { ...depsOfAnother(), random: createPrng(2), sharing }, scope)
     await clock.advance(1_500)
   }
+
+  const sharing = config.isInGroup ? group.sharing(FOLLOWER) : undefined
   const gateway = startGateway(
-    {
-      ...GATEWAY_DEFAULTS,
-      id: 'test',
-      secret: SECRET,
-      ...LIMITS,
-      bodyBytesMax: config.bodyBytesMax ?? LIMITS.bodyBytesMax,
-      requestTimeMaxMs: config.timeoutMs ?? LIMITS.requestTimeMaxMs,
-      cacheBytes: config.cacheBytes ?? 0,
-      maxLag: config.maxLag,
-      ...config.sends,
-      preconfirmations: config.preconfirmations ?? false,
-      lenientParams: config.lenientParams ?? false,
-      forwardMethods: config.forwardMethods,
-      denyMethods: config.denyMethods,
-    },
-    {
-      ...deps,
-      ...own,
-      methodLists: config.methodLists,
-      sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined,
-    },
+    settingsUnderTest(config),
+    { ...gatewayDeps, methodLists: config.methodLists, sharing },
     scope,
   )
   await clock.advance(50)
+
   const { begin, post } = callerOf(gateway, clock)
   let position = 5
+  /** Adds a block at all replicas after a delay, and waits until it is served. */
   const grow = async (afterMs = 0): Promise<void> => {
     await clock.advance(afterMs)
     position++
     for (const replica of replicas) replica.apply(headAt(position))
     await clock.advance(50)
   }
+
   return {
     ...deps,
     gateway,
@@ -191,30 +177,28 @@ export async function openHarness(config: HarnessOptions) {
     groupStore: group.store,
     /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
     async addGateway() {
-      const apart = { directory: createDirectory(members), meter: createMeterRegistry() }
       const { preconfirmations = false } = config
-      const other = startGateway(
-        { ...GATEWAY_DEFAULTS, id: 'other', secret: SECRET, ...LIMITS, preconfirmations },
-        { ...deps, ...own, ...apart },
-        scope,
-      )
+      const other = startGateway({ ...settingsOf('other'), preconfirmations }, depsOfAnother(), scope)
       await clock.advance(50)
       return callerOf(other, clock)
     },
-    /** Starts a gateway with a new id and address, which reaches no other. */
+    /**
+     * Starts a gateway of the group with a new id and address, and cuts off the other gateways, so that it
+     * reaches none of them. Without `hasStore`, it cannot reach the control store either.
+     */
     addToGroup({ hasStore }: { readonly hasStore: boolean }) {
-      const apart = {
-        directory: createDirectory(members),
-        meter: createMeterRegistry(),
-        random: createPrng(3),
-      }
       const sharing = {
         ...group.sharing('g3:1'),
         ...(!hasStore && { control: group.sharing(FOLLOWER).control }),
       }
-      const settings = { ...GATEWAY_DEFAULTS, id: 'new', secret: SECRET, ...LIMITS }
       group.cut(COORDINATOR, FOLLOWER)
-      return callerOf(startGateway(settings, { ...deps, ...own, ...apart, sharing }, scope), clock)
+
+      const added = startGateway(
+        settingsOf('new'),
+        { ...depsOfAnother(), random: createPrng(3), sharing },
+        scope,
+      )
+      return callerOf(added, clock)
     },
     cutFromGroup: () => group.cut(FOLLOWER),
     /** Hides the replicas from this gateway, but not from its coordinator. */
@@ -227,6 +211,25 @@ export async function openHarness(config: HarnessOptions) {
   }
 }
 
+function settingsOf(id: string): GatewaySettings {
+  return { ...GATEWAY_DEFAULTS, id, secret: SECRET, ...LIMITS }
+}
+
+function settingsUnderTest(config: HarnessOptions): GatewaySettings {
+  return {
+    ...settingsOf('test'),
+    bodyBytesMax: config.bodyBytesMax ?? LIMITS.bodyBytesMax,
+    requestTimeMaxMs: config.timeoutMs ?? LIMITS.requestTimeMaxMs,
+    cacheBytes: config.cacheBytes ?? 0,
+    maxLag: config.maxLag,
+    ...config.sends,
+    preconfirmations: config.preconfirmations ?? false,
+    lenientParams: config.lenientParams ?? false,
+    forwardMethods: config.forwardMethods,
+    denyMethods: config.denyMethods,
+  }
+}
+
 function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<typeof createVirtualClock>) {
   /** Sends a request without advancing virtual time. */
   const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
@@ -236,18 +239,24 @@ function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<ty
     response.taken?.()
     return { ...response, json, ms: clock.nowMs() - startMs }
   }
+
+  /** Sends a request, and advances virtual time until its response arrives. */
   const post: typeof begin = async (body, more) => {
     let isOver = false
-    const response = begin(body, more).finally(() => (isOver = true))
+    const response = begin(body, more).finally(() => {
+      isOver = true
+    })
     while (!isOver) await clock.advance(5)
     return response
   }
+
   return { begin, post }
 }
 
 const COORDINATOR = 'g1:1'
 const FOLLOWER = 'g2:1'
 
+/** Creates the control store of a gateway group, and the configuration with which each gateway joins it. */
 function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.failoverMs) {
   const store = createMemoryStore()
   let cut: readonly string[] = []
@@ -255,6 +264,7 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
     if (cut.includes(address)) throw new Fault('control/unavailable', 'the gateway is cut off')
     return store
   }
+
   return {
     store,
     sharing: (address: string): GroupConfig => ({
@@ -264,7 +274,9 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
         write: async (...args) => storeAt(address).write(...args),
       },
     }),
-    /** Stalls the connections between the gateways, and cuts these off from the store. */
+    /**
+     * Stalls the connections between the gateways, and cuts the given gateways off from the control store.
+     */
     cut(...addresses: string[]): void {
       cut = addresses
       for (const address of [COORDINATOR, FOLLOWER]) transport.stall(address)
@@ -272,6 +284,7 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
   }
 }
 
+/** Turns a handler of single calls into a replica's handler of bodies. */
 function asReplica(respond: StubHandler): StubReplica['respond'] {
   const itemOf = async (call: ReturnType<typeof rpc>): Promise<ResponseItem> => {
     const text = (response: object): string => JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
@@ -284,6 +297,7 @@ function asReplica(respond: StubHandler): StubReplica['respond'] {
       otherwise: text({ error: { code: -32000, message: 'not here' } }),
     }
   }
+
   return async (body, { head }) => {
     const calls = JSON.parse(fromUtf8(body))
     return {
@@ -294,6 +308,7 @@ function asReplica(respond: StubHandler): StubReplica['respond'] {
   }
 }
 
+/** Creates an HTTP client that passes requests to the stub upstreams and relays, and the URLs of those. */
 function outsideOf({ upstream = [], relay = [] }: HarnessOptions) {
   const servers = [...upstream, ...relay]
   const urls = servers.map((_, i) => `https://host-${i}/${PROVIDER_KEY}`)

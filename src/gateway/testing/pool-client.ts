@@ -33,6 +33,7 @@ export class PoolChain {
     return this.first + this.#counts.length - 1
   }
 
+  /** Returns the account's nonce after a block. */
   nonceAt(number: number): number {
     return this.#counts[Math.min(number, this.number) - this.first] ?? 0
   }
@@ -44,6 +45,7 @@ export class PoolChain {
     return this.first + this.#counts.findIndex((count) => count > nonce)
   }
 
+  /** Adds a block with the consecutive transactions of a pool, which maps nonces to hashes. */
   build(pool: ReadonlyMap<number, string>): void {
     for (let i = 0; i < BLOCK_TRANSACTIONS_MAX; i++) {
       const next = pool.get(this.hashes.length)
@@ -54,6 +56,7 @@ export class PoolChain {
   }
 }
 
+/** Returns a fake transaction that contains only its nonce in a readable form. */
 export function rawTransaction(nonce: number): string {
   return `0x02${nonce.toString(16).padStart(8, '0')}${'11'.repeat(40)}`
 }
@@ -66,6 +69,7 @@ export interface PoolClient extends ExecutionClient {
   behind: number
   head(): number
   hangs(): boolean
+  /** Makes requests wait until `heal` is called, or until they time out. */
   hang(): void
   heal(): void
 }
@@ -73,22 +77,27 @@ export interface PoolClient extends ExecutionClient {
 export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
   const pool = new Map<number, string>()
   let healed: PromiseWithResolvers<void> | undefined
+
   const send = (raw: string): RpcOutcome => {
     const nonce = Number.parseInt(raw.slice(4, 12), 16)
     const hash = toHex(keccak256(fromHex(raw)))
     if (nonce < chain.nonceAt(client.head())) return rejection('nonce too low')
     if (pool.has(nonce)) return rejection('already known')
+
     pool.set(nonce, hash)
     return { result: hash }
   }
+
   const response = (method: string, [param]: readonly unknown[]): RpcOutcome => {
     if (method === 'eth_sendRawTransaction') return send(String(param))
     if (method === 'eth_getBlockByNumber')
       return { result: { ...block(client.head()), number: `0x${client.head().toString(16)}` } }
+
     let nonce = chain.nonceAt(client.head())
     while (pool.has(nonce)) nonce++
     return { result: `0x${nonce.toString(16)}` }
   }
+
   const client: PoolClient = {
     pool,
     pendingReads: 0,
@@ -106,6 +115,7 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
       if (params.includes('pending')) client.pendingReads++
       await clock.sleep(2)
       if (healed === undefined) return response(method, params)
+
       const late = clock.sleep(TIMEOUT_MS).then(() => 'late' as const)
       if ((await Promise.race([healed.promise, late])) === 'late')
         throw new Fault('master/client-timeout', 'request to node timed out')

@@ -37,6 +37,7 @@ export interface StubMaster {
   respond: (method: string, params: readonly unknown[]) => StubOutcome | Promise<StubOutcome>
   /** Replaces the stub's own handling of calls, as with a master's real forwarder. */
   forward?: LinkHandler<undefined>
+  /** Sends a new status. Call it after changing `client`, `conditions` or `head`. */
   changed(): void
 }
 
@@ -62,6 +63,7 @@ export async function startStubMaster(
       for (const changed of listeners) changed()
     },
   }
+
   const port = await startLinkServer(
     {
       address,
@@ -83,13 +85,16 @@ export async function startStubMaster(
       log: silent,
       forward: withFilterStore(deps.clock, async (lent, work) => {
         if (master.forward !== undefined) return master.forward(lent, work)
+
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
-        // The stub has neither a chain nor a record of sent transactions. A real master answers these calls itself.
+        // Respond with false to the calls that a real master serves itself, because the stub has neither a
+        // chain nor a record of sent transactions.
         if (method === PROVE_ABSENCE || method === RECORD_TRANSACTION || method === CLIENT_HEAD)
           return {
             batch: false,
             items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json: 'false' }) }],
           }
+
         master.received.push(method)
         master.callers.add(work.callerKey)
         const response = (await master.respond(method, params)) ?? { retry: 'lost' }

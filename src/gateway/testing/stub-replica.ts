@@ -19,6 +19,7 @@ import type { LinkServerDeps } from '#cluster/link/server-deps.ts'
 /** The cluster secret of all stubs. They need one because their addresses are not local. */
 export const SECRET = 'sesame'
 
+/** Returns a block whose hash encodes its number and its branch. */
 export function block(number: number, branch = 0): BlockRef {
   return { number, hash: `0x${(number * 16 + branch).toString(16).padStart(64, '0')}` as BlockHash }
 }
@@ -86,6 +87,8 @@ export async function startStubReplica(
 ): Promise<StubReplica> {
   let now = options.at
   const listeners = new Set<() => void>()
+
+  // Simulate a blocked thread by postponing the link server's timers.
   let blockedUntilMs = 0
   const clock: Clock = {
     ...deps.clock,
@@ -99,6 +102,7 @@ export async function startStubReplica(
       return { cancel: () => timer.cancel() }
     },
   }
+
   const replica: Omit<StubReplica, 'port'> = {
     received: [],
     moves: [],
@@ -114,6 +118,7 @@ export async function startStubReplica(
       for (const changed of listeners) changed()
     },
   }
+
   const port = await startLinkServer(
     {
       address: options.address,

@@ -8,7 +8,10 @@ export class DeliveryOrder<Server extends object> {
   /** For each batch, the requests that outlasted their submissions. An entry is removed when they have finished. */
   readonly #unfinished = new WeakMap<object, Map<Server, Promise<unknown>>>()
 
-  /** Returns true if a server has yet to respond to a transaction of the batch that was already answered. */
+  /**
+   * Returns true if a server has yet to respond to an earlier transaction of the batch, whose submission has
+   * already returned.
+   */
   isBehind(batch: object, server: Server): boolean {
     return this.#unfinished.get(batch)?.has(server) === true
   }
@@ -21,9 +24,9 @@ export class DeliveryOrder<Server extends object> {
   /** Makes the later transactions of the batch wait for a request. Call it when the submission returns. */
   precede(batch: object, server: Server, request: Promise<unknown>): void {
     const servers = this.#unfinished.get(batch) ?? new Map<Server, Promise<unknown>>()
-    const all: Promise<unknown> = Promise.all([servers.get(server), request]).then(
-      () => servers.get(server) === all && servers.delete(server),
-    )
+    const all: Promise<unknown> = Promise.all([servers.get(server), request]).then(() => {
+      if (servers.get(server) === all) servers.delete(server)
+    })
     this.#unfinished.set(batch, servers.set(server, all))
   }
 }

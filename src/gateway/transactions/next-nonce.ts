@@ -20,6 +20,7 @@ export function nonceRequestOf(call: ForwardRequest): NonceRequest | undefined {
   if (call.method === 'eth_getTransactionCount')
     return needOf(call).blocks[0]?.value === 'pending' ? { address: first as string } : undefined
   if (call.method !== 'eth_fillTransaction') return undefined
+
   try {
     const { from, nonce } = callObject(first, 0)
     if (from === undefined || nonce !== undefined) return undefined

@@ -46,12 +46,10 @@ class Node {
 
 async function rig(nodes: readonly Node[], sends: SendOptions = {}, delayMs = (_node: Node) => 0) {
   const chain: { receipt: object | null } = { receipt: null }
-  const respond = (method: string, [, tag]: readonly unknown[]) =>
-    method === 'eth_getTransactionReceipt'
-      ? { result: chain.receipt }
-      : tag === 'latest'
-        ? { result: '0x0' }
-        : undefined
+  const respond = (method: string, [, tag]: readonly unknown[]) => {
+    if (method === 'eth_getTransactionReceipt') return { result: chain.receipt }
+    return tag === 'latest' ? { result: '0x0' } : undefined
+  }
   const stage = await openHarness({
     replicas: [{ respond }],
     masters: nodes.map(() => () => undefined),

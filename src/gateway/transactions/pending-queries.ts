@@ -21,6 +21,7 @@ const STATUS_CHECK_MS = 12_000
 interface Deps extends Tracking, ReceiptPollDeps {
   readonly forward: Forwarder
   readonly masters: MasterSelector
+  /** Submits a transaction to the nodes (`public`) or to the relays (`private`). */
   readonly lanes: Readonly<Record<Visibility, Submit>>
 }
 
@@ -35,6 +36,7 @@ export async function pendingNonce(
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
+
   const responses = await forward.requestAll(
     { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
     limits,
@@ -42,29 +44,36 @@ export async function pendingNonce(
   const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
   const nonce = Math.max(...nonces)
   if (!Number.isSafeInteger(nonce)) return responses[0]
-  const free = { from: address.toLowerCase() as Hex, nonce }
-  const uncounted = tracker.pendingAt(free)
+
+  // If the tracker has a transaction with that nonce, no node has counted it. Check whether they have dropped it.
+  const unused = { from: address.toLowerCase() as Hex, nonce }
+  const uncounted = tracker.pendingAt(unused)
   if (uncounted !== undefined) await checkDropped(uncounted, limits, deps)
-  const next = tracker.nextNonce(free, limits.caller.callerKey)
+
+  const next = tracker.nextNonce(unused, limits.caller.callerKey)
   const source = responses.find(({ kind, json }) => kind === 'result' && Number(JSON.parse(json)) === nonce)
   return { ...result(quantityText(next)), clientHead: source?.clientHead }
 }
 
 /** Stops tracking a public transaction that the nodes have had, and that none of them has any more. */
-async function checkDropped(one: PendingEntry, limits: CallLimits, deps: Deps): Promise<void> {
-  if (one.lane !== 'public' || one.rejection !== undefined) return
-  one.checkedMs = deps.clock.nowMs()
-  // A node that has just restarted lacks the transaction without having dropped it.
-  await resendOne(one, one, deps)
-  const clients = Math.max(1, deps.masters.atHead().length)
+async function checkDropped(entry: PendingEntry, limits: CallLimits, deps: Deps): Promise<void> {
+  if (entry.lane !== 'public' || entry.rejection !== undefined) return
+  entry.checkedMs = deps.clock.nowMs()
+
+  // Rebroadcast it first, because a node that has just restarted lacks the transaction without having dropped it.
+  await resendOne(entry, entry, deps)
+
+  const nodeCount = Math.max(1, deps.masters.atHead().length)
   const responses = await deps.forward.requestAll(
-    { method: 'eth_getTransactionByHash', params: [one.hash] },
+    { method: 'eth_getTransactionByHash', params: [entry.hash] },
     limits,
   )
+
   const isGone =
-    responses.length >= clients && responses.every((reply) => reply.kind === 'result' && isAbsent(reply))
-  const isUnchanged = one.rejection === undefined && deps.tracker.find(one.hash, one.callerKey) === one
-  if (isGone && isUnchanged) await deps.commit({ kind: 'end', hash: one.hash, status: 'dropped' })
+    responses.length >= nodeCount && responses.every((reply) => reply.kind === 'result' && isAbsent(reply))
+  const isUnchanged =
+    entry.rejection === undefined && deps.tracker.find(entry.hash, entry.callerKey) === entry
+  if (isGone && isUnchanged) await deps.commit({ kind: 'end', hash: entry.hash, status: 'dropped' })
 }
 
 /**
@@ -78,30 +87,34 @@ export async function transactionStatus(
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
+
   const find = () => tracker.find(hash.toLowerCase(), limits.caller.callerKey)
   const tracked = find()
-  if (
+  const isCheckDue =
     tracked?.status === 'pending' &&
     deps.clock.nowMs() - (tracked.checkedMs ?? tracked.sinceMs) >= STATUS_CHECK_MS
-  )
-    await checkDropped(tracked, limits, deps)
-  // Only an old block could change these two statuses now.
-  const isDecided = (own = find()): boolean => own?.status === 'pending' || own?.replacedBy !== undefined
-  const responses =
-    isDecided() && (await isUnmined([hash], { ...limits, searched }, deps)) && isDecided()
-      ? []
-      : await forward.requestAll(
-          { method: 'eth_getTransactionByHash', params: [hash], head: searched.head },
-          limits,
-        )
+  if (isCheckDue) await checkDropped(tracked, limits, deps)
+
+  // If the tracker has the transaction as pending or knows its replacement, only an old block could change the status.
+  // So skip the nodes if a master rules out those blocks, and the tracker still has such a status afterwards.
+  const isKnownToTracker = (own = find()): boolean =>
+    own?.status === 'pending' || own?.replacedBy !== undefined
+  const skipsNodes =
+    isKnownToTracker() && (await isUnmined([hash], { ...limits, searched }, deps)) && isKnownToTracker()
+  const lookup = { method: 'eth_getTransactionByHash', params: [hash], head: searched.head }
+  const responses = skipsNodes ? [] : await forward.requestAll(lookup, limits)
+
   const own = find()
   const status = statusFrom(responses, { searched, own })
-  // A rejected rebroadcast may be the first sign of a block, and so may the replacement that is inferred from it.
+
+  // A rejected rebroadcast, or a replacement that was inferred from one, may reveal a block that is not served yet. Add
+  // the nodes' head in that case, so that the response is held until that block is served.
   const mayReveal = own?.status === 'pending' ? own.rejection !== undefined : own?.status === 'replaced'
   if (status === undefined || !mayReveal) return status
   return { ...status, clientHead: await requestClientHead(forward, limits) }
 }
 
+/** Combines the nodes' responses to a lookup with the tracker's entry (`own`) into the status of a transaction. */
 function statusFrom(
   responses: readonly ForwardResponse[],
   {
@@ -112,19 +125,24 @@ function statusFrom(
   const method = 'eth_getTransactionByHash'
   const results = responses.filter(({ kind }) => kind === 'result')
   const found = results.flatMap((response) => JSON.parse(atServedHead(method, response, searched).json) ?? [])
+
+  // A node may have found the transaction in a block that is older than the replicas' blocks.
   const older = found.find(({ blockHash }) => blockHash != null)
   if (older !== undefined) {
     const { blockNumber, blockHash } = older
     const finalized = Number(blockNumber) <= searched.head.finalized.number
     return result({ status: 'included', blockNumber, blockHash, finalized })
   }
+
   if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.rejection })
   if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
   if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
   return results.length > 0 ? UNKNOWN : responses[0]
 }
 
-/** Returns the highest head of the nodes. A master's status would be too late. */
+/**
+ * Asks the nodes for their heads, and returns the highest. The masters' statuses would not be recent enough.
+ */
 export async function requestClientHead(
   forward: Forwarder,
   limits: CallLimits,
@@ -134,6 +152,7 @@ export async function requestClientHead(
   return heads.sort((a, b) => b.number - a.number)[0]
 }
 
+/** The status of a transaction that neither the nodes nor the tracker know. */
 export const UNKNOWN = result({ status: 'unknown' })
 
 function result(value: unknown): ForwardResponse {

@@ -4,7 +4,8 @@
  * its node has not had it, as after an outage or a restart. Each round checks all of them,
  * because otherwise mined transactions would fill the tracker and displace pending ones.
  *
- * When a node returns, a round offers all of them at once, because that node is about to decide again (submit.ts).
+ * When a node returns from an outage, the next round rebroadcasts all pending transactions at once. That node
+ * is about to decide on new transactions again, and must know the pending ones by then (submit.ts).
  */
 import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -22,17 +23,23 @@ import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */
 const EVERY_MS = 1_000
 /**
- * Interval between rounds while the head stands still, which it may do because the node that builds blocks has
+ * Interval between rounds while the head does not move, which may be because the node that builds blocks has
  * missed a transaction. It is longer than Ethereum's slot.
  */
 const STILL_HEAD_MS = 15_000
-/** Relays keep a transaction for several blocks, and rate-limit their callers. */
+/**
+ * Interval for a private transaction. It is longer, because relays keep a transaction for several blocks, and
+ * rate-limit their callers.
+ */
 const PRIVATE_EVERY_MS = 12_000
 /** Tracked transactions looked up in one request to a replica. */
 const LOOKUPS_MAX = 64
 /** Transactions rebroadcast per round; the others follow in later rounds. */
 const RESENT_MAX = 64
+/** The timeout for the lookups of a round, and for each rebroadcast. */
 const ROUND_MS = 10_000
+/** How long a round waits for the relays, so that a hung relay does not delay the public transactions. */
+const RELAY_WAIT_MS = 50
 const REJECTION_CHARACTERS_MAX = 256
 
 interface Deps extends Tracking {
@@ -49,32 +56,44 @@ export function createRebroadcast(deps: Deps, scope: Scope): () => void {
   let isChecking = false
   let isSending = false
   let lastMs = clock.nowMs()
-  /** The last return of a node for which a round has offered all transactions. */
+  /** The value of `masters.lastReturnMs` when a round last rebroadcast all transactions. */
   let coveredReturnMs = -Infinity
   const hasNodeReturned = (): boolean => masters.lastReturnMs > coveredReturnMs
   let timer: Timer | undefined
   scope.defer(() => timer?.cancel())
+
   const round = async (signal: AbortSignal): Promise<void> => {
-    const open = await settle(deps, signal).finally(() => (isChecking = false))
-    // Slow nodes delay the next broadcast, but not the next lookup.
+    const stillPending = await settle(deps, signal).finally(() => {
+      isChecking = false
+    })
+
+    // Skip the broadcast while the previous one is still waiting for slow nodes. The lookups above continue regardless.
     if (isSending) return
     isSending = true
-    const due = chooseDue(open, clock.nowMs(), hasNodeReturned() ? Infinity : RESENT_MAX)
+
+    const due = chooseDue(stillPending, clock.nowMs(), hasNodeReturned() ? Infinity : RESENT_MAX)
     coveredReturnMs = masters.lastReturnMs
-    await resend(due, deps, signal).finally(() => (isSending = false))
+    await resend(due, deps, signal).finally(() => {
+      isSending = false
+    })
   }
+
   const startRound = (): void => {
     if (scope.signal.aborted) return
+
+    // Schedule the next round, in case the head does not move.
     timer?.cancel()
     if (tracker.count === 0) coveredReturnMs = masters.lastReturnMs
     timer = clock.after(hasNodeReturned() ? EVERY_MS : STILL_HEAD_MS, startRound)
+
     if (isChecking || tracker.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
     isChecking = true
     lastMs = clock.nowMs()
     scope.spawn('rebroadcast transactions', round)
   }
 
-  // Only the process that is told of new heads rebroadcasts, and it has a timer from the first one on.
+  // Start a round when a node returns. Only the process in which `startRound` is called for new heads has a
+  // timer, so the gateway's other processes do nothing.
   scope.defer(
     masters.watch(() => {
       if (timer === undefined || !hasNodeReturned()) return
@@ -101,12 +120,14 @@ async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> 
     isAbsent: async ({ call, searched }) =>
       call.method === 'eth_getTransactionReceipt' && isUnmined(call.params, { ...limits, searched }, deps),
   }
+
   const open: PendingEntry[] = []
   for (let at = 0; at < waiting.length; at += LOOKUPS_MAX) {
     if (signal.aborted || clock.nowMs() >= options.untilMs) break
     const some = waiting.slice(at, at + LOOKUPS_MAX)
     const outcomes = await lookUp(some, options, reader)
     if (outcomes === undefined) continue
+
     for (const [i, one] of some.entries()) {
       const outcome = outcomes[i]
       if (outcome === undefined) open.push(one)
@@ -116,29 +137,31 @@ async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> 
   return open
 }
 
+/** Rebroadcasts transactions one after another. */
 async function resend(due: readonly PendingEntry[], deps: Deps, signal: AbortSignal): Promise<void> {
   const { tracker, clock } = deps
-  for (const one of due) {
+  for (const entry of due) {
     if (signal.aborted) return
-    // Its sender or a block may have replaced it during this round.
-    if (tracker.find(one.hash, one.callerKey) !== one) continue
-    one.sentMs = clock.nowMs()
+    // Skip a transaction that its sender or a block has replaced during this round.
+    if (tracker.find(entry.hash, entry.callerKey) !== entry) continue
+
+    entry.sentMs = clock.nowMs()
     deps.metrics.transactionsRebroadcast.add(1)
-    const sending = resendOne(one, due, deps)
-    if (one.lane === 'public') await sending
+    const sending = resendOne(entry, due, deps)
+    if (entry.lane === 'public') await sending
     else await Promise.race([sending, clock.sleep(RELAY_WAIT_MS)])
   }
 }
-/** A hung relay must not delay the public transactions. */
-const RELAY_WAIT_MS = 50
 
 /**
- * Chooses the transactions of one round, in the order of their acceptance. Senders take turns, and each starts at
- * its lowest nonce, because a node that has lost its pool rejects a blob transaction after a gap.
+ * Chooses the transactions of one round, and returns them in the order of their acceptance. The senders that
+ * have waited longest are chosen first. Each starts at its lowest nonce, because a node that has lost its
+ * pool rejects a blob transaction after a gap.
  */
 function chooseDue(open: readonly PendingEntry[], nowMs: number, countMax: number): PendingEntry[] {
   const due = open.filter(({ lane, sentMs }) => lane === 'public' || nowMs - sentMs >= PRIVATE_EVERY_MS)
   const bySender = Map.groupBy(due, ({ hash, senderNonce }) => senderNonce?.from ?? hash)
+
   const chosen = new Set(
     [...bySender.values()]
       .map((own) => own.sort((a, b) => (a.senderNonce?.nonce ?? 0) - (b.senderNonce?.nonce ?? 0)))
@@ -149,7 +172,12 @@ function chooseDue(open: readonly PendingEntry[], nowMs: number, countMax: numbe
   return due.filter((one) => chosen.has(one))
 }
 
-/** Offers a tracked transaction to its servers again, and records their rejection if none has had it or takes it. */
+/**
+ * Submits a tracked transaction to the nodes or relays again. It records the error if they reject the
+ * transaction, and clears it if one accepts or already has it.
+ *
+ * @param batch identifies the transactions that each server must receive in order
+ */
 export async function resendOne(
   one: PendingEntry,
   batch: object,
@@ -162,11 +190,15 @@ export async function resendOne(
     isIdempotent: true,
   })
   if (response === undefined || response === RELAYS_UNREACHABLE) return
+
   const rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
   if (rejection !== one.rejection) await commit({ kind: 'rebroadcast', hash: one.hash, rejection })
 }
 
-/** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
+/**
+ * Looks up each transaction at the served head, and returns `included`, `replaced`, or undefined if it is
+ * still pending. Returns undefined instead of the list if no replica responds.
+ */
 async function lookUp(due: readonly PendingEntry[], options: ReadOptions, reader: InternalReader) {
   const senders = [...new Set(due.flatMap(({ senderNonce }) => senderNonce?.from ?? []))]
   const calls = [
@@ -174,16 +206,21 @@ async function lookUp(due: readonly PendingEntry[], options: ReadOptions, reader
     ...senders.map((from) => ({ method: 'eth_getTransactionCount', params: [from, 'latest'] })),
   ]
   const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
+
   const routed = await reader.read(body, options)
   if (routed === undefined) return undefined
+
+  // Cancel a streamed response without reading it. Only a receipt can be that large, so its transaction is included.
   const { items } = routed.response
-  // Only a receipt is large enough to be streamed.
   if (items[0]?.kind === 'streamed') items[0].stream.cancel()
+
   return due.map(({ senderNonce, rejection }, i) => {
     if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
+
+    // A transaction without a receipt was replaced if its nonce is used. If the replicas lack the sender's nonce, use
+    // the node's rejection from the last round.
     const count = senderNonce && resultIn(items[due.length + senders.indexOf(senderNonce.from)])
-    // If replicas lack the sender's nonce, use the node's rejection from the last round.
     const isUsed =
       senderNonce && count !== undefined
         ? Number(count) > senderNonce.nonce

@@ -1,9 +1,10 @@
 /**
  * Keeps polls for the receipts of sent transactions off the nodes (docs/develop/consistency.md#receipt-polls).
  *
- * A replica that lacks old blocks cannot tell a pending transaction from an old one. Masters can, for each transaction
- * that a gateway has sent. All near ones are asked, because any one may have missed the transaction or restarted since.
- * Distant ones are not, because every lookup of an old receipt would wait for them.
+ * A replica that lacks old blocks cannot distinguish a pending transaction from an old one. A master can, for
+ * each transaction that a gateway has sent. All near masters are asked, because any one may have missed the
+ * transaction or restarted since. Distant masters are not, because every lookup of an old receipt would wait
+ * for them.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -21,7 +22,10 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { TransactionTracker } from './tracker.ts'
 
-/** How long after its last status a master is waited for. An upstream may serve the call if all have stalled. */
+/**
+ * How long after its last status a master is waited for. The wait is limited, because an upstream may serve
+ * the call if all masters have stalled.
+ */
 const WAIT_MS_MAX = 2_000
 
 export interface ReceiptPollDeps {
@@ -42,13 +46,16 @@ export async function isUnmined(
   deps: ReceiptPollDeps,
 ): Promise<boolean> {
   if (!Array.isArray(params)) return false
+
   const hash = String(params[0]).toLowerCase()
   const { head, finalized } = searched.head
   const query: AbsenceQuery = { hash, chainFrom: searched.chainFrom, head, finalized: finalized.number }
-  // This teaches a restarted master the transaction before the next rebroadcast does.
+
+  // Include the sender and nonce, so that a restarted master learns of the transaction before the next rebroadcast.
   const senderNonce = deps.tracker.find(hash, limits.caller.callerKey)?.senderNonce
   const body = encodeCall(PROVE_ABSENCE, [query], { transaction: senderNonce && { hash, senderNonce } })
   const isProven = await anyMasterConfirms(body, limits, deps)
+
   deps.metrics.receiptPolls.add(1, { outcome: isProven ? 'proven' : 'forwarded' })
   if (isProven) limits.caller.explain?.('a master has ruled out the blocks that no replica has searched')
   return isProven
@@ -65,8 +72,9 @@ export async function recordAtMasters(
 }
 
 /**
- * Sends a call to the nearest masters, and returns whether one responds with true. After the first other response, the
- * rest have `slowAfterMs`.
+ * Sends a call to the nearest masters, and returns whether one responds with true. Once a master has
+ * responded with anything else, the remaining ones are waited for only until they count as slow
+ * (`slowAfterMs`).
  *
  * @param limits.reachesAll includes the distant masters, and leaves the remaining requests running
  */
@@ -78,15 +86,18 @@ async function anyMasterConfirms(
   const alive = masters.alive()
   const all = alive.length > 0 ? alive : masters.stalled()
   const [links] = reachesAll ? [all] : splitByDistance(all, ({ roundTrip }) => roundTrip)
+
   const lastStatusMs = Math.max(...links.map((link) => link.lastStatus()?.atMs ?? -Infinity))
   const waitMs = lastStatusMs + WAIT_MS_MAX - clock.nowMs()
   if (waitMs <= 0) return false
+
   const { promise, resolve, reject } = Promise.withResolvers<boolean>()
   const over = new AbortController()
   const signal = reachesAll ? caller.signal : anySignal(caller.signal, over.signal)
   const giveUp = (): void => resolve(false)
   const timeout = clock.after(waitMs, giveUp)
   let grace: Timer | undefined
+
   const requests = links.map(async (link) => {
     const each = { untilMs, clock, caller: { signal, callerKey: caller.callerKey } }
     const { value: response } = await requestMaster(link, body, each)
@@ -94,6 +105,7 @@ async function anyMasterConfirms(
     else if (response !== undefined && !over.signal.aborted) grace ??= clock.after(slowAfterMs(links), giveUp)
   })
   Promise.all(requests).then(giveUp, reject)
+
   try {
     return await promise
   } finally {

@@ -1,7 +1,8 @@
 /**
  * `eth_sendRawTransaction` and its variants. `send` submits a transaction to the nodes and tracks it until
  * a block includes it; `sendSync` also waits for that block. The receipt is read at the served
- * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from whoever has it first.
+ * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from a replica or
+ * a node, whichever has it first.
  */
 import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { orAborted } from '#base/lib/abort.ts'
@@ -32,7 +33,7 @@ const RECEIPT_POLL = { minMs: 20, maxMs: 100 }
 /** The response to a submission, with the node's receipt if the transaction was already in a block. */
 type Sent = ForwardResponse & { readonly receipt?: ForwardResponse }
 
-/** See `routeOptions`. */
+/** The options for sending transactions. `routeOptions` in forward/options.ts describes them. */
 export interface SendOptions {
   readonly preconfirmations?: boolean
   readonly idempotentSends?: boolean
@@ -45,7 +46,8 @@ export interface TransactionSender {
    * Submits a transaction and returns its hash, or a node's rejection. Returns undefined if no
    * master is available. With `idempotentSends`, one that a node has in its pool or in a block counts as accepted.
    *
-   * @param method a conditional variant. Such a transaction is not tracked: its sender decides whether to repeat it.
+   * @param method the name of a conditional variant of `eth_sendRawTransaction`. Such a transaction is not
+   * tracked, because its sender decides whether to repeat it.
    */
   send(params: unknown, limits: CallLimits, method?: string): Promise<ForwardResponse | undefined>
   /**
@@ -78,26 +80,30 @@ export function createTransactionSender(deps: {
     txSyncTimeoutMaxMs = TX_SYNC_SECONDS.max * 1_000,
   } = options
 
-  /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
+  /** Looks up a transaction that was rejected for its nonce. If a block includes it, returns its hash and receipt. */
   const findIncluded = async (
     params: unknown,
-    { isOwn }: Sent,
+    { isOwn: isRejectedByGateway }: Sent,
     limits: CallLimits,
   ): Promise<Sent | undefined> => {
     const hash = transactionHash(params)
+    if (hash === undefined) return undefined
     const call = { method: 'eth_getTransactionReceipt', params: [hash], search: 'recent' } as const
-    // If the gateway has rejected it, no node has the block that has used the nonce.
-    const body = encodeCall(call.method, call.params)
-    const json =
-      hash && isOwn && (await resultOf((await deps.reader.read(body, { ...limits, minBlock: 0 }))?.response))
-    const receipt = json
-      ? ({ kind: 'result', json } as const)
-      : hash && (await deps.forward.request(call, limits))
-    if (!receipt || receipt.kind !== 'result' || isAbsent(receipt)) return undefined
+
+    // If the gateway itself has rejected the nonce, ask the replicas first, because no node has the block that used it.
+    let receipt: ForwardResponse | undefined
+    if (isRejectedByGateway) {
+      const read = await deps.reader.read(encodeCall(call.method, call.params), { ...limits, minBlock: 0 })
+      const json = await resultOf(read?.response)
+      if (json) receipt = { kind: 'result', json }
+    }
+    receipt ??= await deps.forward.request(call, limits)
+
+    if (receipt?.kind !== 'result' || isAbsent(receipt)) return undefined
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
 
-  /** Turns a rejection into a hash if this very transaction has used the nonce. */
+  /** Turns a `nonce too low` into an acceptance if this very transaction has used the nonce. */
   const acceptIfIncluded = async (
     params: unknown,
     rejection: Sent,
@@ -105,10 +111,14 @@ export function createTransactionSender(deps: {
   ): Promise<Sent | undefined> => {
     const included = await findIncluded(params, rejection, limits)
     if (included === undefined) return rejection
-    // A node must have the transaction, in case a reorg removes its block.
-    return rejection.isOwn ? (await deliver()) && included : included
+    if (!rejection.isOwn) return included
+
+    // No node has received the transaction. Deliver it before accepting it, in case a reorg removes its block.
+    const delivered = await deliver()
+    return delivered === undefined ? undefined : included
   }
 
+  /** Submits a transaction to the nodes or to the relays, and starts to track it if one of them has it. */
   const sendIn = async (
     lane: Visibility,
     params: unknown,
@@ -118,33 +128,38 @@ export function createTransactionSender(deps: {
     const { untilMs, caller } = limits
     const { callerKey, explain } = caller
     const transaction = identifyTransaction(params)
-    // A WebSocket may pass one batch on in several parts, which share their burst.
     const sender = {
       callerKey,
       explain,
+      // Order by burst if there is one, because a WebSocket may pass one batch on in several parts.
       batch: caller.burst ?? caller,
       reportHeadFrom: 0,
       method,
       transaction,
     }
     const reply = await deps.lanes[lane](params, untilMs, { ...sender, isIdempotent })
+
+    // `nonce too low` may be about this same transaction, if a node got it earlier without responding, or if
+    // sends are idempotent.
     const mayBeIncluded = reply?.errorKind === 'nonceTooLow' && (isIdempotent || reply.mayBeSent)
     const deliver = () => deps.lanes[lane](params, untilMs, { ...sender, isIncluded: true })
     const response = mayBeIncluded ? await acceptIfIncluded(params, reply, { limits, deliver }) : reply
-    const outcome =
-      response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
-    deps.metrics.transactionsSent.add(1, { outcome })
+    deps.metrics.transactionsSent.add(1, { outcome: outcomeOf(response) })
+
+    // Track the transaction even if it was `already known`, because the response to its first submission may have been
+    // lost, and other nodes may still need it.
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    // The first response to a known transaction may have been lost, so other nodes may still need it.
-    const known = reply && isKnown(reply) ? transactionHash(params) : undefined
-    const hash = reply?.kind === 'result' ? String(JSON.parse(reply.json)).toLowerCase() : known
+    const knownHash = reply && isKnown(reply) ? transactionHash(params) : undefined
+    const hash = reply?.kind === 'result' ? String(JSON.parse(reply.json)).toLowerCase() : knownHash
     if (method === undefined && hash !== undefined && typeof raw === 'string') {
       const accepted = { hash, senderNonce: transaction?.senderNonce, lane, callerKey }
       await deps.commit({ kind: 'accept', accepted, raw })
     }
-    // That the pool has a transaction reveals no block.
-    return known && reply ? { ...reply, clientHead: undefined } : response
+
+    // Remove the node's head from `already known`, which reveals no block, so that the response is not held.
+    return knownHash && reply ? { ...reply, clientHead: undefined } : response
   }
+
   const send = (params: unknown, limits: CallLimits, method?: string): Promise<Sent | undefined> =>
     sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits, method)
 
@@ -159,29 +174,36 @@ export function createTransactionSender(deps: {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
     const poll = new Backoff(RECEIPT_POLL)
+
     let routed: Awaited<ReturnType<InternalReader['read']>>
-    /** The head that lacks the receipt. It is read only once, because a node may stand in for the replicas. */
+    /**
+     * The hash of the last head that lacked the receipt. Each head is read only once, because a node may be
+     * serving the replicas' reads.
+     */
     let lacking: string | undefined
+
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
       if (lacking === undefined || lacking !== router.boundNow({ ...limits, minBlock: 0 })?.head.hash) {
         routed = await deps.reader.read(body, { ...limits, minBlock: 0 })
         const found = await resultOf(routed?.response)
         if (found !== undefined && found !== 'null') return found
-        lacking = found && routed?.head.head.hash
+        lacking = found === undefined ? undefined : routed?.head.head.hash
       }
-      const receipt =
-        included ??
-        (preconfirmations ? await deps.forward.request({ ...call, isOptional: true }, limits) : undefined)
+
+      // Use a node's receipt if it is preconfirmed, or from a block that is older than those of the replica.
+      let receipt = included
+      if (preconfirmations) receipt ??= await deps.forward.request({ ...call, isOptional: true }, limits)
       if (receipt?.kind === 'result' && routed !== undefined) {
-        const searched = { head: routed.head, chainFrom: routed.from ? firstBlockOf(routed.from) : 0 }
-        // No replica has the receipts from before its feed.
-        if (!isAbsent(atServedHead(call.method, receipt, { ...searched, preconfirmations })))
-          return receipt.json
+        const chainFrom = routed.from ? firstBlockOf(routed.from) : 0
+        const searched = { head: routed.head, chainFrom, preconfirmations }
+        if (!isAbsent(atServedHead(call.method, receipt, searched))) return receipt.json
       }
+
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed !== undefined ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
-      await (preconfirmations ? clock.sleep(poll.nextMs()) : router.head(next, limits.caller, 0))
+      if (preconfirmations) await clock.sleep(poll.nextMs())
+      else await router.head(next, limits.caller, 0)
     }
     return undefined
   }
@@ -192,8 +214,10 @@ export function createTransactionSender(deps: {
     async sendSync(params, { untilMs, caller }) {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return gatewayError(wanted)
+
       const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
       if (response?.kind !== 'result') return response
+
       const startMs = clock.nowMs()
       const timeoutMs = wanted === 0 ? txSyncTimeoutMs : Math.min(wanted, txSyncTimeoutMaxMs)
       const hash = JSON.parse(response.json) as string
@@ -202,6 +226,7 @@ export function createTransactionSender(deps: {
         deps.stopping,
       )
       if (receipt !== undefined) return { kind: 'result', json: receipt }
+
       const waitedMs = Math.min(timeoutMs, Math.ceil(clock.nowMs() - startMs))
       const message = `The transaction was added to the transaction pool but wasn't processed in ${goDuration(waitedMs)}`
       return gatewayError({ code: NOT_IN_TIME, message, data: hash })
@@ -209,13 +234,24 @@ export function createTransactionSender(deps: {
   }
 }
 
+/** Returns the label under which a submission is counted. */
+function outcomeOf(response: Sent | undefined): 'accepted' | 'rejected' | 'unavailable' {
+  if (response === undefined) return 'unavailable'
+  return response.kind === 'result' ? 'accepted' : 'rejected'
+}
+
 /** Formats whole milliseconds as Go does below an hour: `250ms`, `1.5s` or `1m0s`. */
 function goDuration(ms: number): string {
   if (ms > 0 && ms < 1_000) return `${ms}ms`
-  return `${ms >= 60_000 ? `${Math.floor(ms / 60_000)}m` : ''}${(ms % 60_000) / 1_000}s`
+
+  const minutes = ms >= 60_000 ? `${Math.floor(ms / 60_000)}m` : ''
+  return `${minutes}${(ms % 60_000) / 1_000}s`
 }
 
-/** Parses the timeout parameter in milliseconds, which is 0 if it is absent, or returns the error for invalid parameters. */
+/**
+ * Parses the timeout parameter in milliseconds, which is 0 if it is absent, or returns the error for invalid
+ * parameters.
+ */
 function timeoutIn(params: unknown): number | RpcError {
   try {
     const [, timeoutMs] = readParams(

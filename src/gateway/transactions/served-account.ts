@@ -18,15 +18,16 @@ const READ_TIMEOUT_MS = 1_000
 interface Check {
   /** geth's error, if the nonce is used. */
   readonly rejection?: ForwardResponse
-  /** False if the sender cannot pay, or if nobody could tell. */
+  /** False if the nonce is used, the sender cannot pay, or the account could not be read. */
   readonly isAllowed: boolean
+  /** The finalized block at the served head, or Infinity if the account could not be read. */
   readonly finalizedNumber: number
 }
 
 /**
- * Reads the sender's nonce and balance, and judges the transaction by them.
+ * Reads the sender's nonce and balance at the served head, and checks the transaction against them.
  *
- * @param params those of `eth_sendRawTransaction`
+ * @param params the parameters of `eth_sendRawTransaction`
  * @param nodeNumber the head of the node that is to get the transaction
  */
 export async function checkAtServedHead(
@@ -41,6 +42,7 @@ export async function checkAtServedHead(
   const unknown = { isAllowed: false, finalizedNumber: Infinity }
   const payment = paymentOf(params)
   if (payment === undefined) return unknown
+
   const calls = ['eth_getTransactionCount', 'eth_getBalance'].map((method) =>
     ownCall(method, [payment.from, 'latest']),
   )
@@ -48,18 +50,24 @@ export async function checkAtServedHead(
   const needs = requirementsOf('eth_getBalance')
   const read = await reader.read(bodyOf(calls, true), { ...limits, untilMs, minBlock: 0, needs })
   if (read === undefined) return unknown
+
   const { items, free } = read.response
   const [nonce, balance] = items.map((item) =>
     item.kind === 'responded' ? JSON.parse(item.json).result : undefined,
   )
   free?.()
+
   const { head, finalized } = read.head
   const judged = (isAllowed: boolean): Check => ({ isAllowed, finalizedNumber: finalized.number })
-  // An account that a replica has not synced has not changed in any of its blocks.
+
+  // If the replica has not synced the account, it has not changed in any of the replica's blocks. The node's state of
+  // the account is then current, provided that the node has the block before those, and that block is final.
   if (items[0]?.kind === 'forward' && items[0].reason === 'missing_state' && read.from !== undefined)
     return judged(Math.min(nodeNumber, finalized.number) + 1 >= firstBlockOf(read.from))
+
   if (typeof nonce !== 'string' || typeof balance !== 'string') return unknown
   if (Number(nonce) <= payment.nonce) return judged(BigInt(balance) >= payment.cost)
+
   const message = `nonce too low: next nonce ${Number(nonce)}, tx nonce ${payment.nonce}`
   const rejection = {
     ...gatewayError({ code: CODE.server, message }),

@@ -1,17 +1,20 @@
 /**
- * Submits a raw transaction. One node decides for each sender, so that two transactions with one nonce are never both
- * accepted. The others get the transaction afterwards, because any of them may build the next block (decision 81).
+ * Submits a raw transaction. For each sender, one node *decides* whether a transaction is accepted, so that
+ * two transactions with one nonce are never both accepted. The other nodes get the transaction afterwards,
+ * because any of them may build the next block (decision 81).
  *
- * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the planner goes through them.
- * An acceptance or a verdict on the nonce is final. After another rejection, or a second's silence, the next node decides.
- * One without the served head gets a transaction only if that head allows it (served-account.ts), and comes last if it
- * stays behind.
+ * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the planner tries
+ * them in that order. An acceptance, or a rejection because of the nonce, is final. After any other
+ * rejection, or a second without a response, the next node decides. A node that lacks the served head gets a
+ * transaction only if that is valid at the served head (served-account.ts), and is ranked last if it stays
+ * behind.
  *
- * A node decides only once it has received the sender's pending transactions, so it first gets those that it has missed.
- * Only the gateway that accepted them can send them, so a node that returns also comes last for a few seconds.
+ * A node must know the sender's pending transactions before it decides, so it first gets those that it has
+ * missed. Only the gateway that accepted them can send them, so a node that returns from an outage is also
+ * ranked last for a few seconds, while all gateways rebroadcast.
  *
- * A caller's duplicate gets the node's error. Duplicates also arise within one request, by a retry or by gossip
- * between the nodes, and those count as accepted.
+ * If a caller sends a transaction twice, it gets the node's error. Duplicates also arise within one request,
+ * by a retry or by gossip between the nodes, and those count as accepted.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -49,14 +52,18 @@ import type { PendingEntry, Tracking } from './tracker.ts'
 const SEND = 'eth_sendRawTransaction'
 /** How long a node may take to decide before the next one does. */
 const DECISION_MS = 1_000
-/** 5 s. */
+/** How long a node keeps its rank after it has fallen behind the served head (5 s). */
 const RANK_KEPT_MS = gatewayLimits.outageWaitMaxMs.value
-/** How long a node that has returned comes last, while all gateways rebroadcast (rebroadcast.ts). */
+/** How long a node that has returned is ranked last, while all gateways rebroadcast (rebroadcast.ts). */
 const RETURN_MS = 5_000
-/** Each rebroadcast renews its entry, so those of mined transactions are evicted first. */
+/**
+ * The number of transactions whose deliveries are remembered. Each rebroadcast renews its entry, so mined
+ * transactions are evicted first.
+ */
 const DELIVERED_MAX = 16_384
 /** Rejections that reflect one node's pool or settings rather than the transaction itself. */
 const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
+
 export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
 const UNSIGNED = gatewayError({ code: CODE.invalidParams, message: 'not a signed transaction' })
 const NO_RELAY = gatewayError({
@@ -65,17 +72,24 @@ const NO_RELAY = gatewayError({
 })
 
 interface Submitted extends ForwardResponse {
-  /** Set if a node has not responded, so that this very request may have used the nonce. */
+  /**
+   * Set if a node has received the transaction without responding, so that this very request may have used
+   * the nonce.
+   */
   readonly mayBeSent?: boolean
 }
 
 /** Submits a transaction. Resolves to undefined if no master is available or the outcome is unknown. */
 export type Submit = (params: unknown, untilMs: number, sender: Sender) => Promise<Submitted | undefined>
 
+/** The details of one submission, apart from its parameters. */
 export interface Sender extends Pick<Caller, 'callerKey' | 'explain'> {
   /** Identifies the transactions that each server must receive in order. */
   readonly batch: object
-  /** Masters record it for the polls of its receipt. Undefined if the bytes are not a transaction. */
+  /**
+   * The hash, sender and nonce, which masters record for polls of the receipt. Undefined if the bytes are not
+   * a transaction.
+   */
   readonly transaction: SentTransaction | undefined
   /** Set to 0 if a caller will see a rejection. See `ForwardRequest.reportHeadFrom`. */
   readonly reportHeadFrom?: number
@@ -99,17 +113,19 @@ interface SubmitDeps extends Pick<Tracking, 'tracker' | 'sync'> {
  * went down instead of responding, it gets the transaction only once more, because that may have been the cause.
  */
 export function createSubmit(deps: SubmitDeps): Submit {
-  const order = new DeliveryOrder<Link>()
-  const delivered = new LRUCache<string, Map<string, Delivery>>({ max: DELIVERED_MAX })
-  const overdue = new WeakMap<object, Set<unknown>>()
-  const respondedMs = new WeakMap<Link, number>()
-  return (params, untilMs, sender) =>
-    new Submission({ params, untilMs, sender }, { ...deps, order, delivered, overdue, respondedMs }).run()
+  const shared = {
+    ...deps,
+    order: new DeliveryOrder<Link>(),
+    delivered: new LRUCache<string, Map<string, Delivery>>({ max: DELIVERED_MAX }),
+    overdue: new WeakMap<object, Set<unknown>>(),
+    respondedMs: new WeakMap<Link, number>(),
+  }
+  return (params, untilMs, sender) => new Submission({ params, untilMs, sender }, shared).run()
 }
 
-/** What a node has made of a transaction. */
+/** The record of a transaction's delivery to one node. */
 interface Delivery {
-  /** When it last responded to it, even with a rejection. */
+  /** When the node last responded to the transaction, even with a rejection. */
   readonly atMs: number
   /**
    * The handshake of the link over which it was accepted. An acceptance over an earlier link proves nothing, because
@@ -120,20 +136,28 @@ interface Delivery {
 
 interface SubmissionDeps extends SubmitDeps {
   readonly order: DeliveryOrder<Link>
-  /** The deliveries of each transaction, by the name of the master. */
+  /** The deliveries by transaction hash, and then by the name of the master. */
   readonly delivered: LRUCache<string, Map<string, Delivery>>
-  /** The nodes that have not decided in time on a transaction of each batch. They come last for the rest of it. */
+  /**
+   * For each batch, the nodes that have not decided in time on one of its transactions. They are ranked lower
+   * for the rest of that batch.
+   */
   readonly overdue: WeakMap<object, Set<unknown>>
   /** When each node last responded to a transaction. */
   readonly respondedMs: WeakMap<Link, number>
 }
 
+/** One submission of a transaction to the nodes. */
 class Submission {
   readonly #params: unknown
   readonly #sender: Sender
-  /** Its signal is never aborted, so that every master receives the transaction even if the caller disconnects. */
+  /**
+   * The limits of the requests to masters. Their signal is never aborted, so that every master receives the
+   * transaction even if the caller disconnects.
+   */
   readonly #limits: CallLimits
   readonly #deps: SubmissionDeps
+
   readonly #attempts: Sent<ForwardResponse>[] = []
   /** The masters whose nodes have responded, or may still do so. */
   readonly #asked = new Set<Link>()
@@ -155,7 +179,9 @@ class Submission {
     const { loop, order, overdue, sync } = this.#deps
     const { batch } = this.#sender
     const attempts = this.#attempts
-    // Another process of this gateway may just have accepted a transaction of the sender.
+
+    // Update the tracker first, because another process of this gateway may just have accepted one of the sender's
+    // transactions.
     if (sync !== undefined && this.#decidesFor() !== undefined) await sync()
 
     const end = await loop.run({
@@ -167,65 +193,101 @@ class Submission {
     const decision = answerOf(end)
     if (decision !== undefined && (decision.kind === 'result' || isKnown(decision)))
       await this.#deliverToOthers()
+
+    // Make the batch's next transaction wait for the requests in flight, and rank the nodes that were too slow lower.
     for (const [link, request] of this.#inFlight) order.precede(batch, link, request)
     for (const { source, outcome } of attempts.slice(0, -1))
       if (outcome.kind === 'inFlight') overdue.set(batch, (overdue.get(batch) ?? new Set()).add(source.id))
+
     if (decision !== undefined) return { ...decision, mayBeSent: mayBeSent && !decision.isDuplicate }
-    // A caller that receives a rejection may sign another transaction, so it must not find this one in a block later.
+
+    // Return a rejection only if no node can have accepted the transaction. A caller that receives one may sign another
+    // transaction, and must not find this one in a block later.
     return mayBeSent ? undefined : best(attempts.map(({ outcome }) => outcome.value))
   }
 
-  /** Returns true if a node may have accepted the transaction without saying so. */
+  /** Returns true if a node may have accepted the transaction although its response has not arrived. */
   #mayBeSent(): boolean {
     return this.#inFlight.size > 0 || this.#lost.size > 0
   }
 
-  /** Returns the sender, if a caller is waiting for the verdict of a pool on a transaction whose sender is known. */
+  /**
+   * Returns the sender's address if a node has to decide on this transaction. Returns undefined for a
+   * rebroadcast, for a transaction that is already included, and for one whose sender is unknown.
+   */
   #decidesFor(): string | undefined {
     const { transaction, isIncluded } = this.#sender
     return transaction?.isRebroadcast || isIncluded ? undefined : transaction?.senderNonce?.from
   }
 
-  /** Lists the nodes in the order in which they decide. */
+  /** Lists the nodes as sources for the planner, in the order in which they decide. */
   #deciders(): Server<ForwardResponse>[] {
-    const { masters, overdue, respondedMs, clock } = this.#deps
-    const { batch, transaction } = this.#sender
-    // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
-    // That is safe only for a transaction whose nonce the gateway can check.
-    const isOut = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
-      lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
-    const placeOf = (node: NodeSource): number => {
-      if (isOut(node)) return 3
-      if (overdue.get(batch)?.has(node.id)) return 2
-      const hasJustReturned = clock.nowMs() < (node.upSinceMs ?? node.returnedMs ?? -Infinity) + RETURN_MS
-      return Number(hasJustReturned)
-    }
-    const from = transaction?.senderNonce?.from ?? ''
-    const ranked = rankFor(from, masters.sources(undefined, masters.head)).toSorted(
-      (a, b) => placeOf(a) - placeOf(b),
-    )
-    /** Returns until when a node keeps the transaction from those after it. One that works through a queue is not silent. */
-    const decidesByMs = ({ id, link, catchesUpByMs = -Infinity }: NodeSource): number => {
-      const last = this.#attempts.findLast(({ source }) => source.id === id)
-      if (last?.outcome.kind !== 'inFlight') return last === undefined ? catchesUpByMs : -Infinity
-      return Math.max(last.sentMs, (link && respondedMs.get(link)) ?? -Infinity) + DECISION_MS
-    }
+    const { clock } = this.#deps
+    const ranked = this.#rankNodes()
     const isRejected = this.#attempts.some(({ outcome }) => outcome.kind === 'lacks')
     const isInFlight = (id: unknown): boolean =>
       this.#attempts.some(({ source, outcome }) => source.id === id && outcome.kind === 'inFlight')
-    return ranked.flatMap((node, i): Server<ForwardResponse> | [] => {
+
+    const deciders: Server<ForwardResponse>[] = []
+    for (const [i, node] of ranked.entries()) {
+      // After a rejection, skip a node that lacks the served head, because its state is older than that of the node
+      // which has rejected the transaction. Keep it if it is about to catch up, or already has the transaction.
       const { link, id } = node
-      // A node at the head knows better, unless this one is about to be there too.
-      if (node.lacksHead && isRejected && clock.nowMs() >= (node.catchesUpByMs ?? 0) && !isInFlight(id))
-        return []
+      const isOutdated = node.lacksHead && isRejected && clock.nowMs() >= (node.catchesUpByMs ?? 0)
+      if (isOutdated && !isInFlight(id)) continue
+
+      // The node gets the transaction once those before it, and those that already have it, have had their time.
+      const before = ranked.filter((other, at) => at <= i || isInFlight(other.id))
+      const notBeforeMs = Math.max(...before.map((other) => this.#decidesByMs(other)))
       const send: Server<ForwardResponse>['send'] =
         link && (({ caller }) => this.#decide(link, node, caller.signal))
-      const before = ranked.filter((one, at) => at <= i || isInFlight(one.id))
-      return { ...node, notBeforeMs: Math.max(...before.map(decidesByMs)), hedgeAfterMs: 0, send }
-    })
+      deciders.push({ ...node, notBeforeMs, hedgeAfterMs: 0, send })
+    }
+    return deciders
   }
 
-  /** Has a node decide. If it cannot be given what it has missed, it does so only when no other is left to ask. */
+  /**
+   * Ranks the nodes for the sender, and moves those to the end that have just returned, were too slow, or stay
+   * behind.
+   */
+  #rankNodes(): NodeSource[] {
+    const { masters, overdue, clock } = this.#deps
+    const { batch, transaction } = this.#sender
+
+    // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
+    // That is safe only for a transaction whose nonce the gateway can check.
+    const staysBehind = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
+      lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
+    const penaltyOf = (node: NodeSource): number => {
+      if (staysBehind(node)) return 3
+      if (overdue.get(batch)?.has(node.id)) return 2
+      const hasJustReturned = clock.nowMs() < (node.upSinceMs ?? node.returnedMs ?? -Infinity) + RETURN_MS
+      return hasJustReturned ? 1 : 0
+    }
+
+    const from = transaction?.senderNonce?.from ?? ''
+    const nodes = rankFor(from, masters.sources(undefined, masters.head))
+    return nodes.toSorted((a, b) => penaltyOf(a) - penaltyOf(b))
+  }
+
+  /** Returns until when the nodes that are ranked after this one must wait for its decision. */
+  #decidesByMs({ id, link, catchesUpByMs = -Infinity }: NodeSource): number {
+    const last = this.#attempts.findLast(({ source }) => source.id === id)
+    if (last === undefined) return catchesUpByMs
+    if (last.outcome.kind !== 'inFlight') return -Infinity
+
+    // Count from the node's last response to any transaction, so that one which is working through a queue
+    // keeps its rank.
+    const respondedMs = (link && this.#deps.respondedMs.get(link)) ?? -Infinity
+    return Math.max(last.sentMs, respondedMs) + DECISION_MS
+  }
+
+  /**
+   * Lets a node decide, after sending it the sender's transactions that it has missed. If it does not respond to those,
+   * the attempt is deferred, unless no other node is left to ask.
+   *
+   * @param decided aborted once the submission has ended, as after another node's decision
+   */
   async #decide(link: Link, node: NodeSource, decided: AbortSignal): Promise<Reply<ForwardResponse>> {
     const { masters } = this.#deps
     const missed = this.#missedBy(link, node)
@@ -235,9 +297,8 @@ class Submission {
       if (decided.aborted || (!isComplete && masters.current().some(isUnasked))) return { kind: 'deferred' }
     }
 
-    return masters.hasHead(link) || link.member.isDevNode || this.#sender.isIncluded
-      ? this.#ask(link)
-      : this.#askWithoutHead(link, node, decided)
+    if (masters.hasHead(link) || link.member.isDevNode || this.#sender.isIncluded) return this.#ask(link)
+    return this.#askWithoutHead(link, node, decided)
   }
 
   /** Lists the sender's public transactions to which a node has not responded since it returned, by nonce. */
@@ -255,8 +316,8 @@ class Submission {
   }
 
   /**
-   * Rebroadcasts transactions to one node, and returns true if it has responded to all in the time that it has to
-   * decide. Its master leaves out those that it has had.
+   * Rebroadcasts transactions to one node, and returns true if it has responded to all of them within
+   * `DECISION_MS`. Its master skips those that the node has already received.
    */
   async #deliverMissed(link: Link, missed: readonly PendingEntry[]): Promise<boolean> {
     const { tracker, clock } = this.#deps
@@ -265,7 +326,7 @@ class Submission {
 
     for (const one of missed) {
       const { hash, senderNonce, raw, callerKey } = one
-      // Its sender or a block may have replaced it in the meantime.
+      // Skip a transaction that its sender or a block has replaced in the meantime.
       if (tracker.find(hash, callerKey) !== one) continue
 
       const transaction = { hash, senderNonce, isRebroadcast: true } as const
@@ -275,48 +336,60 @@ class Submission {
     return true
   }
 
+  /**
+   * Sends the transaction to a node. The outcome is `answer` if the response is final, and `lacks` if the next
+   * node decides.
+   */
   async #ask(link: Link): Promise<Reply<ForwardResponse>> {
     const isRepeated = this.#lost.has(link.member.name)
     const { kind, value: given } = await this.#deliver(link)
     if (given === undefined) return { kind }
-    // A node that has not responded may have passed the transaction on.
+
+    // Count `already known` as an acceptance if this submission may have caused it: by an earlier attempt at this node,
+    // or through gossip from another node that has not responded.
     const isOwnDuplicate = isRepeated || (this.#mayBeSent() && !given.isDuplicate)
     const own = isRepeated ? { ...given, isDuplicate: undefined } : given
     const value = isOwnDuplicate || this.#sender.isIdempotent ? knownIsAccepted(own, this.#params) : own
+
     const isConflict = value.errorKind === 'poolConflict' && !this.#mayBeSent()
-    return {
-      kind:
-        value.kind === 'result' || isKnown(value) || isNonceUsed(value) || isConflict ? 'answer' : 'lacks',
-      value,
-    }
+    const isFinal = value.kind === 'result' || isKnown(value) || isNonceUsed(value) || isConflict
+    return { kind: isFinal ? 'answer' : 'lacks', value }
   }
 
-  /** Asks a node that lacks the served head. If it is not behind, the served head is about to follow it. */
+  /** Sends the transaction to a node that lacks the served head, after checking it against the account at that head. */
   async #askWithoutHead(
     link: Link,
-    { lacksHead, client }: NodeSource,
+    { lacksHead: isBehind, client }: NodeSource,
     decided: AbortSignal,
   ): Promise<Reply<ForwardResponse>> {
+    const { reader, clock } = this.#deps
     const isTransaction = this.#sender.transaction !== undefined
     const number = client?.number ?? 0
-    const checked = await checkAtServedHead(this.#params, number, { ...this.#deps, limits: this.#limits })
+
+    const checked = await checkAtServedHead(this.#params, number, { reader, clock, limits: this.#limits })
     if (decided.aborted) return { kind: 'deferred' }
     if (checked.rejection !== undefined) return { kind: 'answer', value: checked.rejection }
-    if (!lacksHead) return this.#ask(link)
+
+    // Trust a node that is not behind, because the served head is about to follow it.
+    if (!isBehind) return this.#ask(link)
     if (isTransaction && !checked.isAllowed) return { kind: 'uninformed' }
+
     const { kind, value } = await this.#ask(link)
     if (value === undefined) return { kind }
-    // Its pool is its own affair. What a transaction must look like changes with the forks that it has not reached.
+
+    // Use the response only if it would be the same at the served head. That holds if it is about the node's pool. For
+    // an invalid transaction, the node must have reached the finalized block, because validity changes with forks.
     const isAboutPool = value.kind === 'result' || isKnown(value) || value.errorKind === 'poolConflict'
-    const hasRules = !isTransaction || number >= checked.finalizedNumber
-    return isAboutPool || (hasRules && isIndependentOfHead(JSON.parse(value.json)))
-      ? { kind, value: { ...value, clientHead: undefined } }
-      : { kind: 'uninformed' }
+    const hasCurrentRules = !isTransaction || number >= checked.finalizedNumber
+    const isReliable = isAboutPool || (hasCurrentRules && isIndependentOfHead(JSON.parse(value.json)))
+    return isReliable ? { kind, value: { ...value, clientHead: undefined } } : { kind: 'uninformed' }
   }
 
   /**
-   * A caller's reads of `pending` go to one master, so this waits briefly for it: a caller that has the hash must find
-   * the transaction counted there. A batch waits for a slow master only once.
+   * Sends an accepted transaction to the remaining nodes.
+   *
+   * It waits briefly for the master that serves the caller's reads of `pending`, because a caller that has
+   * the hash must find the transaction counted there. If that master is slow, a batch waits for it only once.
    */
   async #deliverToOthers(): Promise<void> {
     const { masters, order, clock } = this.#deps
@@ -324,19 +397,23 @@ class Submission {
     const others = masters.alive().filter((link) => !this.#asked.has(link))
     const isAwaited =
       first !== undefined && others.includes(first) && !order.isBehind(this.#sender.batch, first)
+
     const requests = others.map((link) => this.#deliver(link))
     if (!isAwaited) return
+
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = clock.after(slowAfterMs([first]), resolve)
     await Promise.race([promise, requests[others.indexOf(first)]])
     timer.cancel()
   }
 
+  /** Sends the transaction to a master, after the earlier transactions of its batch, and tracks the request. */
   #deliver(link: Link): Promise<Reply<ForwardResponse>> {
     const { explain, batch, reportHeadFrom, transaction, method = SEND } = this.#sender
     const { name } = link.member
     const call = { method, params: this.#params, transaction, reportHeadFrom }
     explain?.(`sent to the node of ${name}`)
+
     const request = this.#deps.order
       .send(batch, link, () => this.#request(link, call, this.#limits.untilMs))
       .then((reply) => {
@@ -370,7 +447,8 @@ class Submission {
     const delivery = { atMs: clock.nowMs(), acceptedBy: isAccepted ? link.member : undefined }
     respondedMs.set(link, delivery.atMs)
 
-    // Do not record a caller's transaction that no node has taken, or a flood of them would evict the pending ones.
+    // Do not record a caller's transaction that no node has accepted, or a flood of them would evict the
+    // pending ones.
     const isPending = isAccepted || transaction?.isRebroadcast || deliveries().size > 0
     if (transaction !== undefined && isPending)
       delivered.set(transaction.hash, deliveries().set(name, delivery))
@@ -403,12 +481,18 @@ export function createPrivateSubmit(
   ) => {
     if (relays.length === 0) return NO_RELAY
     if (transaction === undefined) return UNSIGNED
+
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transaction.hash)
     const limits = { untilMs, caller: { signal: new AbortController().signal, callerKey } }
-    // Masters would look up a transaction of an unknown type by its hash, which their nodes must not see.
+
+    // Record the transaction at the masters only if its sender is known. Otherwise they would look it up by its hash,
+    // which their nodes must not see.
     const recorded = transaction.senderNonce && record(transaction, limits)
+
+    // Send it to all relays, and wait for the first acceptance or else for all responses. An acceptance with
+    // another hash counts as no response.
     const requests = relays.map((relay) =>
       order.send(batch, relay, () => relay.request(method, params, limits)),
     )
@@ -421,14 +505,18 @@ export function createPrivateSubmit(
       return reply
     })
     const all = await Promise.race([accepted.promise.then((reply) => [reply]), Promise.all(responses)])
+
     for (const [i, relay] of relays.entries()) order.precede(batch, relay, requests[i] as Promise<unknown>)
     await recorded
+
+    // If a relay's response was lost, count `already known` as an acceptance, because that relay may have passed the
+    // transaction on.
     const found = best(all) ?? RELAYS_UNREACHABLE
-    // A relay whose response was lost may have passed the transaction on.
     const response = all.every(Boolean) ? found : knownIsAccepted(found, params)
     const relay = relays[all.indexOf(response)]
     if (response.kind === 'result' || relay === undefined || from === undefined) return response
-    // Many relays serve no blocks. The head of the cluster's own nodes is then the best estimate of theirs.
+
+    // Add the relay's head to a rejection. Many relays serve no blocks, and the nodes' head is then the best estimate.
     const withHead = await relay.withHead({ method, params, from }, response, limits)
     return withHead ?? { ...response, clientHead: await clientHead(limits) }
   }
@@ -439,7 +527,8 @@ function best(responses: readonly (ForwardResponse | undefined)[]): ForwardRespo
   const rank = (reply: ForwardResponse): number => {
     if (reply.kind === 'result') return 0
     if (isKnown(reply)) return 1
-    return isNonceUsed(reply) ? 2 : CLIENT_SPECIFIC.includes(reply.errorKind) ? 4 : 3
+    if (isNonceUsed(reply)) return 2
+    return CLIENT_SPECIFIC.includes(reply.errorKind) ? 4 : 3
   }
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
 }
@@ -459,6 +548,7 @@ export function errorMessageOf({ kind, json }: ForwardResponse): string | undefi
   return kind === 'error' ? String(JSON.parse(json).message) : undefined
 }
 
+/** Turns an `already known` rejection into an acceptance, and returns any other response unchanged. */
 function knownIsAccepted(reply: ForwardResponse, params: unknown): ForwardResponse {
   const hash = isKnown(reply) ? transactionHash(params) : undefined
   return hash === undefined ? reply : { kind: 'result', json: JSON.stringify(hash) }

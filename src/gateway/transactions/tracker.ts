@@ -8,6 +8,7 @@ import type { Clock } from '#base/io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { SenderNonce } from '#cluster/link/codec/sent-transactions.ts'
 
+/** The limits on the count, total size and age of the pending transactions. */
 const PENDING_MAX = gatewayLimits.trackedTransactionsMax.value
 const BYTES_MAX = gatewayLimits.trackedTransactionsBytesMax.value
 const AGE_MS_MAX = gatewayLimits.trackedTransactionTtlMs.value
@@ -19,6 +20,7 @@ export type Visibility = 'public' | 'private'
 interface Accepted {
   readonly hash: string
   readonly senderNonce: SenderNonce | undefined
+  /** Whether the transaction was sent to the nodes (`public`) or to the relays (`private`). */
   readonly lane: Visibility
   readonly callerKey: CallerKey
 }
@@ -26,7 +28,9 @@ interface Accepted {
 export interface PendingEntry extends Accepted {
   readonly status: 'pending'
   readonly raw: string
+  /** When it was accepted. */
   readonly sinceMs: number
+  /** When it was last broadcast. */
   sentMs: number
   /** When this process last looked for it in the pools. */
   checkedMs?: number
@@ -55,8 +59,8 @@ export interface Tracking {
   readonly tracker: TransactionTracker
   /** Applies a change. With several processes, it resolves once a `sync` in any of them would find the change. */
   readonly commit: (change: TrackerChange) => Promise<void> | void
-  /** Resolves once this copy has all changes that were committed before the call. Absent if there is no other. */
-  readonly sync?: () => Promise<void>
+  /** Resolves once this copy has all changes that were committed before the call. Absent with a single process. */
+  readonly sync?: (() => Promise<void>) | undefined
 }
 
 /** Holds the accepted transactions by hash, and by sender and nonce. */
@@ -65,6 +69,7 @@ export class TransactionTracker {
   /** This map and the next are keyed by hash, oldest first. */
   readonly #pending = new Map<string, PendingEntry>()
   readonly #ended = new Map<string, FinishedEntry>()
+  /** The pending transactions by sender, and then by nonce. */
   readonly #bySender = new Map<string, Map<number, PendingEntry>>()
   #bytes = 0
 
@@ -80,6 +85,7 @@ export class TransactionTracker {
   apply(change: TrackerChange): void {
     if (change.kind === 'accept') return this.accept(change.accepted, change.raw, change.ageMs)
     if (change.kind === 'end') return this.#end(change.hash, change.status, change.replacedBy)
+
     const one = this.#pending.get(change.hash)
     if (one !== undefined) one.rejection = change.rejection
   }
@@ -103,10 +109,12 @@ export class TransactionTracker {
    */
   accept(accepted: Accepted, raw: string, ageMs = 0): void {
     const { hash, senderNonce, lane } = accepted
-    // Any caller can resend a public transaction. That must not change its owner or revive a replaced one.
+
+    // Ignore a public transaction that another caller resends. That must not change its owner or revive a replaced one.
     const known = this.#pending.get(hash) ?? this.#ended.get(hash)
     if (known?.lane === 'public' && known.status !== 'dropped' && known.callerKey !== accepted.callerKey)
       return
+
     const nowMs = this.#clock.nowMs()
     const one: PendingEntry = {
       ...accepted,
@@ -118,9 +126,14 @@ export class TransactionTracker {
     }
     this.#remove(hash)
     this.#ended.delete(hash)
-    const rival = senderNonce && this.pendingAt(senderNonce)
-    if (rival !== undefined)
-      this.#end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
+
+    // End an earlier transaction with this nonce. The status of a public one must not reveal a private replacement.
+    const replaced = senderNonce && this.pendingAt(senderNonce)
+    if (replaced !== undefined) {
+      const mayNameReplacement = lane === 'public' || replaced.lane === lane
+      this.#end(replaced.hash, 'replaced', mayNameReplacement ? hash : undefined)
+    }
+
     if (senderNonce !== undefined) {
       const own = this.#bySender.get(senderNonce.from) ?? new Map<number, PendingEntry>()
       this.#bySender.set(senderNonce.from, own.set(senderNonce.nonce, one))
@@ -134,6 +147,7 @@ export class TransactionTracker {
   #end(hash: string, status: FinishedEntry['status'] | 'included', replacedBy?: string): void {
     const one = this.#remove(hash)
     if (one === undefined || status === 'included') return
+
     const { senderNonce, lane, callerKey } = one
     this.#ended.set(hash, { hash, senderNonce, lane, callerKey, status, replacedBy })
     if (this.#ended.size > ENDED_MAX) this.#ended.delete(this.#ended.keys().next().value as string)
@@ -144,6 +158,7 @@ export class TransactionTracker {
     return [...this.#pending.values()]
   }
 
+  /** Returns the entry of a transaction, or undefined if it is not tracked or is private to another caller. */
   find(hash: string, callerKey: CallerKey): PendingEntry | FinishedEntry | undefined {
     this.#trim()
     const one = this.#pending.get(hash) ?? this.#ended.get(hash)
@@ -186,23 +201,24 @@ export class TransactionTracker {
     return one
   }
 
+  /** Drops the transactions that are too old, and then others until the tracker is within its limits. */
   #trim(): void {
     for (const { hash, sinceMs } of this.#pending.values()) {
       if (this.#clock.nowMs() - sinceMs <= AGE_MS_MAX) break
       this.#end(hash, 'dropped')
     }
+
     while (this.#pending.size > PENDING_MAX || this.#bytes > BYTES_MAX)
       this.#end(this.#evictionCandidate().hash, 'dropped')
   }
 
   /** Returns the oldest transaction of the caller that uses the largest share of the two limits. */
   #evictionCandidate(): PendingEntry {
-    const shares = [...Map.groupBy(this.#pending.values(), ({ callerKey }) => callerKey).values()].map(
-      (own) => ({
-        oldest: own[0] as PendingEntry,
-        share: own.reduce((sum, { raw }) => sum + 1 / PENDING_MAX + raw.length / BYTES_MAX, 0),
-      }),
-    )
+    const byCaller = Map.groupBy(this.#pending.values(), ({ callerKey }) => callerKey)
+    const shares = [...byCaller.values()].map((own) => ({
+      oldest: own[0] as PendingEntry,
+      share: own.reduce((sum, { raw }) => sum + 1 / PENDING_MAX + raw.length / BYTES_MAX, 0),
+    }))
     return shares.reduce((a, b) => (b.share > a.share ? b : a)).oldest
   }
 }

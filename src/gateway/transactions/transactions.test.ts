@@ -35,12 +35,10 @@ function forgetful(got: unknown[], pendingNonce = '0x0'): StubHandler {
 
 async function rig(masters: StubHandler[], relay: StubHandler[] = []) {
   const chain = { nonce: '0x0' }
-  const respond: StubHandler = (method, [, tag]) =>
-    method === 'eth_getTransactionReceipt'
-      ? { result: null }
-      : tag === 'latest'
-        ? { result: chain.nonce }
-        : undefined
+  const respond: StubHandler = (method, [, tag]) => {
+    if (method === 'eth_getTransactionReceipt') return { result: null }
+    return tag === 'latest' ? { result: chain.nonce } : undefined
+  }
   const stage = await openHarness({ replicas: [{ respond }], masters, relay })
   const call = async (method: string, params: unknown[], remote = '192.0.2.1') => {
     const { json } = await stage.post(rpc(method, params), { remote })
@@ -258,7 +256,8 @@ test('no lookup reports a transaction as absent without a node', async () => {
 })
 
 test('a private transaction is sent and resent only to relays, and is visible only to its sender', async () => {
-  const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
+  const atMaster: unknown[] = []
+  const atRelay: unknown[] = []
   await using stage = await rig([forgetful(atMaster)], [() => undefined, forgetful(atRelay)])
   const raw = await signed(0)
   assert.equal(await stage.call('drover_sendPrivateRawTransaction', [raw]), hashOf(raw))
@@ -275,7 +274,8 @@ test('a private transaction is sent and resent only to relays, and is visible on
 })
 
 test('a transaction of an unknown type reaches the node and the relays', async () => {
-  const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
+  const atMaster: unknown[] = []
+  const atRelay: unknown[] = []
   await using stage = await rig([forgetful(atMaster)], [forgetful(atRelay)])
   const open = '0x7ac20102'
   const secret = '0x7ac20103'
